@@ -13,8 +13,17 @@ const USAGE: &str = "usage: golden_directory RELEASE \
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 8] =
-    ["homes", "objects", "objects-5", "objects-6", "options", "expressions", "bulk", "spread"];
+const OBJECTS: [&str; 9] = [
+    "homes",
+    "objects",
+    "objects-5",
+    "objects-6",
+    "objects-7",
+    "options",
+    "expressions",
+    "bulk",
+    "spread",
+];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -43,8 +52,9 @@ async fn node(mut deployment: Deployment, archive: &str) {
     let arguments = [&LIMITS[..], &HOMES, &["--locality", "region=east,zone=a"]].concat();
     let mut node = deployment.prepare("node", true, &arguments);
     node.restart();
-    // The slot of `objects-6` stops the garbage collection that `flush` waits for.
-    let (late, early): (Vec<_>, Vec<_>) = OBJECTS.iter().partition(|name| **name == "objects-6");
+    // A replication slot stops the garbage collection that `flush` waits for.
+    let has_slot = |name: &&&str| ["objects-6", "objects-7"].contains(name);
+    let (late, early): (Vec<_>, Vec<_>) = OBJECTS.iter().partition(has_slot);
     write(&node, &[early, vec!["flush"], late, vec!["objects-late"]].concat()).await;
     let sessions = write(&node, &CRASH).await;
     crash([&mut node], sessions).await;
@@ -84,7 +94,7 @@ async fn cluster(mut deployment: Deployment, archive: &str) {
 async fn divided(mut deployment: Deployment, archive: &str) {
     let nodes = [("one", "a"), ("two", "b"), ("three", "c"), ("four", "a"), ("five", "b")];
     let mut servers = nodes.map(|(name, zone)| {
-        let locality = ["--locality", &format!("region=east,zone={zone}")];
+        let locality = ["--locality", &format!("region=east,zone={zone}"), "--divide", "always"];
         deployment.prepare(name, false, &[&LIMITS[..], &locality].concat())
     });
     let [one, two, three, four, five] = &mut servers;
@@ -92,7 +102,7 @@ async fn divided(mut deployment: Deployment, archive: &str) {
     start_with(two, "--join", one);
     start_with(three, "--join", one);
     forming::wait_formed(one, 3);
-    write(one, &["divided"]).await;
+    write(one, &["divided", "placed"]).await;
     start_with(four, "--join", one);
     start_with(five, "--join", one);
     forming::assert_placed(one, [128, 128, 256, 128, 128]);
@@ -226,20 +236,22 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
 async fn record_answers(release: &str) {
     record(&format!("{release}-node"), ["node"], &[&CRASH[..], &OBJECTS].concat()).await;
     let five = ["one", "two", "three", "four", "five"];
-    record(&format!("{release}-divided"), five, &["divided"]).await;
+    record(&format!("{release}-divided"), five, &["divided", "placed"]).await;
     record(&format!("{release}-feed"), ["publisher"], &["feed"]).await;
 }
 
 /// Opens the nodes of an archive, and records the first one's answers.
 async fn record<const N: usize>(archive: &str, names: [&str; N], scripts: &[&str]) {
+    let file = |script: &str| golden::path(&format!("{script}-use.out"));
+    let missing: Vec<_> = scripts.iter().filter(|script| !file(script).exists()).collect();
+    if missing.is_empty() {
+        return;
+    }
     let deployment = Deployment::unpack(archive, &[]);
     let nodes = deployment.open(names);
-    for script in scripts {
-        let file = golden::path(&format!("{script}-use.out"));
-        if !file.exists() {
-            let transcript = golden::transcript(&nodes[0], &format!("{script}-use")).await;
-            std::fs::write(file, transcript).expect("written");
-        }
+    for script in missing {
+        let transcript = golden::transcript(&nodes[0], &format!("{script}-use")).await;
+        std::fs::write(file(script), transcript).expect("written");
     }
 }
 

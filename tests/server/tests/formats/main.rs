@@ -7,6 +7,7 @@ mod backups;
 mod clusters;
 mod conversion;
 mod directories;
+mod format_7;
 mod release_0_3_0;
 
 use tests::Server;
