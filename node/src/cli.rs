@@ -144,6 +144,11 @@ struct SqlOptions {
     /// Password; prefer the environment variable.
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true, help_heading = "Connection")]
     password: Option<String>,
+    /// Shell command that prints the password or token for each new connection; overrides any
+    /// other password.
+    #[arg(long, env = "QUORATE_PASSWORD_COMMAND", hide_env_values = true)]
+    #[arg(value_name = "COMMAND", help_heading = "Connection")]
+    password_command: Option<String>,
     /// Database [default: postgres].
     #[arg(long, env = "QUORATE_DATABASE", help_heading = "Connection")]
     database: Option<String>,
@@ -344,6 +349,12 @@ async fn init(options: &InitOptions) -> Result<(), Exit> {
     Ok(())
 }
 
+/// The node's stored password is that of `admin`, so for another role PGPASSWORD comes first.
+fn local_password(stored: Option<String>, user: Option<&str>) -> Option<String> {
+    let is_admin = user.is_none_or(|user| user == shell::connection::DEFAULT_USER);
+    stored.filter(|_| is_admin || std::env::var_os("PGPASSWORD").is_none())
+}
+
 async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
     let mut shell = shell::ShellOptions {
         url: options.url,
@@ -351,6 +362,7 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
         port: options.port,
         user: options.user,
         password: options.password,
+        password_command: options.password_command,
         database: options.database,
         ca_file: options.ca_file,
         insecure: options.insecure,
@@ -370,9 +382,10 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
     {
         shell.host = Some(local.host);
         shell.port = Some(local.port);
-        shell.password = shell.password.or(local.password);
+        shell.password = shell.password.or(local_password(local.password, shell.user.as_deref()));
         lacks_password = local.ca_file.is_some()
             && shell.password.is_none()
+            && shell.password_command.is_none()
             && std::env::var_os("PGPASSWORD").is_none();
         shell.ca_file = shell.ca_file.or(local.ca_file);
     }
@@ -394,7 +407,8 @@ async fn run_bench(BenchOptions { mut options, node }: BenchOptions) -> Result<E
     {
         options.host = Some(local.host);
         options.port = Some(local.port);
-        options.password = options.password.or(local.password);
+        options.password =
+            options.password.or(local_password(local.password, options.user.as_deref()));
         options.ca_file = options.ca_file.or(local.ca_file);
     }
     let code = bench::run(options).await.map_err(|error| Exit::failure(error.to_string()))?;

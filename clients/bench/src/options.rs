@@ -95,6 +95,11 @@ pub struct BenchOptions {
     /// Password; prefer the environment variable
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true, help_heading = "Connection")]
     pub password: Option<String>,
+    /// Shell command that prints the password or token for each new connection; overrides any
+    /// other password
+    #[arg(long, env = "QUORATE_PASSWORD_COMMAND", hide_env_values = true)]
+    #[arg(value_name = "COMMAND", help_heading = "Connection")]
+    pub password_command: Option<String>,
     /// Database [default: postgres]
     #[arg(long, env = "QUORATE_DATABASE", help_heading = "Connection")]
     pub database: Option<String>,
@@ -198,6 +203,7 @@ impl BenchOptions {
             port: self.port,
             user: self.user.clone(),
             password: self.password.clone().or_else(|| std::env::var("PGPASSWORD").ok()),
+            password_command: self.password_command.clone(),
             database: self.database.clone(),
             ca_file: self.ca_file.clone(),
             insecure: self.insecure,

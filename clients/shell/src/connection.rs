@@ -31,6 +31,8 @@ pub struct ConnectOptions {
     pub port: Option<u16>,
     pub user: Option<String>,
     pub password: Option<String>,
+    /// A shell command that prints the password for each new session. It overrides `password`.
+    pub password_command: Option<String>,
     pub database: Option<String>,
     /// The PEM file of the authority that signed the server's certificate.
     pub ca_file: Option<PathBuf>,
@@ -78,6 +80,8 @@ pub enum ConnectError {
          HINT:  Set PGPASSWORD, or put it in the URL."
     )]
     PasswordRequired { address: String },
+    #[error("the password command failed: {0}")]
+    PasswordCommand(String),
     /// The server was reached, but the login failed.
     #[error("connection to server at {address} failed: {reason}")]
     Rejected { address: String, reason: String, sqlstate: Option<String> },

@@ -23,6 +23,7 @@ mod editor;
 mod input;
 mod interactive;
 mod line_source;
+mod password_command;
 mod render;
 mod report;
 mod response;
@@ -60,6 +61,7 @@ pub struct ShellOptions {
     pub port: Option<u16>,
     pub user: Option<String>,
     pub password: Option<String>,
+    pub password_command: Option<String>,
     pub database: Option<String>,
     pub ca_file: Option<PathBuf>,
     pub insecure: bool,
@@ -140,6 +142,7 @@ async fn run_to_end(options: ShellOptions) -> Result<i32, ShellError> {
         port: options.port,
         user: options.user,
         password: options.password.or_else(|| std::env::var("PGPASSWORD").ok()),
+        password_command: options.password_command,
         database: options.database,
         ca_file: options.ca_file,
         insecure: options.insecure,

@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::connection::{ConnectError, ConnectOptions};
+use crate::password_command;
 use crate::target::{Target, TlsMode};
 use crate::wanted::{ServerKind, Wanted};
 
@@ -56,7 +57,11 @@ pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>
     first: usize,
     log_in: impl Fn(Server, Transport) -> F,
 ) -> Result<(Server, T), ConnectError> {
-    let target = Arc::new(Target::from_options(options)?);
+    let mut target = Target::from_options(options)?;
+    if let Some(command) = &options.password_command {
+        target.config.password(password_command::run(command, password_command::TIMEOUT).await?);
+    }
+    let target = Arc::new(target);
     let timeout = target.config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
     let hosts = target.hosts()?;
     let mut failure = ConnectError::Options("no host to connect to".to_owned());

@@ -50,6 +50,7 @@ impl ImportCommand {
             port,
             user,
             password,
+            password_command: None,
             database,
             ca_file,
             insecure,

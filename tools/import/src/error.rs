@@ -64,6 +64,7 @@ impl Error {
             (
                 ConnectError::Options(_)
                 | ConnectError::Tls(_)
+                | ConnectError::PasswordCommand(_)
                 | ConnectError::PasswordRequired { .. },
                 _,
             ) => Error::Usage(message),
