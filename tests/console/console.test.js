@@ -173,6 +173,20 @@ test("signing out ends the session", async () => {
   await admin.card("Sessions").locator("tr", { hasText: "intern" }).first().waitFor({ state: "detached" });
 });
 
+test("a session whose password is no longer accepted asks to sign in again", async () => {
+  assert.equal(await intern.page.getByRole("alert").count(), 0);
+  await intern.signIn("intern", "intern-password");
+  await intern.visit("Schema and SQL");
+  await admin.visit("Schema and SQL");
+  await admin.commit("ALTER ROLE intern PASSWORD 'changed'");
+  await intern.submit("SELECT 1");
+  await intern.page.locator("form.login").getByText("sign in again").waitFor();
+  await intern.signIn("intern", "changed");
+  await intern.press("Sign out");
+  await intern.page.getByLabel("Password or token").waitFor();
+  assert.equal(await intern.page.getByRole("alert").count(), 0);
+});
+
 test("every page fits a narrow screen and can be reached by keyboard", async () => {
   await admin.page.setViewportSize(NARROW);
   for (const title of PAGES) {

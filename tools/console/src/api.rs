@@ -42,6 +42,8 @@ pub const PREFIX: &str = "/console/api/";
 
 const MAXIMUM_SQL_BYTES: usize = 1 << 20;
 const MAXIMUM_BODY_BYTES: usize = 4 << 10;
+/// A sign-in also has room for the longest token that the gateway accepts.
+const MAXIMUM_SIGN_IN_BYTES: usize = MAXIMUM_BODY_BYTES + (16 << 10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 /// While a response is pending, a space character is sent at this interval, so that idle timeouts
 /// do not close the connection.
@@ -60,9 +62,10 @@ type Answer<T> = Result<Json<T>, ApiError>;
 pub fn router(state: Arc<ApiState>) -> Router {
     let path = |name| format!("{PREFIX}{name}");
     let sql = post(execute).delete(cancel).layer(DefaultBodyLimit::max(MAXIMUM_SQL_BYTES));
+    let session = post(sign_in).layer(DefaultBodyLimit::max(MAXIMUM_SIGN_IN_BYTES));
     Router::new()
         .route(&path("mode"), get(mode))
-        .route(&path("session"), post(sign_in).delete(sign_out))
+        .route(&path("session"), session.delete(sign_out))
         .route(&path("cluster"), get(cluster))
         .route(&path("views/{name}"), get(view))
         .route(&path("signal"), post(signal))
@@ -92,13 +95,12 @@ impl ApiState {
         Ok(Target { node: node.ok_or_else(|| ApiError::Unavailable(reason.to_owned()))?, database })
     }
 
-    /// Returns `result` unchanged. If it says that the server no longer accepts the user's
-    /// credentials, also ends the user's console session.
+    /// Ends the user's console session if `result` says that the server no longer accepts its
+    /// credentials.
     fn check<T>(&self, user: &SignedIn, result: Result<T, ApiError>) -> Result<T, ApiError> {
-        if let Err(ApiError::Login(_)) = &result {
-            self.sessions.remove(user.token);
-        }
-        result
+        let Err(ApiError::Login(refusal)) = result else { return result };
+        self.sessions.remove(user.token);
+        Err(ApiError::SessionEnded(refusal.message))
     }
 }
 
@@ -154,6 +156,7 @@ async fn sign_in(
 ) -> Answer<Value> {
     let SignInRequest { user, password, database } = request?.0;
     refuse_nul(&user)?;
+    refuse_nul(&password)?;
     let (security, browser) = (state.host.security(), client.address);
     let password = (security == Security::Secure).then_some(password);
     let mut session = Session::new(state.host.clone(), Credentials { user, password, browser });

@@ -12,11 +12,17 @@ use crate::sql::ServerMessage;
 pub enum ApiError {
     #[error("{1}")]
     Malformed(StatusCode, String),
-    #[error("not signed in, or the session has expired")]
+    #[error("not signed in, or the session has expired; sign in again")]
     NoSession,
     /// The role's credentials were refused.
     #[error("{}", .0.message)]
     Login(ServerMessage),
+    /// The credentials of a signed-in session were refused for a new SQL connection.
+    #[error(
+        "the password or token of this session is no longer accepted, and may have expired ({0}); \
+         sign in again"
+    )]
+    SessionEnded(String),
     #[error("{0}")]
     Forbidden(&'static str),
     #[error("no such view or action")]
@@ -38,7 +44,9 @@ impl ApiError {
     fn status(&self) -> StatusCode {
         match self {
             ApiError::Malformed(status, _) => *status,
-            ApiError::NoSession | ApiError::Login(_) => StatusCode::UNAUTHORIZED,
+            ApiError::NoSession | ApiError::Login(_) | ApiError::SessionEnded(_) => {
+                StatusCode::UNAUTHORIZED
+            }
             ApiError::Forbidden(_) => StatusCode::FORBIDDEN,
             ApiError::NotFound => StatusCode::NOT_FOUND,
             ApiError::Conflict(_) => StatusCode::CONFLICT,
@@ -74,14 +82,16 @@ impl From<QueryRejection> for ApiError {
 }
 
 /// Serializes the error as `{"error": {"message": ...}}`. An SQL error has all its other fields
-/// next to `message`.
+/// next to `message`. `has_session_ended` is for responses whose status was sent before the error.
 impl Serialize for ApiError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let error = match self {
             ApiError::Login(message) | ApiError::Sql(message) => serde_json::json!(message),
             other => serde_json::json!({ "message": other.to_string() }),
         };
-        serde_json::json!({ "error": error }).serialize(serializer)
+        let has_session_ended = matches!(self, ApiError::NoSession | ApiError::SessionEnded(_));
+        let body = serde_json::json!({ "error": error, "has_session_ended": has_session_ended });
+        body.serialize(serializer)
     }
 }
 

@@ -49,7 +49,7 @@ pub enum Mode {
 
 pub struct Credentials {
     pub user: String,
-    /// The role's password. `None` if the node runs with `--insecure`.
+    /// The role's password, or a token. `None` if the node runs with `--insecure`.
     pub password: Option<String>,
     pub browser: SocketAddr,
 }

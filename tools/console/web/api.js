@@ -7,6 +7,7 @@
 
 // Unlike a cookie, session storage is private to this port and is never sent by the browser itself.
 const STORAGE_KEY = "quorate.session";
+const END_REASON_KEY = "quorate.end-reason";
 const SNAPSHOT_TIMEOUT_MS = 8000;
 
 export class ApiError extends Error {
@@ -39,20 +40,26 @@ export function session() {
 async function call(method, path, body, signal) {
   const token = session()?.token;
   const headers = { "Content-Type": "application/json", ...(token && { Authorization: `Bearer ${token}` }) };
-  let response, answer;
+  let answer;
   try {
-    response = await fetch(`/console/api/${path}`, { method, headers, body: JSON.stringify(body), signal });
+    const response = await fetch(`/console/api/${path}`, { method, headers, body: JSON.stringify(body), signal });
     answer = await response.json();
   } catch {
     throw new ApiError({ message: `No answer from ${location.host}.` });
   }
-  if (response.status === 401 && token) {
+  if (answer?.has_session_ended && token && token === session()?.token) {
+    sessionStorage.setItem(END_REASON_KEY, answer.error.message);
     // Reloading stops all polling and removes the role's data from the page.
     sessionStorage.removeItem(STORAGE_KEY);
     location.reload();
   }
   if (answer?.error) throw new ApiError(answer.error);
   return answer;
+}
+
+/** Why the server ended the last session, if it did. */
+export function endReason() {
+  return sessionStorage.getItem(END_REASON_KEY);
 }
 
 /** @returns {Promise<Mode>} */
@@ -67,6 +74,7 @@ export function getMode() {
  */
 export async function signIn(user, password, database) {
   const answer = await call("POST", "session", { user, password, database });
+  sessionStorage.removeItem(END_REASON_KEY);
   sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ ...answer, user, database }));
 }
 

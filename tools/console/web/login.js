@@ -16,14 +16,15 @@ export function askForLogin(mode) {
   const password = h("input", { required: true, name: "password", type: "password", autocomplete: "current-password" });
   const database = h("input", { ...plain, name: "database", value: "postgres" });
   const submit = h("button", { class: "primary" }, "Sign in");
-  const problem = h("div");
+  const endReason = api.endReason();
+  const problem = h("div", {}, endReason !== null && messageBox({ message: endReason, severity: "", code: "" }));
   const form = h(
     "form",
     { class: "card login" },
     h("h1", { class: "brand" }, h("img", { src: "/console/assets/icon.svg", alt: "" }), "Quorate"),
     h("p", { class: "muted" }, explanation(mode)),
     field("Role", user),
-    mode.is_secure && field("Password", password),
+    mode.is_secure && field("Password or token", password),
     field("Database", database),
     problem,
     submit,

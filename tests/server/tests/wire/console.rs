@@ -213,7 +213,9 @@ fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
 
     let ann = anonymous.sign_in("ann", "pässword");
     admin.value("ALTER ROLE ann PASSWORD 'changed'");
-    assert!(ann.submit("SELECT 1", "run").error().contains("password authentication failed"));
+    let ended = ann.submit("SELECT 1", "run");
+    assert!(ended.error().contains("password authentication failed"), "{ended:?}");
+    assert!(ended.error().ends_with("sign in again"), "{ended:?}");
     assert_eq!(ann.get("/console/api/cluster").status, 401);
     assert!(!server.log().contains("pässword"));
 }
@@ -289,7 +291,9 @@ fn console_limits_the_size_of_requests_and_results() {
     }
     assert!(admin.submit("SET client_encoding = LATIN1", "run").error().contains("UTF8"));
     assert_eq!(admin.submit("SELECT 1\0; DELETE FROM t", "run").status, 400);
-    assert_eq!(admin.try_sign_in(&"a".repeat(5_000), "").status, 413);
+    assert_eq!(admin.try_sign_in("admin", &"a".repeat(16 << 10)).status, 200);
+    assert_eq!(admin.try_sign_in("admin", &"a".repeat(20 << 10)).status, 413);
+    assert_eq!(admin.post("signal", json!({ "database": "a".repeat(5_000) })).status, 413);
     assert_eq!(admin.submit(&" ".repeat(1 << 20), "run").status, 413);
     assert_eq!(admin.value("SELECT count(*) FROM t"), "1");
 }

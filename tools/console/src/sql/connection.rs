@@ -13,8 +13,8 @@ const APPLICATION_NAME: &str = "quorate console";
 
 pub struct Login<'a> {
     pub user: &'a str,
-    /// If a password is given, the server must verify it with SCRAM. If the server accepts the
-    /// login without checking the password, the login is treated as failed.
+    /// A password or a token. If one is given and the server accepts the login without asking for
+    /// it, the login is treated as failed.
     pub password: Option<&'a str>,
     pub database: &'a str,
     pub settings: &'a [(&'a str, &'a str)],
@@ -25,15 +25,18 @@ pub struct Connection(pg_client::Connection<Box<dyn Stream>>);
 impl Connection {
     pub async fn open(stream: Box<dyn Stream>, login: &Login<'_>) -> Result<Connection, Error> {
         let parameters = [&[("application_name", APPLICATION_NAME)], login.settings].concat();
-        let login = pg_client::Login {
+        let startup = pg_client::Login {
             user: login.user,
             database: login.database,
             password: login.password.map(str::as_bytes),
-            requires_scram: login.password.is_some(),
             parameters: &parameters,
+            ..pg_client::Login::default()
         };
         let (connection, _notices) =
-            pg_client::Connection::open(stream, &login, MAXIMUM_BYTES).await?;
+            pg_client::Connection::open(stream, &startup, MAXIMUM_BYTES).await?;
+        if login.password.is_some() && !connection.state().used_password() {
+            return Err(Error::Protocol("the server did not ask for the password"));
+        }
         let connection = Connection(connection);
         connection.require_utf8()?;
         Ok(connection)
@@ -121,6 +124,32 @@ impl Connection {
         match self.0.state().parameter("client_encoding") {
             None | Some("UTF8") => Ok(()),
             Some(_) => Err(Error::Protocol("client_encoding must remain UTF8")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn console_refuses_a_login_that_the_server_did_not_check() {
+        let accepted = [
+            frontend::message(b'R', &[0; 4]),
+            frontend::message(b'S', b"client_encoding\0UTF8\0"),
+            frontend::message(b'Z', b"I"),
+        ];
+        for (request, password, is_open) in [
+            (frontend::message(b'R', &[0, 0, 0, 3]), Some("token"), true),
+            (Vec::new(), Some("token"), false),
+            (Vec::new(), None, true),
+        ] {
+            let (client, mut server) = tokio::io::duplex(1_024);
+            server.write_all(&[request, accepted.concat()].concat()).await.expect("written");
+            let login = Login { user: "u", password, database: "d", settings: &[] };
+            assert_eq!(Connection::open(Box::new(client), &login).await.is_ok(), is_open);
         }
     }
 }
