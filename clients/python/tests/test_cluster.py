@@ -12,6 +12,7 @@ from test_routing import address, report
 from quorate import _cluster
 from quorate._config import Login
 from quorate._node import NodeOptions
+from quorate._password import PasswordSource
 from quorate._routing import Report, Routing
 
 
@@ -24,7 +25,7 @@ class ScriptedNode:
         self.interrupted = threading.Event()
         self.ended = threading.Event()
 
-    def probe(self) -> Report:
+    def probe(self, _password: str | None) -> Report:
         return self.answer()
 
     def open(self) -> None:
@@ -70,5 +71,25 @@ def test_a_removed_node_is_watched_for_silence_while_it_is_in_use(
         assert removed.interrupted.wait(10)
         removed.load = 0
         assert removed.ended.wait(10)
+    finally:
+        cluster.close()
+
+
+def test_a_slow_password_callback_does_not_make_a_node_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def callback() -> str:
+        time.sleep(0.8)
+        return "token"
+
+    node = ScriptedNode("a1")
+    node.is_connected = False
+    monkeypatch.setattr(_cluster, "Node", lambda _host, _options: node)
+    options = NodeOptions(1, 0.4, None, PasswordSource(callback, 30))
+    routing = Routing([address("a1")], discovery=False)
+    cluster = _cluster.Cluster(Login("host=a1"), routing, options, 0.05)
+    try:
+        cluster.start(30)
+        assert not node.interrupted.is_set()
     finally:
         cluster.close()

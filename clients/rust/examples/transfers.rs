@@ -2,9 +2,9 @@
 //!
 //! Needs `account (id int PRIMARY KEY, balance bigint)` with ids 0 to 99, and `ledger (transfer
 //! int, source int, target int, amount int)`. Reads transfer numbers, and prints each when it has
-//! committed.
+//! committed. If `TOKEN_FILE` is set, each new connection logs in with the token in that file.
 
-use quorate_client::{Error, Pool};
+use quorate_client::{Config, Error, PasswordCallback, Pool};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -29,7 +29,14 @@ async fn transfer(pool: &Pool, number: i32) -> Result<(), Error> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).ok_or("usage: transfers URL")?;
-    let pool = Pool::connect(url.parse()?).await?;
+    let mut config: Config = url.parse()?;
+    config.password_callback = std::env::var_os("TOKEN_FILE").map(|file| {
+        PasswordCallback::new(move || {
+            let token = std::fs::read_to_string(&file);
+            async move { token.map(|token| token.trim().to_owned()) }
+        })
+    });
+    let pool = Pool::connect(config).await?;
     let (sender, mut lines) = mpsc::channel(1);
     std::thread::spawn(move || std::io::stdin().lines().try_for_each(|l| sender.blocking_send(l)));
     let mut running = JoinSet::new();

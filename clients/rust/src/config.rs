@@ -9,6 +9,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use crate::connector::Address;
 use crate::error::{Error, describe};
+use crate::password::PasswordCallback;
 use crate::tls::TlsOptions;
 
 /// The options of a [`Pool`](crate::Pool). Parse a `postgresql://` URL, then set fields.
@@ -21,6 +22,10 @@ pub struct Config {
     /// The login and connection settings. The hosts in it are the seeds: the addresses from which
     /// the pool discovers the other nodes.
     pub postgres: tokio_postgres::Config,
+    /// Called for every new connection, including those for probes; its result replaces the
+    /// password in `postgres`. A call may take up to `connect_timeout`. While it fails, the pool
+    /// goes on with the connections that it has. Default: none.
+    pub password_callback: Option<PasswordCallback>,
     /// The TLS configuration. Used unless `sslmode` is `disable`.
     pub tls: rustls::ClientConfig,
     /// The preferred region. By default, the nodes with the shortest round trip are preferred.
@@ -56,6 +61,7 @@ impl Config {
     pub fn new(postgres: tokio_postgres::Config, tls: rustls::ClientConfig) -> Config {
         Config {
             postgres,
+            password_callback: None,
             tls,
             region: None,
             max_lag: None,

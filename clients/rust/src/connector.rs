@@ -1,16 +1,19 @@
 //! Opens connections to one address, and closes them when the node stops answering probes.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-use deadpool_postgres::{Connect, Manager, ManagerConfig};
-use tokio::sync::watch;
+use deadpool_postgres::{Connect, Manager, ManagerConfig, PoolError};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::config::Config;
+use crate::password::PasswordCallback;
+use crate::pool::Connection;
 
 /// TCP keepalive settings for pooled connections. Health probes use a separate connection, so only
 /// TCP can notice that the network has dropped one pooled connection.
@@ -50,13 +53,23 @@ impl fmt::Display for Address {
 pub(crate) struct Connector {
     postgres: tokio_postgres::Config,
     tls: MakeRustlsConnect,
+    password_callback: Option<PasswordCallback>,
 }
 
 impl Connector {
     pub(crate) fn new(config: &Config, address: &Address) -> Connector {
         let mut postgres = without_hosts(&config.postgres);
         postgres.host(&address.host).port(address.port);
-        Connector { postgres, tls: MakeRustlsConnect::new(config.tls.clone()) }
+        let tls = MakeRustlsConnect::new(config.tls.clone());
+        Connector { postgres, tls, password_callback: config.password_callback.clone() }
+    }
+
+    /// The settings for one new connection: with the callback's password, if there is a callback.
+    pub(crate) async fn with_password(&self) -> Result<Cow<'_, Connector>, String> {
+        let Some(callback) = &self.password_callback else { return Ok(Cow::Borrowed(self)) };
+        let mut connector = self.clone();
+        connector.postgres.password(callback.call(self.connect_timeout()).await?);
+        Ok(Cow::Owned(connector))
     }
 
     /// The time limit for connecting and logging in. tokio-postgres by itself applies
@@ -117,7 +130,35 @@ impl Connect for PoolConnector {
         &self,
         _: &tokio_postgres::Config,
     ) -> Pin<Box<dyn Future<Output = Opened> + Send + '_>> {
-        Box::pin(self.connector.open(self.silence.clone().begins()))
+        Box::pin(async {
+            match self.connector.with_password().await {
+                Ok(connector) => connector.open(self.silence.clone().begins()).await,
+                Err(reason) => {
+                    PASSWORD_FAILURE.with(|failure| drop(failure.try_send(reason)));
+                    std::future::pending().await
+                }
+            }
+        })
+    }
+}
+
+tokio::task_local! {
+    /// deadpool passes on only errors of tokio-postgres, which no other crate can create. So the
+    /// connector sends a failure of the password callback to [`get`], which then drops the attempt.
+    static PASSWORD_FAILURE: mpsc::Sender<String>;
+}
+
+pub(crate) enum GetError {
+    Password(String),
+    Pool(PoolError),
+}
+
+/// Takes a connection from a pool of [`Connector::pool`], or opens one.
+pub(crate) async fn get(pool: &deadpool_postgres::Pool) -> Result<Connection, GetError> {
+    let (sender, mut failure) = mpsc::channel(1);
+    tokio::select! {
+        pooled = PASSWORD_FAILURE.scope(sender, pool.get()) => pooled.map_err(GetError::Pool),
+        Some(reason) = failure.recv() => Err(GetError::Password(reason)),
     }
 }
 

@@ -27,6 +27,7 @@ mod config;
 mod connector;
 mod error;
 mod monitor;
+mod password;
 mod pool;
 mod probe;
 mod read_only;
@@ -37,6 +38,7 @@ mod transaction;
 
 pub use config::Config;
 pub use error::Error;
+pub use password::PasswordCallback;
 pub use pool::{Connection, Pool};
 pub use transaction::Transaction;
 pub use {rustls, tokio_postgres};

@@ -5,6 +5,7 @@
 //! refuses connections or answers with an error, the pool stops choosing it but keeps its
 //! connections open. The node may be draining, and its open transactions can still finish.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -126,28 +127,48 @@ struct Monitor {
 
 impl Monitor {
     async fn run(self) {
-        let mut connection = None;
+        let mut connection: Option<ClientWrapper> = None;
         loop {
-            let limit =
-                self.connector.connect_timeout().max(self.cluster.config.silence_timeout * 2);
-            let result = tokio::select! {
-                result = timeout(limit, self.probe(&mut connection)) => result,
-                never = self.watch_for_silence() => never,
+            connection.take_if(|client| client.is_closed());
+            // The password callback runs before the probe, so that its time is not the node's.
+            let connector = match connection {
+                Some(_) => Ok(Cow::Borrowed(&self.connector)),
+                None => self.connector.with_password().await,
             };
-            match result {
-                Ok(Ok(report)) => {
-                    self.is_silent.send_replace(false);
-                    self.cluster.routing.send_modify(|all| all.answered(&self.address, report));
-                }
-                Ok(Err(reason)) => self.cluster.failed(&self.address, reason),
-                Err(_) => {
-                    connection = None;
-                    self.cluster.failed(&self.address, format!("no answer within {limit:?}"));
+            match connector {
+                Ok(connector) => self.probe_and_record(&connector, &mut connection).await,
+                Err(reason) => {
+                    self.cluster
+                        .routing
+                        .send_modify(|all| all.lacks_password(&self.address, reason));
                 }
             }
             sleep(MINIMUM_PAUSE).await;
             let rest = self.cluster.config.probe_interval.saturating_sub(MINIMUM_PAUSE);
             drop(timeout(rest, self.probe_now.notified()).await);
+        }
+    }
+
+    async fn probe_and_record(
+        &self,
+        connector: &Connector,
+        connection: &mut Option<ClientWrapper>,
+    ) {
+        let limit = connector.connect_timeout().max(self.cluster.config.silence_timeout * 2);
+        let result = tokio::select! {
+            result = timeout(limit, self.probe(connector, connection)) => result,
+            never = self.watch_for_silence() => never,
+        };
+        match result {
+            Ok(Ok(report)) => {
+                self.is_silent.send_replace(false);
+                self.cluster.routing.send_modify(|all| all.answered(&self.address, report));
+            }
+            Ok(Err(reason)) => self.cluster.failed(&self.address, reason),
+            Err(_) => {
+                *connection = None;
+                self.cluster.failed(&self.address, format!("no answer within {limit:?}"));
+            }
         }
     }
 
@@ -163,11 +184,15 @@ impl Monitor {
         std::future::pending().await
     }
 
-    async fn probe(&self, connection: &mut Option<ClientWrapper>) -> Result<Report, String> {
+    async fn probe(
+        &self,
+        connector: &Connector,
+        connection: &mut Option<ClientWrapper>,
+    ) -> Result<Report, String> {
         let failed = |error| describe(&error);
-        let client = match connection.take().filter(|client| !client.is_closed()) {
+        let client = match connection.take() {
             Some(client) => connection.insert(client),
-            None => connection.insert(self.connect().await.map_err(failed)?),
+            None => connection.insert(self.connect(connector).await.map_err(failed)?),
         };
         let sent = Instant::now();
         client.check_connection().await.map_err(failed)?;
@@ -176,8 +201,8 @@ impl Monitor {
         Report::parse(&messages, round_trip).ok_or("the node is missing from sys.topology".into())
     }
 
-    async fn connect(&self) -> Result<ClientWrapper, tokio_postgres::Error> {
-        let (client, task) = self.connector.open(std::future::pending()).await?;
+    async fn connect(&self, connector: &Connector) -> Result<ClientWrapper, tokio_postgres::Error> {
+        let (client, task) = connector.open(std::future::pending()).await?;
         let client = ClientWrapper::new(client, task);
         // Set the statement timeout to half of `silence_timeout`. A node that is waiting for a
         // quorum then answers the probe with an error before `silence_timeout` expires, so the pool
@@ -193,7 +218,9 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+    use crate::PasswordCallback;
     use crate::probe::Role;
+    use crate::routing::Access;
 
     fn listing(listed: Vec<Address>) -> Report {
         Report {
@@ -210,6 +237,31 @@ mod tests {
             clusters: ["a".to_owned()].into(),
             round_trip: Duration::ZERO,
         }
+    }
+
+    #[tokio::test]
+    async fn node_stays_in_use_while_the_password_callback_hangs() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let seed = Address::parse(&listener.local_addr().unwrap().to_string()).unwrap();
+        let mut config: Config = format!("postgresql://u@{seed}?sslmode=disable").parse().unwrap();
+        config.silence_timeout = Duration::from_millis(4);
+        config.probe_interval = MINIMUM_PAUSE;
+        config.postgres.connect_timeout(Duration::from_millis(100));
+        let (calls, mut called) = watch::channel(0);
+        config.password_callback = Some(PasswordCallback::new(move || {
+            calls.send_modify(|calls| *calls += 1);
+            std::future::pending::<std::io::Result<String>>()
+        }));
+        let cluster = Cluster::new(config, vec![seed.clone()]);
+        cluster.routing.send_modify(|all| all.answered(&seed, listing(Vec::new())));
+        tokio::select! {
+            () = cluster.clone().supervise() => panic!("the monitors have ended"),
+            again = timeout(Duration::from_secs(30), called.wait_for(|calls| *calls > 1)) => {
+                assert!(again.is_ok());
+            }
+        }
+        assert_eq!(cluster.routing.borrow().choose(Access::Write), [&seed]);
+        assert!(!*cluster.node(&seed).unwrap().silence.0.borrow());
     }
 
     #[tokio::test]

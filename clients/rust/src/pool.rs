@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use deadpool_postgres::PoolError;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::borrowed::BorrowedConnections;
 use crate::config::Config;
-use crate::connector::Address;
+use crate::connector::{self, Address, GetError};
 use crate::error::{Error, describe};
 use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
+
+/// The pauses after failures of the password callback double from the first to the maximum.
+const FIRST_PASSWORD_PAUSE: Duration = Duration::from_millis(20);
+const MAXIMUM_PASSWORD_PAUSE: Duration = Duration::from_secs(1);
 
 /// A pooled connection. It dereferences to [`tokio_postgres::Client`], and returns to the pool when
 /// dropped. If a transaction is still open then, it is rolled back before the connection is used
@@ -92,17 +96,26 @@ impl Pool {
         access: Access,
         limit: Duration,
     ) -> Result<(Address, Connection), Error> {
-        timeout(limit, self.wait_for_connection(access)).await.unwrap_or_else(|_| {
+        let mut password_failure = None;
+        let waited = timeout(limit, self.wait_for_connection(access, &mut password_failure)).await;
+        waited.unwrap_or_else(|_| {
             let routing = self.cluster.routing.borrow();
             let cause = match routing.choose(access).is_empty() {
                 true => "no suitable node",
                 false => "no free connection",
             };
-            Err(Error::Unavailable(format!("{cause} within {limit:?}; {}", routing.describe())))
+            let password = password_failure.map_or_else(String::new, |reason| reason + "; ");
+            let nodes = routing.describe();
+            Err(Error::Unavailable(format!("{cause} within {limit:?}; {password}{nodes}")))
         })
     }
 
-    async fn wait_for_connection(&self, access: Access) -> Result<(Address, Connection), Error> {
+    async fn wait_for_connection(
+        &self,
+        access: Access,
+        password_failure: &mut Option<String>,
+    ) -> Result<(Address, Connection), Error> {
+        let mut password_pause = FIRST_PASSWORD_PAUSE;
         let mut routing = self.cluster.routing.subscribe();
         loop {
             routing.mark_unchanged();
@@ -111,7 +124,7 @@ impl Pool {
                 continue;
             };
             let pooled = tokio::select! {
-                pooled = node.pool.get() => pooled,
+                pooled = connector::get(&node.pool) => pooled,
                 () = node.silence.clone().begins() => continue,
             };
             match pooled {
@@ -120,11 +133,17 @@ impl Pool {
                         return Ok((address, connection));
                     }
                 }
-                Err(PoolError::Backend(error)) if is_login_refused(&error) => {
+                // The node is not at fault. The callback may recover, or a connection become free.
+                Err(GetError::Password(reason)) => {
+                    *password_failure = Some(reason);
+                    sleep(password_pause).await;
+                    password_pause = MAXIMUM_PASSWORD_PAUSE.min(password_pause * 2);
+                }
+                Err(GetError::Pool(PoolError::Backend(error))) if is_login_refused(&error) => {
                     return Err(error.into());
                 }
-                Err(PoolError::Backend(error)) => self.suspect(&address, &error),
-                Err(error) => self.cluster.suspect(&address, error.to_string()),
+                Err(GetError::Pool(PoolError::Backend(error))) => self.suspect(&address, &error),
+                Err(GetError::Pool(error)) => self.cluster.suspect(&address, error.to_string()),
             }
         }
     }

@@ -115,6 +115,14 @@ impl Routing {
         self.set_unusable(address, Health::Down(reason));
     }
 
+    /// Records that the address could not be probed for lack of a password. That says nothing about
+    /// its node, so an address that is in use stays in use.
+    pub(crate) fn lacks_password(&mut self, address: &Address, reason: String) {
+        if self.targets.get(address).is_some_and(|target| !matches!(target.health, Health::Up(_))) {
+            self.failed(address, reason);
+        }
+    }
+
     pub(crate) fn fell_silent(&mut self, address: &Address) {
         if let Some(target) = self.targets.get_mut(address) {
             target.health = Health::Silent;

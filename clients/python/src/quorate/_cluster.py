@@ -112,17 +112,23 @@ class Cluster:
     def _run(self, address: Address, monitor: _Monitor) -> None:
         while self._monitors.get(address) is monitor:
             monitor.probe_now.clear()
-            with self._changed:
-                monitor.waited = 0.0
             result: Report | str
             try:
-                result = monitor.node.probe()
+                result = self._probe(monitor)
             except (psycopg.Error, OSError) as error:
                 result = summary(error)
             self._record(address, monitor, result)
             self._closed.wait(_MINIMUM_PAUSE)
             monitor.probe_now.wait(self._probe_interval - _MINIMUM_PAUSE)
         monitor.node.end_probes()
+
+    def _probe(self, monitor: _Monitor) -> Report:
+        # The password callback runs before the probe, so that its time is not the node's.
+        passwords = self._options.passwords
+        password = passwords.fetch() if passwords and not monitor.node.is_connected else None
+        with self._changed:
+            monitor.waited = 0.0
+        return monitor.node.probe(password)
 
     def _record(self, address: Address, monitor: _Monitor, result: Report | str) -> None:
         with self._changed:

@@ -8,9 +8,10 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from ._errors import ConfigError
 
+_CONNECT_TIMEOUT = 10
 # Probes use their own connection, so only TCP notices when the network drops a single connection.
 _DEFAULTS = {
-    "connect_timeout": 10,
+    "connect_timeout": _CONNECT_TIMEOUT,
     "fallback_application_name": "quorate-python",
     "keepalives_idle": 10,
     "keepalives_interval": 5,
@@ -55,6 +56,12 @@ class Login:
         pairs = zip(hosts, ports * len(hosts), strict=False)
         self.seeds = [Address(host, int(port or 5432)) for host, port in pairs]
         self._settings: dict[str, Any] = _DEFAULTS | settings
+
+    @property
+    def connect_timeout(self) -> float:
+        """The configured limit, or the default if it is none."""
+        text = str(self._settings["connect_timeout"])
+        return (int(text) if text.isdecimal() else 0) or _CONNECT_TIMEOUT
 
     def conninfo(self, address: Address) -> str:
         return make_conninfo(host=address.host, port=address.port, **self._settings)

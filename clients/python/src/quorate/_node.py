@@ -13,11 +13,15 @@ from psycopg.rows import dict_row
 from psycopg_pool import ConnectionPool, PoolClosed
 
 from ._config import Address
+from ._password import PasswordSource
 from ._routing import Report
 
 Connection = psycopg.Connection[Any]
 
 _WORKER_TIMEOUT = 0.25
+# psycopg_pool doubles its pause after each failed login, and opens nothing else meanwhile. With
+# this limit it gives up early, and the next request starts anew.
+_RECONNECT_TIMEOUT = 1.0
 _PROBE = """
     SELECT global_id, epoch, cluster_id, cluster_role, lag_seconds, node_id, region, sql_addr,
            reader_addr, ready, is_self, pg_is_in_recovery() AS read_only
@@ -30,6 +34,7 @@ class NodeOptions:
     max_size: int
     silence_timeout: float
     configure: Callable[[Connection], None] | None
+    passwords: PasswordSource | None = None
 
 
 class Node:
@@ -71,12 +76,15 @@ class Node:
                 self._borrowers -= 1
 
     def _create_pool(self) -> ConnectionPool[Connection]:
+        passwords = self._options.passwords
         return ConnectionPool(
             self._conninfo,
+            connection_class=passwords.connection_class() if passwords else psycopg.Connection,
             kwargs={"autocommit": True},
             configure=self._options.configure,
             min_size=1,
             max_size=self._options.max_size,
+            reconnect_timeout=_RECONNECT_TIMEOUT,
             num_workers=2,
             open=True,
         )
@@ -114,12 +122,17 @@ class Node:
                 with suppress(OSError):
                     duplicate.shutdown(socket.SHUT_RDWR)
 
-    def probe(self) -> Report:
-        """Ask the node about itself. Only the node's monitor thread calls this."""
+    def probe(self, password: str | None) -> Report:
+        """Ask the node about itself. Only the node's monitor thread calls this.
+
+        `password` replaces the configured one if the probe needs a new connection.
+        """
         connection = self._probe_connection
         is_new = connection is None or connection.closed
         if connection is None or connection.closed:
-            connection = psycopg.connect(self._conninfo, autocommit=True, prepare_threshold=None)
+            connection = psycopg.connect(
+                self._conninfo, password=password, autocommit=True, prepare_threshold=None
+            )
             self._probe_connection = connection
         with self._interruptible(connection):
             if is_new:

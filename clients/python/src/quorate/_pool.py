@@ -31,6 +31,7 @@ from ._cluster import Cluster, summary
 from ._config import Address, Login
 from ._errors import ConfigError, OutcomeUnknown, RetriesExhausted, Unavailable
 from ._node import Connection, NodeOptions
+from ._password import PasswordSource
 from ._routing import Access, Routing
 
 T = TypeVar("T")
@@ -103,6 +104,9 @@ class Pool:
         probe_interval: The pause between two probes of a node.
         silence_timeout: A node that leaves a probe unanswered this long loses its connections.
         configure: Called with each new pooled connection, for example to set its row factory.
+        password_callback: Returns the password or token for each new connection, including those
+            for probes. It is called from other threads, also concurrently, and may take up to
+            `connect_timeout`. While it fails, the pool goes on with the connections that it has.
     """
 
     def __init__(
@@ -117,6 +121,7 @@ class Pool:
         probe_interval: float = 0.5,
         silence_timeout: float = 2.0,
         configure: Callable[[Connection], None] | None = None,
+        password_callback: Callable[[], str] | None = None,
     ) -> None:
         if max_size < 1:
             raise ConfigError("max_size must be at least 1")
@@ -129,7 +134,10 @@ class Pool:
             raise ConfigError("max_lag must not be negative")
         login = Login(conninfo)
         routing = Routing(login.seeds, region=region, max_lag=max_lag, discovery=discovery)
-        options = NodeOptions(max_size, silence_timeout, configure)
+        self._passwords = (
+            PasswordSource(password_callback, login.connect_timeout) if password_callback else None
+        )
+        options = NodeOptions(max_size, silence_timeout, configure, self._passwords)
         self._timeout = timeout
         self._cluster = Cluster(login, routing, options, probe_interval)
         try:
@@ -226,7 +234,9 @@ class Pool:
                     break
                 except (PoolClosed, PoolTimeout):
                     if time.monotonic() >= deadline:
-                        cause = "no free connection (psycopg.pool logs failed logins)"
+                        failure = self._passwords and self._passwords.failure
+                        hint = failure or "psycopg.pool logs failed logins"
+                        cause = f"no free connection ({hint})"
                         raise Unavailable(f"{cause}: {self._cluster.describe()}") from None
             try:
                 yield address, connection

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_client::{Config, Error, Pool};
+use quorate_client::{Config, Error, PasswordCallback, Pool};
 use rustix::process::Signal;
 use tests::connect::{connect, rows};
 use tests::server::free_address;
@@ -164,6 +164,44 @@ async fn driver_commits_nothing_if_the_transaction_body_fails_or_is_dropped() {
         () = has_written.notified() => {}
     }
     assert_eq!(insert(&pool).await.unwrap(), 1);
+    assert_eq!(count(&pool).await, 1);
+}
+
+#[tokio::test]
+async fn pool_keeps_its_connections_while_the_password_callback_fails() {
+    let server = server_with_table().await;
+    let (is_down, provider) = watch::channel(true);
+    let (calls, mut called) = watch::channel(0);
+    let mut config = config(server.sql_address());
+    config.password_callback = Some(PasswordCallback::new(move || {
+        calls.send_modify(|calls| *calls += 1);
+        let token = if *provider.borrow() { Err("no provider") } else { Ok("eyJ.a.b".to_owned()) };
+        async move { token }
+    }));
+    let is_reported = |error: Error| matches!(error, Error::Unavailable(text) if text.contains("callback failed: no provider"));
+    assert!(is_reported(Pool::connect(config.clone()).await.expect_err("no password")));
+
+    is_down.send_replace(false);
+    let pool = Pool::connect(config.clone()).await.expect("a pool");
+    let held = pool.writer().await.expect("a connection");
+    assert_eq!(*called.borrow_and_update(), 3, "two probes and one pooled connection");
+    assert!(!format!("{config:?} {pool:?} {held:?}").contains("eyJ"));
+    is_down.send_replace(true);
+    let release = async {
+        called.changed().await.expect("the pool has the callback");
+        drop(held);
+    };
+    assert_eq!(tokio::join!(insert(&pool), release).0.expect("on the free connection"), 1);
+
+    is_down.send_replace(false);
+    config.timeout = Duration::from_secs(2);
+    let brief =
+        poll_async(Duration::from_secs(60), || async { Pool::connect(config.clone()).await.ok() });
+    let brief = brief.await.expect("a pool");
+    is_down.send_replace(true);
+    assert!(is_reported(insert(&brief).await.expect_err("no password")));
+    is_down.send_replace(false);
+    let _held = pool.writer().await.expect("the old connection");
     assert_eq!(count(&pool).await, 1);
 }
 

@@ -1,0 +1,26 @@
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.concurrent.Callable;
+import org.postgresql.ds.PGSimpleDataSource;
+
+/** Logs in with a new token for each connection. Give the role in the URL, and none to the pool. */
+@SuppressWarnings("serial")
+public final class TokenDataSource extends PGSimpleDataSource {
+    private final Callable<String> tokens;
+
+    public TokenDataSource(String url, Callable<String> tokens) {
+        setUrl(url);
+        this.tokens = tokens;
+    }
+
+    @Override
+    public Connection getConnection() throws SQLException {
+        String token;
+        try {
+            token = tokens.call();
+        } catch (Exception error) {
+            throw new SQLException("the password callback failed", "08001", error);
+        }
+        return getConnection(getUser(), token);
+    }
+}
