@@ -48,7 +48,7 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
 /// parallel, and the suites of each list run in order.
 pub const CLIENT_PARTS: [&[&str]; 2] = [
     &["psql", "catalogs", "drivers", "failover", "pgbench", "recycle", "applications-quick"],
-    &["orms", "deploy", "console", "consumers"],
+    &["orms", "deploy", "console", "consumers", "tokens"],
 ];
 
 /// The test suites of the `tests/run` script that no tier lists. `dumps` runs as part of `orms`.

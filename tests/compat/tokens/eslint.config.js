@@ -1,0 +1,5 @@
+'use strict';
+
+const globals = { console: 'readonly', process: 'readonly' };
+
+module.exports = [require('@eslint/js').configs.recommended, { languageOptions: { sourceType: 'commonjs', globals } }];
