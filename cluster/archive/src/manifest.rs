@@ -159,10 +159,9 @@ impl Manifest {
         self.shape.version.has(Feature::JournalHeads)
     }
 
-    /// Whether the archive has a key ring if it is encrypted. That needs cluster version 4, like the
-    /// newest format of the archived rows.
+    /// Whether the archive has a key ring if it is encrypted.
     pub(crate) fn has_key_ring(&self) -> bool {
-        self.shape.version.has(Feature::LargeValues)
+        self.shape.version.has(Feature::ArchiveKeyRing)
     }
 
     /// The archive format version in which this manifest and its edits are written.

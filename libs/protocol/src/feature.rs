@@ -115,6 +115,7 @@ features! {
         MoreVectorTypes: "The types `halfvec` and `sparsevec`.",
         QuantizedVectorIndexes: "Vector indexes store quantized vectors, split their lists, and accept expressions and bit strings.",
         UnpaddedHashKeys: "New hash-partitioned tables ignore the padding of `char(n)` keys.",
+        ArchiveKeyRing: "An encrypted archive has a key ring, and its key can be rotated.",
     }
 }
 

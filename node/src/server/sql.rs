@@ -43,7 +43,11 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     restart::reap_inherited_children();
     let processors = Processors::start(options, &services, status.installed.clone()).await?;
     peers::connect(member, &server.rpc, &services);
-    processors::serve_control_socket(&directory.path, processors.clone())?;
+    processors::serve_control_socket(
+        &directory.path,
+        processors.clone(),
+        server.audit.log.clone(),
+    )?;
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();
     let (access, sessions) = (status.access.clone(), status.sessions.clone());
     let replication = status.replication.clone();

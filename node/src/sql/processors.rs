@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use admin::api::control::{ControlRequest, MAXIMUM_LINE_BYTES, SOCKET, socket_path};
 use admin::api::status::ProcessorEntry;
+use audit::{Class, Event};
 use clap::ValueEnum;
 use exit::{Code, Exit};
 use query_processor::process::Host;
@@ -179,6 +180,7 @@ fn half_of_memory() -> u64 {
 pub fn serve_control_socket(
     data_directory: &Path,
     processors: Arc<Processors>,
+    log: Arc<audit::Log>,
 ) -> Result<(), Exit> {
     let failed = |error: std::io::Error| {
         Exit::failure(format!("{}: {error}", data_directory.join(SOCKET).display()))
@@ -194,14 +196,14 @@ pub fn serve_control_socket(
             let own = rustix::process::geteuid().as_raw();
             let is_allowed = stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid()));
             if is_allowed {
-                runtime::spawn(handle_request(processors.clone(), stream));
+                runtime::spawn(handle_request(processors.clone(), log.clone(), stream));
             }
         }
     });
     Ok(())
 }
 
-async fn handle_request(processors: Arc<Processors>, mut stream: UnixStream) {
+async fn handle_request(processors: Arc<Processors>, log: Arc<audit::Log>, mut stream: UnixStream) {
     let mut line = String::new();
     let reading = async {
         tokio::io::BufReader::new((&mut stream).take(MAXIMUM_LINE_BYTES)).read_line(&mut line).await
@@ -210,7 +212,13 @@ async fn handle_request(processors: Arc<Processors>, mut stream: UnixStream) {
         return;
     }
     let answer = match serde_json::from_str(&line) {
-        Ok(ControlRequest::Upgrade { program }) => processors.upgrade(program).await,
+        Ok(ControlRequest::Upgrade { program }) => {
+            let event = Event::new(Class::Operator, "UPGRADE");
+            log.record(&Event { detail: Some(&program.to_string_lossy()), ..event });
+            processors.upgrade(program).await.inspect_err(|reason| {
+                log.record(&Event { command: "FAILED", detail: Some(reason), ..event });
+            })
+        }
         Err(error) => Err(format!("invalid control request: {error}")),
     };
     let mut answer = serde_json::to_string(&answer).expect("plain data");

@@ -113,7 +113,7 @@ async fn token_logs_in_as_a_mapped_role_and_bad_tokens_are_refused_alike() {
     admin.batch_execute("select pg_reload_conf()").await.expect("reloaded");
     let is_revoked =
         async || (attempt(&server, "bob", &root).await == refused("bob")).then_some(());
-    assert!(poll_async(Duration::from_secs(30), || is_revoked()).await.is_some());
+    assert!(poll_async(Duration::from_secs(30), is_revoked).await.is_some());
 }
 
 #[tokio::test]
