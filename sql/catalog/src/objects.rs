@@ -10,7 +10,7 @@ use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::descriptor::{Routine, UserType, UserTypeKind};
 use crate::facts;
-use crate::names::{qualified, quote_identifier};
+use crate::names::{MAXIMUM_NAME_BYTES, qualified, quote_identifier};
 use crate::pg_catalog::routines::function_schema;
 use crate::pg_catalog::text_search;
 use crate::scope::{format_type, part_oid};
@@ -54,7 +54,11 @@ fn name_parts(text: &str) -> SqlResult<Vec<String>> {
     }
 }
 
-/// The parts of a name, up to one more than the maximum.
+fn truncated(part: &str) -> &str {
+    &part[..part.floor_char_boundary(MAXIMUM_NAME_BYTES)]
+}
+
+/// The parts of a name, up to one more than the maximum. Long ones are truncated, as identifiers are.
 fn first_parts(text: &str) -> Option<Vec<String>> {
     let mut parts = Vec::new();
     let mut rest = text.trim();
@@ -74,7 +78,7 @@ fn first_parts(text: &str) -> Option<Vec<String>> {
                     break position + 1;
                 }
             };
-            parts.push(part);
+            parts.push(truncated(&part).to_owned());
             rest = quoted[end..].trim_start();
         } else {
             let end = rest.find(['.', ' ']).unwrap_or(rest.len());
@@ -82,7 +86,7 @@ fn first_parts(text: &str) -> Option<Vec<String>> {
             if part.is_empty() || part.contains('"') {
                 return None;
             }
-            parts.push(part.to_ascii_lowercase());
+            parts.push(truncated(part).to_ascii_lowercase());
             rest = rest[end..].trim_start();
         }
         if rest.is_empty() || parts.len() > MAXIMUM_NAME_PARTS {

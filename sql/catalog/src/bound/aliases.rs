@@ -9,9 +9,8 @@ use std::collections::{HashMap, HashSet};
 
 use super::lower::Naming;
 use super::tree::{FromItem, Join, Node, ORDINALITY, Range, RangeColumn, Select, Source, Tree};
+use crate::names::MAXIMUM_NAME_BYTES;
 use crate::{AttributeNumber, Catalog};
-
-const MAXIMUM_NAME_BYTES: usize = 63;
 
 /// The current columns of a FROM item, as (number, name). A column that a join or a function result
 /// gained after the tree was bound has number 0.

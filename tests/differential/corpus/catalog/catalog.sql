@@ -37,3 +37,6 @@ select count(*) > 100 from pg_proc;
 select c.relname, n.nspname from pg_class c join pg_namespace n on n.oid = c.relnamespace where pg_table_is_visible(c.oid) and n.nspname = 'diff_catalog' order by 1;
 select objid::regclass, deptype from pg_depend where refobjid = 'k'::regclass and classid = 'pg_class'::regclass and objid::regclass::text not like 'pg_toast%' order by 1;
 select has_table_privilege('k', 'insert'), has_column_privilege('k', 'a', 'update'), has_sequence_privilege('k_id_seq', 'usage'), has_function_privilege('abs(int4)', 'execute'), pg_has_role('pg_monitor', 'member'), has_any_column_privilege('k', 'select');
+create table a_name_that_an_orm_made_from_a_long_table_name_and_a_long_colum (id serial);
+select 'a_name_that_an_orm_made_from_a_long_table_name_and_a_long_column_name'::regclass, to_regclass('"a_name_that_an_orm_made_from_a_long_table_name_and_a_long_column_name"'), has_table_privilege('a_name_that_an_orm_made_from_a_long_table_name_and_a_long_column_name', 'select'), pg_get_serial_sequence('a_name_that_an_orm_made_from_a_long_table_name_and_a_long_column_name', 'id');
+drop table a_name_that_an_orm_made_from_a_long_table_name_and_a_long_colum;
