@@ -45,7 +45,6 @@ impl ShellSession {
             user: user(config),
             database: database(config),
             password: config.get_password(),
-            requires_scram: false,
             parameters: &parameters,
         };
         let (reason, sqlstate) = match Connection::open(transport.stream, &login, usize::MAX).await

@@ -53,7 +53,6 @@ pub async fn connect(
         user,
         database: info.database.as_deref().unwrap_or(user),
         password: info.password.as_deref().map(str::as_bytes),
-        requires_scram: false,
         parameters: &own.chain(parameters.iter().copied()).collect::<Vec<_>>(),
     };
     let (limit, mut failures) = (info.connect_timeout.unwrap_or(CONNECT_TIMEOUT), Vec::new());

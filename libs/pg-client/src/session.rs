@@ -22,8 +22,6 @@ pub struct Login<'a> {
     pub user: &'a str,
     pub database: &'a str,
     pub password: Option<&'a [u8]>,
-    /// Fail unless the server verifies the password with SCRAM.
-    pub requires_scram: bool,
     /// Further startup parameters.
     pub parameters: &'a [(&'a str, &'a str)],
 }
@@ -93,7 +91,6 @@ pub(crate) enum Step {
 pub(crate) struct Handshake {
     user: String,
     password: Option<Vec<u8>>,
-    requires_scram: bool,
     expected: Expected,
     notices: Vec<Diagnostic>,
 }
@@ -108,7 +105,6 @@ impl Handshake {
         let handshake = Handshake {
             user: login.user.to_owned(),
             password: login.password.map(<[u8]>::to_vec),
-            requires_scram: login.requires_scram,
             expected: Expected::Method,
             notices: Vec::new(),
         };
@@ -152,9 +148,6 @@ impl Handshake {
                 self.expected = Expected::Challenge(scram);
                 Ok(Step::Send(reply))
             }
-            (Expected::Method, _) if self.requires_scram => {
-                Err(Error::Protocol("the server did not ask for the password"))
-            }
             (Expected::Method | Expected::Ok, AUTHENTICATION_OK) => {
                 self.expected = Expected::Ready;
                 Ok(Step::Receive)
@@ -194,8 +187,8 @@ mod tests {
 
     const READY: Message = Message::ReadyForQuery(TransactionStatus::Idle);
 
-    fn handshake(password: Option<&[u8]>, requires_scram: bool) -> Handshake {
-        let login = Login { user: "u", password, requires_scram, ..Login::default() };
+    fn handshake(password: Option<&[u8]>) -> Handshake {
+        let login = Login { user: "u", password, ..Login::default() };
         Handshake::start(&login).expect("valid parameters").0
     }
 
@@ -205,29 +198,21 @@ mod tests {
 
     #[test]
     fn handshake_is_done_only_after_authentication_ok() {
-        assert!(handshake(None, false).step(READY).is_err());
-        let mut trusted = handshake(None, false);
+        assert!(handshake(None).step(READY).is_err());
+        let mut trusted = handshake(None);
         assert!(matches!(trusted.step(request(AUTHENTICATION_OK, b"")), Ok(Step::Receive)));
         assert!(matches!(trusted.step(READY), Ok(Step::Done(_))));
     }
 
     #[test]
     fn handshake_reports_a_missing_password() {
-        let step = handshake(None, false).step(request(SASL, b"SCRAM-SHA-256\0\0"));
+        let step = handshake(None).step(request(SASL, b"SCRAM-SHA-256\0\0"));
         assert!(matches!(step, Err(Error::PasswordRequired)));
     }
 
     #[test]
-    fn required_scram_rejects_weaker_methods() {
-        for method in [AUTHENTICATION_OK, CLEARTEXT_PASSWORD, MD5_PASSWORD] {
-            assert!(handshake(Some(b"p"), true).step(request(method, b"salt")).is_err());
-            assert!(handshake(Some(b"p"), false).step(request(method, b"salt")).is_ok());
-        }
-    }
-
-    #[test]
     fn scram_cannot_end_without_the_server_proof() {
-        let mut handshake = handshake(Some(b"p"), false);
+        let mut handshake = handshake(Some(b"p"));
         assert!(matches!(handshake.step(request(SASL, b"SCRAM-SHA-256\0\0")), Ok(Step::Send(_))));
         assert!(handshake.step(request(AUTHENTICATION_OK, b"")).is_err());
     }
