@@ -48,7 +48,7 @@ pub struct Context {
     statement: Arc<Statement>,
     parameters: Arc<[Datum]>,
     pub(crate) exec_parameters: RefCell<Vec<Datum>>,
-    pub(crate) subplans: RefCell<FastMap<usize, SubPlanState>>,
+    pub(crate) subplans: RefCell<FastMap<usize, Box<SubPlanState>>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
     pub(crate) caches: Arc<Caches>,
     pub(crate) cached_catalogs: RefCell<crate::operators::virtual_scan::CachedCatalogs>,

@@ -105,6 +105,7 @@ enum Sets<'a> {
 }
 
 impl<'a> Scope<'a> {
+    #[inline]
     pub(crate) fn of(context: &'a Context) -> Scope<'a> {
         Scope {
             session: context.env(),
@@ -119,6 +120,7 @@ impl<'a> Scope<'a> {
 
     /// Creates a scope without a statement context. It can evaluate only expressions without
     /// subqueries, such as constants, CHECK constraints and filters that run in storage.
+    #[inline]
     pub fn detached(
         session: &'a dyn EvalContext,
         parameters: &'a [Datum],
@@ -177,6 +179,7 @@ impl<'a> Scope<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn with_sets(
         mut self,
         sets: &'a FastMap<usize, Arc<InSet>>,
@@ -194,13 +197,58 @@ pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult
     // errors.
     if let Expr::And(parts) = expression {
         for part in parts {
-            if !matches!(*evaluate_borrowed(part, row, scope)?, Datum::Bool(true)) {
+            if truth(part, row, scope)? != Some(true) {
                 return Ok(false);
             }
         }
         return Ok(true);
     }
-    Ok(matches!(*evaluate_borrowed(expression, row, scope)?, Datum::Bool(true)))
+    Ok(truth(expression, row, scope)? == Some(true))
+}
+
+/// Evaluates a boolean expression, with `None` for NULL. Logic and comparisons create no `Datum`.
+fn truth(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Option<bool>> {
+    if let Expr::Call(call) = expression
+        && let Some(test) = direct::local_test_of(call.function.oid)
+        && let [left, right] = call.arguments.as_slice()
+    {
+        return compared(call, (left, test, right), row, scope);
+    }
+    match expression {
+        Expr::And(parts) => connect(parts, false, row, scope),
+        Expr::Or(parts) => connect(parts, true, row, scope),
+        Expr::Not(operand) => {
+            limits::check();
+            Ok(truth(operand, row, scope)?.map(|value| !value))
+        }
+        other => Ok(match *evaluate_borrowed(other, row, scope)? {
+            Datum::Bool(value) => Some(value),
+            _ => None,
+        }),
+    }
+}
+
+#[inline]
+fn compared(
+    call: &Call,
+    (left, test, right): (&Expr, direct::Test, &Expr),
+    row: &[Datum],
+    scope: &Scope<'_>,
+) -> SqlResult<Option<bool>> {
+    if let Some(left) = integers::operand(left, row, scope.parameters, 0)
+        && let Some(right) = integers::operand(right, row, scope.parameters, 0)
+    {
+        return Ok(Some(test.accepts(left.cmp(&right))));
+    }
+    let left = evaluate_borrowed(left, row, scope)?;
+    let right = evaluate_borrowed(right, row, scope)?;
+    if left.is_null() || right.is_null() {
+        return Ok(None);
+    }
+    match direct::order(&left, &right) {
+        Some(order) => Ok(Some(test.accepts(order))),
+        None => call_test(&call.function, left.into_owned(), right.into_owned(), scope),
+    }
 }
 
 /// Whether an optional condition is true. An absent condition is true.
@@ -209,7 +257,20 @@ pub fn holds(condition: Option<&Expr>, row: &[Datum], scope: &Scope<'_>) -> SqlR
 }
 
 /// As [`evaluate`], without copying columns, constants and invariants.
+#[inline]
 pub fn evaluate_borrowed<'a>(
+    expression: &'a Expr,
+    row: &'a [Datum],
+    scope: &Scope<'a>,
+) -> SqlResult<Cow<'a, Datum>> {
+    match expression {
+        Expr::Column { index, .. } if *index < row.len() => Ok(Cow::Borrowed(&row[*index])),
+        Expr::Constant { value, .. } => Ok(Cow::Borrowed(value)),
+        other => borrow_any(other, row, scope),
+    }
+}
+
+fn borrow_any<'a>(
     expression: &'a Expr,
     row: &'a [Datum],
     scope: &Scope<'a>,
@@ -257,12 +318,11 @@ fn evaluate_invariant<'a>(
 
 #[inline]
 pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
-    if let Expr::Call(call) = expression
-        && let Some(value) = integers::evaluate(call, row, scope.parameters)
-    {
-        return Ok(value);
+    match expression {
+        Expr::Column { index, .. } if *index < row.len() => Ok(row[*index].clone()),
+        Expr::Call(call) => evaluate_call(call, row, scope),
+        other => evaluate_any(other, row, scope),
     }
-    evaluate_any(expression, row, scope)
 }
 
 fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
@@ -277,12 +337,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
         }
         .unwrap_or_default()),
         Expr::Call(call) => evaluate_call(call, row, scope),
-        Expr::And(parts) => connect(parts, false, row, scope),
-        Expr::Or(parts) => connect(parts, true, row, scope),
-        Expr::Not(operand) => Ok(match evaluate(operand, row, scope)? {
-            Datum::Bool(value) => Datum::Bool(!value),
-            _ => Datum::Null,
-        }),
+        Expr::And(_) | Expr::Or(_) | Expr::Not(_) => {
+            Ok(truth(expression, row, scope)?.map_or(Datum::Null, Datum::Bool))
+        }
         Expr::IsNull { operand, negated } => {
             let value = evaluate_borrowed(operand, row, scope)?;
             Ok(Datum::Bool(test_null(&value, *negated)))
@@ -362,12 +419,12 @@ fn is_distinct(
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<bool> {
-    let left = evaluate(left, row, scope)?;
-    let right = evaluate(right, row, scope)?;
+    let left = evaluate_borrowed(left, row, scope)?;
+    let right = evaluate_borrowed(right, row, scope)?;
     Ok(match (left.is_null(), right.is_null()) {
         (true, true) => false,
         (true, false) | (false, true) => true,
-        (false, false) => call_test(equal, left, right, scope)? != Some(true),
+        (false, false) => test_borrowed(equal, &left, &right, scope)? != Some(true),
     })
 }
 
@@ -389,11 +446,11 @@ fn null_if(
     scope: &Scope<'_>,
 ) -> SqlResult<Datum> {
     let left = evaluate(left, row, scope)?;
-    let right = evaluate(right, row, scope)?;
+    let right = evaluate_borrowed(right, row, scope)?;
     if left.is_null() || right.is_null() {
         return Ok(left);
     }
-    let is_same = call_test(equal, left.clone(), right, scope)? == Some(true);
+    let is_same = test_borrowed(equal, &left, &right, scope)? == Some(true);
     Ok(if is_same { Datum::Null } else { left })
 }
 
@@ -417,47 +474,51 @@ fn test_null(value: &Datum, negated: bool) -> bool {
 
 /// Evaluates AND or OR in three-valued logic. `decisive` is the operand value that determines the
 /// result: false for AND, true for OR.
-fn connect(parts: &[Expr], decisive: bool, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
+fn connect(
+    parts: &[Expr],
+    decisive: bool,
+    row: &[Datum],
+    scope: &Scope<'_>,
+) -> SqlResult<Option<bool>> {
+    limits::check();
     let mut unknown = false;
     for part in parts {
-        match *evaluate_borrowed(part, row, scope)? {
-            Datum::Bool(value) if value == decisive => return Ok(Datum::Bool(decisive)),
-            Datum::Bool(_) => {}
-            _ => unknown = true,
+        match truth(part, row, scope)? {
+            Some(value) if value == decisive => return Ok(Some(decisive)),
+            Some(_) => {}
+            None => unknown = true,
         }
     }
-    Ok(if unknown { Datum::Null } else { Datum::Bool(!decisive) })
+    Ok((!unknown).then_some(!decisive))
 }
 
 fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
-    if let ([left, right], Some(test)) =
-        (call.arguments.as_slice(), direct::test_of(call.function.oid))
-    {
-        let left = evaluate_borrowed(left, row, scope)?;
-        let right = evaluate_borrowed(right, row, scope)?;
-        if left.is_null() || right.is_null() {
-            return Ok(Datum::Null);
+    if let Some(value) = integers::evaluate(call, row, scope.parameters) {
+        return Ok(value);
+    }
+    limits::check();
+    let apply = |arguments: &[Datum]| {
+        if std::ptr::eq(&*call.function, &planner::intrinsics::RESOLVE_TID) {
+            return crate::tids::resolve(arguments, scope.context);
         }
-        if let Some(order) = direct::order(&left, &right) {
-            return Ok(Datum::Bool(test.accepts(order)));
+        invoke(&call.function, arguments, &call.argument_types, call.ty.oid, scope.session)
+    };
+    match (call.arguments.as_slice(), direct::local_test_of(call.function.oid)) {
+        ([left, right], Some(test)) => {
+            Ok(compared(call, (left, test, right), row, scope)?.map_or(Datum::Null, Datum::Bool))
         }
-        let arguments = [left.into_owned(), right.into_owned()];
-        return invoke(
-            &call.function,
-            &arguments,
-            &call.argument_types,
-            call.ty.oid,
-            scope.session,
-        );
+        ([only], _) => apply(std::slice::from_ref(&*evaluate_borrowed(only, row, scope)?)),
+        ([left, right], None) => {
+            apply(&[evaluate(left, row, scope)?, evaluate(right, row, scope)?])
+        }
+        (all, _) => {
+            let mut arguments: SmallVec<[Datum; 8]> = SmallVec::with_capacity(all.len());
+            for argument in all {
+                arguments.push(evaluate(argument, row, scope)?);
+            }
+            apply(&arguments)
+        }
     }
-    let mut arguments: SmallVec<[Datum; 8]> = SmallVec::with_capacity(call.arguments.len());
-    for argument in &call.arguments {
-        arguments.push(evaluate(argument, row, scope)?);
-    }
-    if std::ptr::eq(&*call.function, &planner::intrinsics::RESOLVE_TID) {
-        return crate::tids::resolve(&arguments, scope.context);
-    }
-    invoke(&call.function, &arguments, &call.argument_types, call.ty.oid, scope.session)
 }
 
 /// Calls a comparison function with two arguments. Returns `None` if the result is NULL.
@@ -483,7 +544,7 @@ fn test_borrowed(
     right: &Datum,
     scope: &Scope<'_>,
 ) -> SqlResult<Option<bool>> {
-    if let Some(test) = direct::test_of(function.oid)
+    if let Some(test) = direct::local_test_of(function.oid)
         && let Some(order) = direct::order(left, right)
     {
         return Ok(Some(test.accepts(order)));
@@ -554,7 +615,7 @@ fn in_list(
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<Option<bool>> {
-    let value = evaluate(operand, row, scope)?;
+    let value = evaluate_borrowed(operand, row, scope)?;
     if value.is_null() {
         return Ok(if list.is_empty() { Some(false) } else { None });
     }
@@ -563,7 +624,7 @@ fn in_list(
     if equal.oid < oid::FIRST_USER_OID
         && let Some(set) = set_of(list, scope)
     {
-        return Ok(set.find(&normalize(value, expression_type(operand).oid)));
+        return Ok(set.find(&normalize(value.into_owned(), expression_type(operand).oid)));
     }
     let mut unknown = false;
     for item in list.iter() {

@@ -3,8 +3,10 @@
 //! Plans are immutable and shared. A [`Node`] holds only the state of one operator and receives its
 //! plan in every call. Rows are pulled in batches, and a batch is never empty.
 
+mod shortcuts;
+
 use planner::expression::Expr;
-use planner::plan::{HashJoinMode, Operator, Plan};
+use planner::plan::{HashJoinMode, Operator, Plan, StatementKind};
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlError, SqlResult};
 
@@ -21,7 +23,7 @@ use crate::operators::functions::{FunctionScanState, ProjectSetState};
 use crate::operators::hash_join::HashJoinState;
 use crate::operators::index_join::IndexJoinState;
 use crate::operators::kept_join::KeptJoinState;
-use crate::operators::key_filter::KeyFilter;
+use crate::operators::key_filter::JoinFilter;
 use crate::operators::limit::LimitState;
 use crate::operators::lock_rows::LockRowsState;
 use crate::operators::merge_append::MergeAppendState;
@@ -65,6 +67,10 @@ impl BatchSize {
 pub struct Node {
     state: State,
     started: bool,
+    /// The result for the following call of [`Node::next`], if it has been read ahead.
+    peeked: Option<Box<SqlResult<Option<Batch>>>>,
+    /// The filters of hash joins above this node that its operator could not pass on.
+    key_filters: Vec<JoinFilter>,
 }
 
 pub(crate) enum State {
@@ -156,12 +162,20 @@ impl Node {
             | Operator::Delete(_)
             | Operator::Merge(_) => State::Modify(Box::default()),
         };
-        Node { state, started: false }
+        Node { state, started: false, peeked: None, key_filters: Vec::new() }
     }
 
     /// Returns the next batch; `None` at the end and on every later call.
     pub fn next(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         context.check_interrupts()?;
+        if self.peeked.is_some() || !self.key_filters.is_empty() {
+            return self.next_filtered(plan, context);
+        }
+        self.next_unfiltered(plan, context)
+    }
+
+    #[inline]
+    fn next_unfiltered(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         if !context.instrumented {
             return self.advance(plan, context);
         }
@@ -303,7 +317,11 @@ impl Node {
                 state.expect_rows(input, calls, rows)
             }
             (State::NestedLoop(state), Operator::NestedLoop(join)) => state.expect_rows(join, rows),
+            (State::HashJoin(state), Operator::HashJoin(join)) => state.expect_rows(join, rows),
             (State::KeptJoin(state), Operator::HashJoin(join)) => state.expect_rows(join, rows),
+            (State::Materialize(state), Operator::Materialize { input }) => {
+                state.expect_rows(input, rows)
+            }
             (State::IndexJoin(state), Operator::IndexJoin(join)) => state.expect_rows(join, rows),
             (State::Append(state), Operator::Append { inputs, .. }) => {
                 state.expect_rows(inputs, rows)
@@ -363,39 +381,10 @@ impl Node {
         expected
     }
 
-    /// Pushes a hash join's Bloom filter of keys down towards a scan, before the first batch. This
-    /// plan node may then omit rows that fail the filter.
-    pub(crate) fn push_key_filter(&mut self, plan: &Plan, filter: KeyFilter) {
-        limits::check();
-        match (&mut self.state, &plan.operator) {
-            (State::Scan(state), Operator::Scan(_)) => state.add_key_filter(filter),
-            (State::VirtualScan(state), _) => state.add_key_filter(filter),
-            (State::Filter(state), Operator::Filter { input, .. }) => {
-                state.input().push_key_filter(input, filter);
-            }
-            (State::Project(rows), Operator::Project { input, expressions })
-                if !expressions.iter().any(planner::walk::is_volatile) =>
-            {
-                let position = |column: usize| match expressions.get(column) {
-                    Some(Expr::Column { index, .. }) => Some(*index),
-                    _ => None,
-                };
-                if let Some(filter) = filter.through(position) {
-                    rows.node.push_key_filter(input, filter);
-                }
-            }
-            (State::HashJoin(state), Operator::HashJoin(join)) => {
-                state.push_key_filter(join, &filter)
-            }
-            (State::IndexJoin(state), Operator::IndexJoin(join)) => {
-                let width = join.left.columns.len();
-                let is_left = |column: usize| (column < width).then_some(column);
-                if let Some(filter) = filter.through(is_left) {
-                    state.left().push_key_filter(&join.left, filter);
-                }
-            }
-            _ => {}
-        }
+    /// If this node is a `Materialize` that has not spilled, the rows that it has read so far.
+    pub(crate) fn stored_rows(&self) -> Option<&[Row]> {
+        let State::Materialize(state) = &self.state else { return None };
+        state.stored_rows()
     }
 
     /// Converts this node and the nodes below it, down to the scan, into a `Pipeline`. Call it
@@ -412,6 +401,9 @@ impl Node {
         context: &Context,
     ) -> SqlResult<Option<Pipeline>> {
         context.check_interrupts()?;
+        if self.peeked.is_some() {
+            return Ok(None);
+        }
         if matches!(self.state, State::Scan(_)) {
             return Ok(Some(Pipeline::default()));
         }
@@ -487,7 +479,8 @@ impl Node {
     /// values of a correlated subquery, may have new values, so cached rows must be discarded.
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
         limits::check();
-        self.started = false;
+        (self.started, self.peeked) = (false, None);
+        self.key_filters.clear();
         match (&mut self.state, &plan.operator) {
             (State::Scan(state), _) => state.rescan(),
             (State::Project(node), Operator::Project { input, .. }) => node.rescan(input, changed),
@@ -518,6 +511,8 @@ pub(crate) struct Input {
     may_stop: bool,
     /// Whether any expression may be evaluated for a whole batch.
     is_eager: bool,
+    /// Set if subqueries may run for more and more rows at a time, because nobody can tell.
+    ahead: Option<BatchSize>,
     /// The error of a row whose predecessors were returned first.
     error: Option<SqlError>,
 }
@@ -525,7 +520,7 @@ pub(crate) struct Input {
 impl Input {
     pub fn new(plan: &Plan) -> Input {
         let (node, rows) = (Node::new(plan), BatchReader::default());
-        Input { node, rows, may_stop: false, is_eager: false, error: None }
+        Input { node, rows, may_stop: false, is_eager: false, ahead: None, error: None }
     }
 
     pub fn expect_rows(&mut self, plan: &Plan, rows: usize) {
@@ -557,12 +552,21 @@ impl Input {
                     if self.is_eager {
                         return Ok(Some(batch));
                     }
+                    let is_noticed =
+                        |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail);
+                    let statement = context.statement();
+                    let runs_ahead = !may_stop
+                        && statement.kind == StatementKind::Select
+                        && !statement.effects.is_volatile
+                        && statement.routines.is_empty()
+                        && !expressions.iter().any(|expr| planner::walk::any(expr, &is_noticed));
+                    self.ahead = runs_ahead.then(|| self.ahead.unwrap_or(BatchSize::expecting(1)));
                     self.rows = batch.into_iter()
                 }
                 batch => return Ok(batch),
             }
         }
-        Ok(self.rows.next_batch(1))
+        Ok(self.rows.next_batch(self.ahead.as_mut().map_or(1, BatchSize::take)))
     }
 
     /// Keeps the error of a row until the next call of [`Input::next_for`], so that a consumer that
@@ -580,6 +584,11 @@ impl Input {
     #[inline]
     pub fn is_between_batches(&self) -> bool {
         self.rows.is_exhausted()
+    }
+
+    /// Makes `batch` the current batch.
+    pub fn continue_with(&mut self, batch: Batch) {
+        self.rows = batch.into_iter();
     }
 
     /// The rows of the current batch that [`Input::next_row`] has yet to return.
@@ -636,6 +645,7 @@ impl Input {
 
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
         (self.rows, self.may_stop, self.error) = (BatchReader::default(), false, None);
+        self.ahead = None;
         self.node.rescan(plan, changed);
     }
 }

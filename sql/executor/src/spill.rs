@@ -195,6 +195,11 @@ impl RowBuffer {
         Ok(())
     }
 
+    /// All rows, unless some have spilled.
+    pub fn in_memory(&self) -> Option<&[Row]> {
+        (self.writer.is_none() && self.file.is_none()).then_some(&self.memory)
+    }
+
     /// Whether [`RowBuffer::read`] returns all rows that were pushed.
     pub fn is_readable(&self) -> bool {
         self.writer.is_none()

@@ -228,6 +228,8 @@ pub struct SubPlan {
     pub is_volatile: bool,
     /// Whether the subquery's value may be reused for an outer row with identical `parameters`.
     pub is_memoized: bool,
+    /// False if the subquery is known to raise no error, except for an overflow of exact numbers.
+    pub may_fail: bool,
 }
 
 impl SubPlan {
@@ -235,10 +237,14 @@ impl SubPlan {
     /// on the subquery's least and greatest value and on whether it has a NULL. The values are in
     /// the order of `types::compare::compare`.
     pub fn is_decided_by_extremes(&self) -> bool {
+        self.parameters.is_empty() && self.compares_with_extremes()
+    }
+
+    /// As [`SubPlan::is_decided_by_extremes`], for the rows of one run of any subquery.
+    pub fn compares_with_extremes(&self) -> bool {
         let SubPlanKind::Quantified { tests, all, .. } = &self.kind else { return false };
         let [test] = tests.as_slice() else { return false };
-        self.parameters.is_empty()
-            && !self.is_volatile
+        !self.is_volatile
             && Family::of_operator(test).is_some_and(Family::is_plainly_ordered)
             && match operator_name(test.oid) {
                 Some("<" | "<=" | ">" | ">=") => true,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use catalog::{AttributeNumber, Relation};
 use syntax::ast::{LockStrength, LockWait};
-use types::{Oid, SqlType};
+use types::{Datum, Oid, SqlType};
 
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::partitions::Level;
@@ -333,6 +333,15 @@ pub struct Limit {
     pub limit: Option<Expr>,
     pub offset: Option<Expr>,
     pub with_ties: Option<Vec<SortKey>>,
+}
+
+impl Limit {
+    /// Whether this is `LIMIT 1` without an offset or ties.
+    pub fn is_first_row(&self) -> bool {
+        matches!(self.limit, Some(Expr::Constant { value: Datum::Int8(1), .. }))
+            && self.offset.is_none()
+            && self.with_ties.is_none()
+    }
 }
 
 #[derive(Clone)]

@@ -19,6 +19,7 @@ pub(crate) enum Test {
 }
 
 impl Test {
+    #[inline]
     pub(crate) fn accepts(self, order: Ordering) -> bool {
         match self {
             Test::Equal => order == Ordering::Equal,
@@ -29,11 +30,35 @@ impl Test {
             Test::GreaterOrEqual => order != Ordering::Less,
         }
     }
+
+    /// The test that accepts exactly the orders that this one rejects.
+    pub(crate) fn negated(self) -> Test {
+        match self {
+            Test::Equal => Test::NotEqual,
+            Test::NotEqual => Test::Equal,
+            Test::Less => Test::GreaterOrEqual,
+            Test::LessOrEqual => Test::Greater,
+            Test::Greater => Test::LessOrEqual,
+            Test::GreaterOrEqual => Test::Less,
+        }
+    }
+
+    /// The same test with its operands exchanged.
+    pub(crate) fn swapped(self) -> Test {
+        match self {
+            Test::Equal | Test::NotEqual => self,
+            Test::Less => Test::Greater,
+            Test::LessOrEqual => Test::GreaterOrEqual,
+            Test::Greater => Test::Less,
+            Test::GreaterOrEqual => Test::LessOrEqual,
+        }
+    }
 }
 
 /// Maps a function OID to the comparison that the function performs. It knows `=`, `<>`, `<`, `<=`,
 /// `>` and `>=` for int4, int8, numeric and date. For boolean and uuid it knows only `=` and `<>`,
 /// and also for text, where these do not depend on the collation.
+#[inline]
 pub(crate) fn test_of(function: Oid) -> Option<Test> {
     Some(match function {
         65 | 467 | 1718 | 1086 | 67 | 60 | 2956 => Test::Equal,
@@ -46,7 +71,21 @@ pub(crate) fn test_of(function: Oid) -> Option<Test> {
     })
 }
 
+/// As [`test_of`], for a comparison that is not sent to another node. It also knows the order of text by
+/// its bytes.
+#[inline]
+pub(crate) fn local_test_of(function: Oid) -> Option<Test> {
+    match function {
+        740 => Some(Test::Less),
+        741 => Some(Test::LessOrEqual),
+        742 => Some(Test::Greater),
+        743 => Some(Test::GreaterOrEqual),
+        other => test_of(other),
+    }
+}
+
 /// Compares two values; `None` if the fast path does not support their types.
+#[inline]
 pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
     match (left, right) {
         (Datum::Int4(left), Datum::Int4(right)) | (Datum::Date(left), Datum::Date(right)) => {
@@ -68,7 +107,7 @@ mod tests {
 
     use super::*;
 
-    /// The fast path returns the same result as the function's body, for every OID in [`test_of`].
+    /// The fast path returns the same result as the function's body, for every OID in [`local_test_of`].
     #[test]
     fn comparison_fast_path_matches_builtin_functions() {
         let session = NoSession::default();
@@ -86,7 +125,7 @@ mod tests {
         };
         let mut checked = 0;
         for function in functions::tables::all_functions() {
-            let Some(test) = test_of(function.oid) else {
+            let Some(test) = local_test_of(function.oid) else {
                 continue;
             };
             let FunctionBody::Scalar(body) = function.body else {
@@ -106,6 +145,6 @@ mod tests {
             }
             checked += 1;
         }
-        assert_eq!(checked, 30);
+        assert_eq!(checked, 34);
     }
 }

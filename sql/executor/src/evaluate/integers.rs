@@ -10,6 +10,9 @@ use types::{Datum, Oid};
 /// The maximum depth of an expression for the integer fast path. The limit bounds the stack use,
 /// and the work that is repeated if the fast path has to give up.
 const DEPTH_MAX: u32 = 6;
+/// The `pg_proc` OIDs of `abs(integer)` and `length(text)`.
+const INT4_ABS: Oid = 1397;
+const TEXT_LENGTH: Oid = 1317;
 
 #[derive(Clone, Copy)]
 enum Operation {
@@ -51,24 +54,53 @@ pub fn evaluate_integer(expression: &Expr, parameters: &[Datum]) -> Option<i64> 
 
 fn result(call: &Call, row: &[Datum], parameters: &[Datum], depth: u32) -> Option<i64> {
     let (operation, is_wide) = operation_of(call.function.oid)?;
-    let operand = |expression: &Expr| {
-        let value = match expression {
-            Expr::Constant { value, .. } => value,
-            Expr::Column { index, .. } => row.get(*index)?,
-            Expr::Parameter { number, .. } => parameters.get(*number)?,
-            Expr::Call(call) if depth < DEPTH_MAX => {
-                return result(call, row, parameters, depth + 1);
-            }
-            _ => return None,
-        };
-        match *value {
-            Datum::Int4(value) => Some(i64::from(value)),
-            Datum::Int8(value) => Some(value),
-            _ => None,
-        }
-    };
     let [left, right] = call.arguments.as_slice() else { return None };
-    apply(operation, is_wide, operand(left)?, operand(right)?)
+    let value = |expression| operand(expression, row, parameters, depth);
+    apply(operation, is_wide, value(left)?, value(right)?)
+}
+
+/// The value of an integer expression to which the fast path applies, at the given `depth` of nesting.
+#[inline]
+pub(super) fn operand(
+    expression: &Expr,
+    row: &[Datum],
+    parameters: &[Datum],
+    depth: u32,
+) -> Option<i64> {
+    let value = match expression {
+        Expr::Constant { value, .. } => value,
+        Expr::Column { index, .. } => row.get(*index)?,
+        Expr::Parameter { number, .. } => parameters.get(*number)?,
+        _ if depth < DEPTH_MAX => return computed(expression, row, parameters, depth + 1),
+        _ => return None,
+    };
+    match *value {
+        Datum::Int4(value) => Some(i64::from(value)),
+        Datum::Int8(value) => Some(value),
+        _ => None,
+    }
+}
+
+fn computed(expression: &Expr, row: &[Datum], parameters: &[Datum], depth: u32) -> Option<i64> {
+    let value = |expression| operand(expression, row, parameters, depth);
+    match expression {
+        Expr::Call(call) => match (call.function.oid, call.arguments.as_slice()) {
+            (INT4_ABS, [only]) => i32::try_from(value(only)?).ok()?.checked_abs().map(i64::from),
+            (TEXT_LENGTH, [Expr::Column { index, .. }]) => match row.get(*index)? {
+                Datum::Text(text) => i64::try_from(text.chars().count()).ok(),
+                _ => None,
+            },
+            _ => result(call, row, parameters, depth),
+        },
+        Expr::Coalesce { arguments, .. } => value(arguments.first()?),
+        Expr::Extreme { greatest, arguments, .. } => {
+            let [first, second] = arguments.as_slice() else { return None };
+            let (first, second) = (value(first)?, value(second)?);
+            Some(if *greatest { first.max(second) } else { first.min(second) })
+        }
+        // The general evaluator computes any other expression.
+        _ => None,
+    }
 }
 
 fn apply(operation: Operation, is_wide: bool, left: i64, right: i64) -> Option<i64> {

@@ -1,19 +1,20 @@
 //! Subqueries in expressions.
 //!
 //! An uncorrelated subquery runs once per statement; under `IN`, `ANY` and `ALL`, its rows are hashed
-//! or reduced to their extremes if the comparison allows it. A correlated subquery runs for each outer row, whose values are passed in
-//! execution parameters, unless a [`Memo`] has its value.
+//! or reduced to their extremes if the comparison allows it, and read only as far as needed. A
+//! correlated subquery runs for each outer row, whose values are passed in execution parameters,
+//! unless a [`Memo`] has its value. While these values stay the same, it is treated as uncorrelated.
 
 use std::sync::{Arc, Mutex};
 
 use encoding::write_datum;
 use planner::expression::{Expr, SubPlan, SubPlanKind};
-use planner::plan::HashJoin;
+use planner::plan::{HashJoin, StatementKind};
 use protocol::threshold::Threshold;
 use types::compare::compare;
 use types::{Array, Datum, Row, SqlError, SqlResult, builtin, sqlstate};
 
-use super::{call_test, evaluate as evaluate_expression};
+use super::{call_test, evaluate as evaluate_expression, test_borrowed};
 use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, normalize};
@@ -26,6 +27,8 @@ use crate::spill::{BufferCursor, RowBuffer};
 
 /// A correlated `IN` subquery is hashed after this many runs in a row with the same outer values.
 const HASHED_AFTER_RUNS: Threshold = Threshold::new(8, 1..=2);
+/// The same, for a subquery that is then read only as far as needed.
+const KEPT_AFTER_RUNS: usize = 2;
 
 /// A subquery that runs for fewer outer rows than one in this many is not prefetched for.
 const ROWS_PER_RUN_MAX: usize = 16;
@@ -37,6 +40,8 @@ pub(crate) struct SubPlanState {
     memo: Option<Memo<Datum>>,
     result: Option<CachedResult>,
     extremes: Option<Extremes>,
+    /// The set of an `IN` subquery that has not been read to its end.
+    partial: Option<Box<PartialSet>>,
     repeats: Repeats,
     /// The outer rows of the last batch, and the runs of the subquery since it arrived.
     batch_rows: usize,
@@ -132,6 +137,80 @@ struct HashedRows {
     with_nulls: RowSet,
 }
 
+/// The hashed rows of an `IN` subquery while it is being read.
+struct PartialSet {
+    rest: Node,
+    keys: RowSetBuilder,
+    with_nulls: RowSetBuilder,
+    is_empty: bool,
+    has_null: bool,
+}
+
+impl PartialSet {
+    fn new(subplan: &SubPlan, context: &Context) -> PartialSet {
+        let (keys, with_nulls) = (RowSetBuilder::new(context), RowSetBuilder::new(context));
+        let rest = Node::new(&subplan.plan);
+        PartialSet { rest, keys, with_nulls, is_empty: true, has_null: false }
+    }
+
+    /// Adds a batch of rows. Returns `false` at the end.
+    fn read(&mut self, subplan: &SubPlan, left: &[Expr], context: &Context) -> SqlResult<bool> {
+        let Some(batch) = self.rest.next(&subplan.plan, context)? else { return Ok(false) };
+        for row in batch {
+            self.is_empty = false;
+            let row = normalize_row(row, left);
+            if !row.iter().any(Datum::is_null) {
+                self.keys.insert(row, context)?;
+                continue;
+            }
+            self.has_null = true;
+            if left.len() > 1 {
+                self.with_nulls.insert(row, context)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads rows until they decide the result for the operand `left`, of one column. Returns `None`
+    /// if all rows have been read.
+    fn search(
+        &mut self,
+        subplan: &SubPlan,
+        (left, all): (&[Expr], bool),
+        row: &[Datum],
+        context: &Context,
+    ) -> SqlResult<Option<Datum>> {
+        if self.is_empty && !self.read(subplan, left, context)? {
+            return Ok(None);
+        }
+        let key = HashKey::new(normalize_row(left_values(subplan, row, context)?, left));
+        if key.has_null() {
+            return Ok(Some(Datum::Null));
+        }
+        while !self.keys.holds(&key) {
+            if !self.read(subplan, left, context)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Datum::Bool(!all)))
+    }
+
+    fn finish(self, context: &Context) -> SqlResult<CachedResult> {
+        let PartialSet { keys, with_nulls, is_empty, has_null, .. } = self;
+        let (keys, with_nulls) = (keys.finish(context)?, with_nulls.finish(context)?);
+        Ok(CachedResult::Set(Arc::new(HashedRows { keys, is_empty, has_null, with_nulls })))
+    }
+}
+
+/// Whether nobody can tell when, and how far, the subquery is read.
+fn may_pause(subplan: &SubPlan, context: &Context) -> bool {
+    let statement = context.statement();
+    !subplan.may_fail
+        && !statement.effects.is_volatile
+        && statement.kind == StatementKind::Select
+        && statement.ctes.iter().all(|cte| !cte.modifies)
+}
+
 /// The key of a subquery's state. One plan can appear in subquery expressions of different kinds, so
 /// it combines the plan's address with the kind.
 fn slot_of(subplan: &SubPlan) -> usize {
@@ -192,7 +271,22 @@ impl SubPlanState {
         row: &[Datum],
         context: &Context,
     ) -> SqlResult<Datum> {
-        if self.extremes.is_none() && !subplan.is_decided_by_extremes() {
+        if let Some(result) = &self.result {
+            return result.value(subplan, row, context);
+        }
+        if let SubPlanKind::Quantified { left, all, hashable: true, .. } = &subplan.kind
+            && left.len() == 1
+            && may_pause(subplan, context)
+        {
+            let mut set =
+                self.partial.take().unwrap_or_else(|| Box::new(PartialSet::new(subplan, context)));
+            if let Some(value) = set.search(subplan, (left, *all), row, context)? {
+                self.partial = Some(set);
+                return Ok(value);
+            }
+            return self.result.insert(set.finish(context)?).value(subplan, row, context);
+        }
+        if self.extremes.is_none() && !subplan.compares_with_extremes() {
             return self
                 .result
                 .insert(compute_cached(subplan, context)?)
@@ -209,8 +303,10 @@ impl SubPlanState {
         row: &[Datum],
         context: &Context,
     ) -> SqlResult<Datum> {
-        if let Some(set) = self.set_for_repeated_values(subplan, context)? {
-            return set.value(subplan, row, context);
+        let is_hashed = matches!(subplan.kind, SubPlanKind::Quantified { hashable: true, .. })
+            && subplan.is_same_for_rows();
+        if is_hashed && self.has_repeated(subplan, HASHED_AFTER_RUNS.get(), context) {
+            return self.run_uncorrelated(subplan, row, context);
         }
         let left = left_values(subplan, row, context)?;
         if subplan.is_memoized {
@@ -218,6 +314,15 @@ impl SubPlanState {
             if let Some(value) = memo.find(&subplan.parameters, &left, context) {
                 return Ok(value);
             }
+        }
+        let is_searched = matches!(&subplan.kind, SubPlanKind::Quantified { hashable, left, .. }
+            if *hashable && left.len() == 1 || subplan.compares_with_extremes());
+        if is_searched
+            && !is_hashed
+            && may_pause(subplan, context)
+            && self.has_repeated(subplan, KEPT_AFTER_RUNS, context)
+        {
+            return self.run_uncorrelated(subplan, row, context);
         }
         self.runs += 1;
         if let Some(node) = &mut self.node {
@@ -231,29 +336,22 @@ impl SubPlanState {
         Ok(value)
     }
 
-    /// Returns the hashed rows of an `IN` subquery whose outer values have stayed the same for a
-    /// while. Such values come from a query further out.
-    fn set_for_repeated_values(
-        &mut self,
-        subplan: &SubPlan,
-        context: &Context,
-    ) -> SqlResult<Option<&CachedResult>> {
-        let is_hashable = matches!(subplan.kind, SubPlanKind::Quantified { hashable: true, .. });
-        if !is_hashable || !subplan.is_memoized || !subplan.is_same_for_rows() {
-            return Ok(None);
+    /// Whether the subquery's outer values have been the same for more than `runs` calls. If they have
+    /// changed, this discards the rows that were kept for the earlier ones.
+    fn has_repeated(&mut self, subplan: &SubPlan, runs: usize, context: &Context) -> bool {
+        if !subplan.is_memoized {
+            return false;
         }
         let mut key = context.env().settings_version().to_le_bytes().to_vec();
         for (slot, _) in &subplan.parameters {
             write_datum(&context.exec_parameters.borrow()[*slot], &mut key);
         }
         if key != self.repeats.key {
-            (self.repeats, self.result) = (Repeats { key, runs: 0 }, None);
+            self.repeats = Repeats { key, runs: 0 };
+            (self.result, self.partial, self.extremes) = (None, None, None);
         }
         self.repeats.runs += 1;
-        if self.result.is_none() && self.repeats.runs > HASHED_AFTER_RUNS.get() {
-            self.result = Some(compute_cached(subplan, context)?);
-        }
-        Ok(self.result.as_ref())
+        self.repeats.runs > runs
     }
 }
 
@@ -349,26 +447,9 @@ fn scalar(row: Row) -> Datum {
 fn compute_cached(subplan: &SubPlan, context: &Context) -> SqlResult<CachedResult> {
     match &subplan.kind {
         SubPlanKind::Quantified { left, hashable: true, .. } => {
-            let (mut keys, mut with_nulls) =
-                (RowSetBuilder::new(context), RowSetBuilder::new(context));
-            let (mut is_empty, mut has_null) = (true, false);
-            let mut node = Node::new(&subplan.plan);
-            while let Some(batch) = node.next(&subplan.plan, context)? {
-                for row in batch {
-                    is_empty = false;
-                    let row = normalize_row(row, left);
-                    if !row.iter().any(Datum::is_null) {
-                        keys.insert(row, context)?;
-                        continue;
-                    }
-                    has_null = true;
-                    if left.len() > 1 {
-                        with_nulls.insert(row, context)?;
-                    }
-                }
-            }
-            let (keys, with_nulls) = (keys.finish(context)?, with_nulls.finish(context)?);
-            Ok(CachedResult::Set(Arc::new(HashedRows { keys, is_empty, has_null, with_nulls })))
+            let mut set = PartialSet::new(subplan, context);
+            while set.read(subplan, left, context)? {}
+            set.finish(context)
         }
         SubPlanKind::Quantified { .. } => {
             Ok(CachedResult::Rows(Arc::new(context.collect(&subplan.plan)?)))
@@ -462,7 +543,11 @@ impl<'a> Quantifier<'a> {
         let decisive = self.all && self.tests.len() > 1;
         let mut result = Some(!decisive);
         for ((left, right), test) in self.left.iter().zip(row).zip(self.tests) {
-            match call_test(test, left.clone(), right.clone(), &scope)? {
+            let holds = match left.is_null() || right.is_null() {
+                true => call_test(test, left.clone(), right.clone(), &scope)?,
+                false => test_borrowed(test, left, right, &scope)?,
+            };
+            match holds {
                 Some(value) if value == decisive => {
                     result = Some(decisive);
                     break;

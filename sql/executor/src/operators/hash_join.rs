@@ -5,7 +5,6 @@
 //! that is still too large is partitioned again by other bits of the hash.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use hashbrown::HashTable;
 use planner::plan::{HashJoin, HashJoinMode, JoinKind};
@@ -16,11 +15,11 @@ use types::{Datum, Row, SqlResult};
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal};
 use crate::evaluate::{Scope, evaluate_borrowed, is_true};
-use crate::inspect::mark_columns;
+use crate::inspect::{is_pure, mark_columns};
 use crate::keys::{BorrowedKeys, borrowed_keys, hash_all, plain_columns, same};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, Input, Node};
-use crate::operators::key_filter::{KEYS_MAX, KeyBloomFilter, KeyFilter};
+use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
+use crate::operators::key_filter::{JoinFilter, KEYS_MAX, KeyBloomFilter};
 use crate::operators::pipeline::{self, Pipeline, ProbeOutput, Step};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 
@@ -30,9 +29,8 @@ const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
 /// The maximum number of left rows that a hash join buffers in order to filter the right (build)
 /// side by their keys.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
-/// A left side with fewer estimated rows may be started before the hash table is built. Its scan then
-/// gets no key filter, and cannot be part of a pipeline.
-const SMALL_LEFT_ROWS: f64 = 10_000.0;
+/// A right side of this estimated cost is also filtered, however few rows it returns.
+const FILTER_BUILD_FROM_COST: f64 = 2_000.0;
 
 pub struct HashJoinState {
     left: Input,
@@ -49,6 +47,7 @@ pub struct HashJoinState {
     right_has_null: bool,
     right_is_empty: bool,
     pending: BatchReader,
+    size: BatchSize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -256,25 +255,17 @@ impl HashJoinState {
             right_has_null: false,
             right_is_empty: true,
             pending: BatchReader::default(),
+            size: BatchSize::default(),
         }
     }
 
-    /// Pushes a parent join's key filter down to the input of this join that produces the filtered
-    /// columns. That input may safely drop a row early, because every joined row made from it would
-    /// fail the same filter.
-    pub fn push_key_filter(&mut self, join: &HashJoin, filter: &KeyFilter) {
-        let width = join.left.columns.len();
-        let keeps_rights = matches!(join.kind, JoinKind::Right | JoinKind::Full);
-        let is_left = |column: usize| (column < width).then_some(column);
-        let is_right = |column: usize| column.checked_sub(width);
-        if let Some(filter) = filter.through(is_left).filter(|_| !keeps_rights) {
-            self.left.node.push_key_filter(&join.left, filter);
-        } else if let Some(filter) = filter
-            .through(is_right)
-            .filter(|_| matches!(join.kind, JoinKind::Inner | JoinKind::Right))
-        {
-            self.right.node.push_key_filter(&join.right, filter);
-        }
+    pub fn expect_rows(&mut self, join: &HashJoin, rows: usize) {
+        self.size = BatchSize::expecting(rows);
+        self.left.node.expect_rows(&join.left, rows);
+    }
+
+    pub fn right(&mut self) -> &mut Node {
+        &mut self.right.node
     }
 
     pub fn left(&mut self) -> &mut Node {
@@ -316,6 +307,14 @@ impl HashJoinState {
                 return Ok(Some(batch));
             }
             match self.phase {
+                // The right side cannot save any work on the left side of these joins.
+                Phase::Build
+                    if matches!(join.kind, JoinKind::Left | JoinKind::Anti)
+                        && !context.statement().effects.is_volatile
+                        && self.left.node.is_empty(&join.left, context)? =>
+                {
+                    self.phase = Phase::Done
+                }
                 Phase::Build => self.build(join, context)?,
                 Phase::Probe => self.probe(join, context)?,
                 Phase::Unmatched(from) => self.unmatched(join, from),
@@ -344,43 +343,51 @@ impl HashJoinState {
         let drops_rights =
             matches!(join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
         let is_catalog = matches!(join.right.operator, planner::plan::Operator::VirtualScan { .. });
-        let is_worthwhile = (right_rows > FILTER_BUILD_FROM_ROWS.get() as f64 || is_catalog)
+        let is_costly = join.right.estimate.total_cost
+            > FILTER_BUILD_FROM_COST.max(join.left.estimate.total_cost * 4.0);
+        let is_large = (right_rows > FILTER_BUILD_FROM_ROWS.get() as f64 || is_catalog)
             && left_rows * 4.0 < right_rows;
-        let Some(columns) =
-            plain_columns(&join.right_keys).filter(|_| drops_rights && is_worthwhile)
-        else {
+        if !drops_rights
+            || !is_large && !is_costly
+            || !JoinFilter::allows(&join.right_keys)
+            || !join.left_keys.iter().all(is_pure)
+        {
             return Ok(());
-        };
+        }
         let scope = context.scope();
         let mut reservation = Reservation::new(context.memory());
-        let hashes = self.buffered.iter().map(|row| left_hash(join, row, &scope));
-        let mut hashes = hashes.collect::<SqlResult<Vec<u64>>>()?;
+        let mut hashes = Vec::new();
         while let Some(row) = self.left.next_row(&join.left, context)? {
             reservation.grow(row_bytes(&row));
-            hashes.push(left_hash(join, &row, &scope)?);
+            let hash = left_hash(join, &row, &scope);
             self.buffered.push_back(row);
+            match hash {
+                // Probing raises this error, unless the right side is empty.
+                Err(error) if is_data_error(&error) => return Ok(()),
+                hash => hashes.push(hash?),
+            }
             if hashes.len() >= BUFFERED_MAX.get() || reservation.should_spill() {
                 return Ok(());
             }
         }
-        let keys = Arc::new(KeyBloomFilter::new(hashes.len(), hashes.into_iter()));
-        self.right.node.push_key_filter(&join.right, KeyFilter { keys, columns });
+        let keys = KeyBloomFilter::new(hashes.len(), hashes.into_iter());
+        let filter = JoinFilter::new(keys, &join.right_keys, context);
+        self.right.node.push_key_filter(&join.right, filter);
         Ok(())
     }
 
     fn build(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         // The right side is not read if there is nothing to join, as long as finding that out is
         // cheap. A subquery in a right key must not run then, because it may fail.
-        let (left, right) = (join.left.estimate, join.right.estimate);
-        let is_left_cheap = left.total_cost < right.total_cost && left.rows < SMALL_LEFT_ROWS;
-        if (is_left_cheap || join.right_keys.iter().any(has_subplan))
-            && !matches!(join.kind, JoinKind::Right | JoinKind::Full)
-        {
-            let Some(first) = self.left.next_row(&join.left, context)? else {
-                self.phase = Phase::Done;
-                return Ok(());
-            };
-            self.buffered.push_back(first);
+        let left = &mut self.left.node;
+        let has_no_rows = match join.kind {
+            JoinKind::Right | JoinKind::Full => false,
+            _ if join.right_keys.iter().any(has_subplan) => left.is_empty(&join.left, context)?,
+            _ => left.is_known_empty(&join.left, join.right.estimate.total_cost, context)?,
+        };
+        if has_no_rows {
+            self.phase = Phase::Done;
+            return Ok(());
         }
         self.filter_build_side(join, context)?;
         let scope = context.scope();
@@ -411,7 +418,7 @@ impl HashJoinState {
                 self.phase = Phase::Done;
                 return Ok(());
             }
-            if let Some(filter) = key_filter(join, &table) {
+            if let Some(filter) = key_filter(join, &table, context) {
                 self.left.node.push_key_filter(&join.left, filter);
             }
             self.table = Some(table);
@@ -509,8 +516,8 @@ impl HashJoinState {
         let scope = context.scope();
         let (mut output, mut left) = (Batch::new(), Row::new());
         let mut candidate = Candidate::new(join);
-        let mut probed = 0usize;
-        while output.len() < BATCH_ROWS.get() {
+        let (mut probed, size) = (0usize, self.size.take());
+        while output.len() < size {
             probed += 1;
             if probed.is_multiple_of(1024) {
                 context.check_interrupts()?;
@@ -531,7 +538,7 @@ impl HashJoinState {
                 break;
             }
             if probed == 1 {
-                let rows = BATCH_ROWS.get().min(1 + self.left.buffered().len());
+                let rows = size.min(1 + self.left.buffered().len());
                 let width = match join.kind {
                     JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => left.len(),
                     _ => left.len() + join.right.columns.len(),
@@ -616,16 +623,18 @@ fn drops_unmatched_lefts(join: &HashJoin) -> bool {
 }
 
 /// Builds a Bloom filter of the right side's join keys, with which left rows can be rejected early.
-/// This is possible only if the join drops unmatched left rows and the left keys are plain columns.
-fn key_filter(join: &HashJoin, table: &Table) -> Option<KeyFilter> {
-    if !drops_unmatched_lefts(join) || table.rows.len() > KEYS_MAX.get() {
+/// This is possible only if the join drops unmatched left rows.
+fn key_filter(join: &HashJoin, table: &Table, context: &Context) -> Option<JoinFilter> {
+    if !drops_unmatched_lefts(join)
+        || table.rows.len() > KEYS_MAX.get()
+        || !JoinFilter::allows(&join.left_keys)
+    {
         return None;
     }
-    let columns = plain_columns(&join.left_keys)?;
     // Right rows with a NULL key enter the filter with the hash 0. That is harmless: at worst, a
     // left key with that hash passes as a false positive.
     let hashes = table.rows.iter().map(|entry| entry.hash);
-    Some(KeyFilter { keys: Arc::new(KeyBloomFilter::new(table.rows.len(), hashes)), columns })
+    Some(JoinFilter::new(KeyBloomFilter::new(table.rows.len(), hashes), &join.left_keys, context))
 }
 
 fn hash_of(keys: &BorrowedKeys<'_>) -> u64 {

@@ -50,6 +50,10 @@ impl KeptJoinState {
         }
     }
 
+    pub fn left(&mut self) -> &mut Node {
+        &mut self.left.node
+    }
+
     pub fn expect_rows(&mut self, join: &HashJoin, rows: usize) {
         (self.expected_rows, self.size) = (Some(rows), BatchSize::expecting(rows));
         self.left.node.expect_rows(&join.left, rows);
@@ -117,6 +121,8 @@ impl KeptJoinState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let returns_pairs = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
+        let needs_match = matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
+            && !context.statement().effects.is_volatile;
         let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
         while output.len() < size {
             steps += 1;
@@ -124,6 +130,9 @@ impl KeptJoinState {
                 context.check_interrupts()?;
             }
             if self.current.is_none() {
+                if needs_match && rows.is_empty() {
+                    break;
+                }
                 self.current = self.next_probe(join, context)?;
             }
             let Some(probe) = &mut self.current else { break };

@@ -116,6 +116,11 @@ impl KeptRows {
         Ok(Some(Cow::Borrowed(&self.entry(found)[join.right_keys.len()..])))
     }
 
+    /// Whether the input has been read to its end, and no search can find a row.
+    pub(super) fn is_empty(&self) -> bool {
+        self.input.is_none() && self.entries.is_empty() && self.file.is_none()
+    }
+
     fn entry(&self, number: usize) -> &[Datum] {
         &self.values[number * self.width..][..self.width]
     }

@@ -1,18 +1,26 @@
-//! A Bloom filter of a hash join's keys, pushed down into a scan.
+//! A Bloom filter of a hash join's keys, pushed down into the join's other input.
 //!
-//! The scan's threads discard rows that cannot match before decoding them. False positives reach
-//! the join, which drops them. There are no false negatives.
+//! The filter passes the joins of that input, so that they do no work for rows that cannot match. If
+//! it reaches a scan, the scan's threads discard such rows before decoding them. False positives
+//! reach the join, which drops them. There are no false negatives.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use encoding::RowView;
+use functions::Volatility;
+use planner::expression::Expr;
 use planner::plan::ScanColumn;
+use planner::walk;
 use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Datum, SqlResult};
 
-use crate::keys::hash_all;
+use crate::batch::Batch;
+use crate::context::Context;
+use crate::inspect::{expression_type, is_pure};
+use crate::keys::{borrowed_keys, hash_all, plain_columns};
+use crate::node::is_data_error;
 use crate::rows::RowCodec;
 
 /// The Bloom filter's size, in bits per key. Each key sets two bits, which gives about one false
@@ -73,6 +81,13 @@ impl KeyBloomFilter {
             || self.passed.load(Ordering::Relaxed) < tested - tested / 4
     }
 
+    /// Tests one key. A key that contains NULL cannot equal any join key.
+    fn passes<'v>(&self, values: impl Iterator<Item = &'v Datum> + Clone) -> bool {
+        let passes = !values.clone().any(Datum::is_null) && self.may_have(hash_all(values));
+        self.count(passes);
+        passes
+    }
+
     fn count(&self, passes: bool) {
         // Stop counting after the first `TRIAL_ROWS` rows, so that the counters cannot overflow.
         if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
@@ -82,8 +97,74 @@ impl KeyBloomFilter {
     }
 }
 
-/// A hash join's Bloom filter as it is pushed down to a plan node below the join. `columns` are the
-/// positions of the join keys in that node's rows.
+/// A hash join's Bloom filter as it is pushed down to a plan node below the join.
+#[derive(Clone)]
+pub struct JoinFilter {
+    keys: Arc<KeyBloomFilter>,
+    /// The join keys, as expressions over that node's rows.
+    values: Vec<Expr>,
+    /// Whether costly work lies between that node and the join.
+    pub saves_work: bool,
+    /// Whether the statement has effects, which must also happen for rows without a match.
+    pub has_effects: bool,
+}
+
+impl JoinFilter {
+    /// Whether the join keys `values` may be computed an additional time, and for more rows.
+    pub fn allows(values: &[Expr]) -> bool {
+        values.iter().all(|key| is_pure(key) && walk::volatility(key) == Volatility::Immutable)
+    }
+
+    pub fn new(keys: KeyBloomFilter, values: &[Expr], context: &Context) -> JoinFilter {
+        let has_effects = context.statement().effects.is_volatile;
+        JoinFilter { keys: Arc::new(keys), values: values.to_vec(), saves_work: false, has_effects }
+    }
+
+    /// Returns this filter for an operator's input, where `source` gives the value of each of the
+    /// operator's output columns. Returns `None` if the input cannot provide one.
+    pub fn through(&self, source: impl Fn(usize, &Expr) -> Option<Expr>) -> Option<JoinFilter> {
+        let (mut filter, mut is_complete) = (self.clone(), true);
+        for value in &mut filter.values {
+            walk::replace(value, &mut |part| {
+                let Expr::Column { index, ty } = part else { return None };
+                let found = source(*index, part).filter(|new| expression_type(new).oid == ty.oid);
+                is_complete &= found.is_some();
+                found
+            });
+        }
+        (is_complete && JoinFilter::allows(&filter.values)).then_some(filter)
+    }
+
+    /// Returns this filter for the input of a join that has the output columns `columns`.
+    pub fn for_side(&self, columns: std::ops::Range<usize>) -> Option<JoinFilter> {
+        let filter = self.through(|index, column| {
+            let ty = expression_type(column);
+            columns.contains(&index).then(|| Expr::Column { index: index - columns.start, ty })
+        })?;
+        Some(JoinFilter { saves_work: true, ..filter })
+    }
+
+    /// The form for a scan, if the keys are plain columns.
+    pub fn for_scan(&self) -> Option<KeyFilter> {
+        Some(KeyFilter { keys: Arc::clone(&self.keys), columns: plain_columns(&self.values)? })
+    }
+
+    /// Drops the rows whose keys are not in the filter.
+    pub fn apply(&self, batch: &mut Batch, context: &Context) -> SqlResult<()> {
+        if !self.keys.is_selective() {
+            return Ok(());
+        }
+        let scope = context.scope();
+        batch.retain(|row| match borrowed_keys(&self.values, row, &scope) {
+            Ok(values) => Ok(self.keys.passes(values.iter().map(|value| &**value))),
+            // The join raises this error if the row gets that far.
+            Err(error) if is_data_error(&error) => Ok(true),
+            Err(error) => Err(error),
+        })
+    }
+}
+
+/// A [`JoinFilter`] in a scan. `columns` are the positions of the join keys in the scan's rows.
 #[derive(Clone)]
 pub struct KeyFilter {
     pub keys: Arc<KeyBloomFilter>,
@@ -91,13 +172,6 @@ pub struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// Returns this filter with its column positions translated by `place`, so that it can be
-    /// applied to an operator's input. Returns `None` if the input lacks one of the columns.
-    pub fn through(&self, place: impl Fn(usize) -> Option<usize>) -> Option<KeyFilter> {
-        let columns = self.columns.iter().map(|&column| place(column)).collect::<Option<_>>()?;
-        Some(KeyFilter { keys: Arc::clone(&self.keys), columns })
-    }
-
     /// Whether a stored row's join key may be in the Bloom filter. `columns` are the scan's output
     /// columns, and `self.columns` holds the positions of the join key among them.
     pub fn passes(
@@ -118,11 +192,7 @@ impl KeyFilter {
                 _ => return Ok(true),
             }
         }
-        // Reject a key that contains NULL, because it cannot equal any join key.
-        let passes =
-            !values.iter().any(Datum::is_null) && self.keys.may_have(hash_all(values.iter()));
-        self.keys.count(passes);
-        Ok(passes)
+        Ok(self.keys.passes(values.iter()))
     }
 }
 

@@ -26,7 +26,7 @@ const ENTRIES_PER_HIT: usize = 16;
 
 /// Whether rows that only save work may stay in memory. They leave half of the statement's budget
 /// to the operators that cannot spill.
-pub(super) fn may_keep(held: &Reservation, context: &Context) -> bool {
+pub(crate) fn may_keep(held: &Reservation, context: &Context) -> bool {
     let memory = context.memory();
     !held.should_spill()
         && (held.bytes() <= MINIMUM_OPERATOR_BYTES || memory.used() <= memory.budget() / 2)
@@ -83,6 +83,11 @@ impl<T: Clone> Memo<T> {
         self.hits += 1;
         self.key.clear();
         Some(found)
+    }
+
+    /// Begins a run that is neither looked up nor recorded.
+    pub fn skip(&mut self) {
+        self.key.clear();
     }
 
     pub fn is_recording(&self) -> bool {

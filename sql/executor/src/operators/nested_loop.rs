@@ -1,19 +1,22 @@
 //! Nested loop joins: the right side runs once per left row.
 
+mod pair_filter;
+mod stored;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use planner::plan::{JoinKind, NestedLoop, Operator};
 use types::{Datum, Row, SqlError, SqlResult};
 
+use self::stored::{Found, StoredSearch};
 use super::memo::Memo;
 use crate::batch::{Batch, BatchReader};
 use crate::context::Context;
 use crate::evaluate::{evaluate, evaluate_borrowed};
-use crate::inspect::mark_columns;
 use crate::lookahead;
 use crate::memory::datum_bytes;
-use crate::node::{BATCH_ROWS, BatchSize, Input, is_data_error};
+use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
 use crate::spill::{BufferCursor, RowBuffer};
 
 pub struct NestedLoopState {
@@ -39,8 +42,8 @@ struct RightSide {
     memo: Option<Memo<Arc<[Row]>>>,
     /// The rows of the current run, while the memo records it.
     recorded: Vec<Row>,
-    /// If the memo holds the matches of left rows, the left columns that decide them.
-    tested_columns: Vec<usize>,
+    /// Set while the rows of a materialized input are searched in place.
+    stored: Option<StoredSearch>,
     /// The memo's rows for the current left row, and how many of them have been read.
     replayed: Option<(Arc<[Row]>, usize)>,
 }
@@ -48,16 +51,26 @@ struct RightSide {
 impl RightSide {
     /// Begins the run for a left row.
     fn start(&mut self, join: &NestedLoop, left: &Row, context: &Context) -> SqlResult<()> {
+        if self.input.node.stored_rows().is_none() {
+            self.stored = None;
+        }
+        if let Some(stored) = &mut self.stored {
+            if std::mem::take(&mut self.is_fresh)
+                && matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
+            {
+                self.input.node.expect_rows(&join.right, 1);
+            }
+            return stored.start(join, left, context);
+        }
         let scope = context.scope();
         for (id, expression) in &join.parameters {
             let value = evaluate(expression, left, &scope)?;
             context.set_exec_parameter(*id, value);
         }
-        if join.is_memoized {
+        if join.is_memoized && !join.parameters.is_empty() {
             let memo = self.memo.get_or_insert_with(|| Memo::new(&join.right, context));
             self.recorded.clear();
-            let tested: Row = self.tested_columns.iter().map(|at| left[*at].clone()).collect();
-            self.replayed = memo.find(&join.parameters, &tested, context).map(|rows| (rows, 0));
+            self.replayed = memo.find(&join.parameters, &[], context).map(|rows| (rows, 0));
             if self.replayed.is_some() {
                 return Ok(());
             }
@@ -120,7 +133,7 @@ impl RightSide {
         let Some(memo) = self.memo.as_mut().filter(|memo| memo.is_recording()) else {
             return Ok(tested);
         };
-        let records_only_matches = join.parameters.is_empty() || join.condition.is_none();
+        let records_only_matches = join.condition.is_none();
         if let Some((row, is_match)) = tested {
             if records_only_matches && !is_match {
                 return Ok(tested);
@@ -141,12 +154,39 @@ impl RightSide {
         Ok(tested)
     }
 
+    /// Joins a left row with the stored right rows until `output` has `size` rows. Returns whether the
+    /// left row is finished.
+    fn join_stored(
+        &mut self,
+        join: &NestedLoop,
+        (left, matched): (&mut Row, &mut bool),
+        (output, size): (&mut Batch, usize),
+        context: &Context,
+    ) -> SqlResult<bool> {
+        while output.len() < size
+            && let Some(stored) = &mut self.stored
+        {
+            match stored.next((join, &mut self.input), left, context)? {
+                Found::Match(at) => {
+                    *matched = true;
+                    if !matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
+                        return Ok(true);
+                    }
+                    output.push_pair(left, &self.input.node.stored_rows().unwrap_or_default()[at]);
+                }
+                Found::End => return Ok(true),
+                Found::Spilled => self.stored = None,
+            }
+        }
+        Ok(false)
+    }
+
     fn rescan(&mut self, join: &NestedLoop, changed: bool) {
         self.input.rescan(&join.right, changed || !join.parameters.is_empty());
         (self.is_fresh, self.has_rows, self.replayed) = (true, None, None);
         // The right side may also read the parameters of an enclosing plan.
         if changed {
-            self.memo = None;
+            (self.memo, self.stored) = (None, StoredSearch::new(join));
         }
     }
 }
@@ -171,15 +211,6 @@ enum Truth {
 
 impl NestedLoopState {
     pub fn new(join: &NestedLoop) -> NestedLoopState {
-        let mut tested_columns = Vec::new();
-        if let Some(condition) = &join.condition
-            && join.is_memoized
-            && join.parameters.is_empty()
-        {
-            let mut is_read = vec![false; join.left.columns.len()];
-            mark_columns(condition, &mut is_read);
-            tested_columns.extend((0..is_read.len()).filter(|at| is_read[*at]));
-        }
         NestedLoopState {
             left: Input::new(&join.left),
             right: RightSide {
@@ -188,7 +219,7 @@ impl NestedLoopState {
                 has_rows: None,
                 memo: None,
                 recorded: Vec::new(),
-                tested_columns,
+                stored: StoredSearch::new(join),
                 replayed: None,
             },
             current: None,
@@ -199,7 +230,18 @@ impl NestedLoopState {
         }
     }
 
+    pub fn left(&mut self) -> &mut Node {
+        &mut self.left.node
+    }
+
+    pub fn right(&mut self) -> &mut Node {
+        &mut self.right.input.node
+    }
+
     pub fn expect_rows(&mut self, join: &NestedLoop, rows: usize) {
+        if self.right.stored.is_some() {
+            self.right.input.node.expect_rows(&join.right, rows);
+        }
         (self.size, self.may_stop) = (BatchSize::expecting(rows), true);
         self.left.node.expect_rows(&join.left, rows);
     }
@@ -217,6 +259,15 @@ impl NestedLoopState {
         }
         if let Some(error) = self.error.take() {
             return Err(error);
+        }
+        // The input that drives the left side may be cheaper to try than the right side.
+        let budget = join.right.estimate.total_cost;
+        if self.right.is_fresh
+            && self.right.stored.is_some()
+            && budget < join.left.estimate.total_cost
+            && self.left.node.is_known_empty(&join.left, budget, context)?
+        {
+            return Ok(None);
         }
         // A LATERAL right side may have side effects, so it normally runs for the next left row only
         // when the caller asks for more. But the operators above can prefetch only for whole batches.
@@ -277,27 +328,31 @@ impl NestedLoopState {
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            let matches = |right: &[Datum]| {
-                if let Some(count) = moved.take() {
-                    left.extend_from_slice(&output.last()[..count]);
-                }
-                let truth = test_pair(join, left, right, context)?;
-                Ok(truth == Truth::True
-                    || truth == Truth::Unknown && join.kind == JoinKind::NullAwareAnti)
-            };
-            let finished = match self.right.next(join, context, matches)? {
-                Some((right, is_match)) => {
-                    *matched |= is_match;
-                    if is_match && matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
-                        moved = Some(left.len());
-                        left.extend_from_slice(right);
-                        output.push_drained(left);
+            let finished = if self.right.stored.is_some() {
+                self.right.join_stored(join, (left, matched), (output, size), context)?
+            } else {
+                let matches = |right: &[Datum]| {
+                    if let Some(count) = moved.take() {
+                        left.extend_from_slice(&output.last()[..count]);
                     }
-                    // A semi- or anti-join needs no more right rows for this left row once one has
-                    // matched.
-                    *matched && !matches!(join.kind, JoinKind::Inner | JoinKind::Left)
+                    let truth = test_pair(join, left, right, context)?;
+                    Ok(truth == Truth::True
+                        || truth == Truth::Unknown && join.kind == JoinKind::NullAwareAnti)
+                };
+                match self.right.next(join, context, matches)? {
+                    Some((right, is_match)) => {
+                        *matched |= is_match;
+                        if is_match && matches!(join.kind, JoinKind::Inner | JoinKind::Left) {
+                            moved = Some(left.len());
+                            left.extend_from_slice(right);
+                            output.push_drained(left);
+                        }
+                        // A semi- or anti-join needs no more right rows for this left row once one
+                        // has matched.
+                        *matched && !matches!(join.kind, JoinKind::Inner | JoinKind::Left)
+                    }
+                    None => true,
                 }
-                None => true,
             };
             if finished && let Some((mut left, matched)) = self.current.take() {
                 match (join.kind, matched) {

@@ -234,9 +234,22 @@ impl Comparison {
             Expr::IsNull { operand, negated } => {
                 let (position, type_oid) = attribute_of(operand, columns, codec)?;
                 (is_sent(type_oid)
-                    || [oid::BYTEA, oid::JSON, oid::JSONB].contains(&type_oid)
+                    || [oid::BOOL, oid::BYTEA, oid::JSON, oid::JSONB].contains(&type_oid)
                     || codec.integer_column(ScanColumn::Attribute(position)).is_some())
                 .then_some(Comparison::IsNull { position, negated: *negated })
+            }
+            Expr::Column { ty, .. } if ty.oid == oid::BOOL => {
+                let (left, right) =
+                    (Operand::of(condition, columns, codec)?, Operand::Value(Datum::Bool(true)));
+                Some(Comparison::Pair { left, test: Test::Equal, right })
+            }
+            Expr::Not(operand) if matches!(**operand, Expr::Column { .. } | Expr::Call(_)) => {
+                let Comparison::Pair { left, test, right } =
+                    Comparison::of(operand, columns, codec)?
+                else {
+                    return None;
+                };
+                Some(Comparison::Pair { left, test: test.negated(), right })
             }
             Expr::Call(call) => {
                 let ([left, right], Some(test)) =
@@ -490,7 +503,9 @@ impl PushedFilter {
         key: &[u8],
     ) -> SqlResult<bool> {
         let program = &*self.program;
-        row.resize(program.columns.len(), Datum::Null);
+        while row.len() < program.columns.len() {
+            row.push(Datum::Null);
+        }
         let mut fill = |column: usize| -> SqlResult<()> {
             row[column] = column_of(program.columns[column], &program.codec, view, key)?;
             Ok(())

@@ -158,6 +158,21 @@ impl MaterializeState {
         }
     }
 
+    pub fn input(&mut self) -> &mut Node {
+        &mut self.input
+    }
+
+    /// The rows that have been read so far, unless some have spilled.
+    pub fn stored_rows(&self) -> Option<&[Row]> {
+        self.buffer.as_ref().map_or(Some(&[]), RowBuffer::in_memory)
+    }
+
+    pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
+        if self.buffer.is_none() {
+            self.input.expect_rows(input, rows);
+        }
+    }
+
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
         self.cursor = BufferCursor::default();
         // A semi-join stops at its first match. The next scan reads the rows so far, and then

@@ -51,6 +51,11 @@ impl RowSetBuilder {
         Ok(())
     }
 
+    /// Whether the key is among the rows that are in memory.
+    pub fn holds(&self, key: &HashKey) -> bool {
+        self.keys.contains(key)
+    }
+
     fn spill(&mut self, context: &Context) -> SqlResult<()> {
         let keyed = |key: HashKey| (vec![Datum::Int8(key.hash.cast_signed())], key.values);
         let mut rows = std::mem::take(&mut self.keys).into_iter().map(keyed).collect();

@@ -166,11 +166,12 @@ impl ScanState {
     }
 
     /// Adds the Bloom filter of a hash join above this scan. The filter is only an optimization:
-    /// rows that fail it may still be returned.
-    pub fn add_key_filter(&mut self, filter: KeyFilter) {
+    /// rows that fail it may still be returned. Returns `false` if it is too late.
+    pub fn add_key_filter(&mut self, filter: KeyFilter) -> bool {
         if !self.started {
             self.key_filters.push(filter);
         }
+        !self.started
     }
 
     fn start(&mut self, scan: &Scan, context: &Context) -> SqlResult<()> {

@@ -128,11 +128,21 @@ impl SetOperationState {
             self.reservation = None;
             if !self.started {
                 self.started = true;
+                let may_skip = kind != SetKind::Union && !context.statement().effects.is_volatile;
+                if may_skip
+                    && kind == SetKind::Intersect
+                    && self.right.is_known_empty(right, left.estimate.total_cost, context)?
+                {
+                    return Ok(None);
+                }
                 let mut table = Table::new(context, 0);
                 while let Some(rows) = self.left.next(left, context)? {
                     for row in rows {
                         table.add(left, row, 0, context)?;
                     }
+                }
+                if may_skip && table.rows.is_empty() && table.overflow.is_none() {
+                    return Ok(None);
                 }
                 while let Some(rows) = self.right.next(right, context)? {
                     for row in rows {

@@ -68,6 +68,7 @@ fn subplan(kind: SubPlanKind, plan: Plan, parameters: Vec<(usize, Expr)>) -> Exp
         ty: INT4,
         is_volatile: false,
         is_memoized: true,
+        may_fail: false,
     }))
 }
 

@@ -48,7 +48,15 @@ pub(super) fn make_subplan(
         bound.outputs.iter().map(|output| output.id).collect(),
         first_row_only,
     ));
-    Expr::SubPlan(Box::new(SubPlan { kind, plan, parameters, ty, is_volatile, is_memoized: false }))
+    Expr::SubPlan(Box::new(SubPlan {
+        kind,
+        plan,
+        parameters,
+        ty,
+        is_volatile,
+        is_memoized: false,
+        may_fail: true,
+    }))
 }
 
 /// Binds a single-row subquery as a record. Also returns the types of its fields.

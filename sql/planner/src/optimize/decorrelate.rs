@@ -12,7 +12,7 @@
 
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, may_fail};
+use super::failures::{is_recoverable, may_fail, may_fail_to_accumulate};
 use super::postpone;
 use super::push::substituted;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -222,17 +222,6 @@ fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()>
         groups.failed = Some(columns.add("failed", SqlType::new(oid::BOOL)));
     }
     (!fails || recovers).then_some(())
-}
-
-/// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
-/// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
-fn may_fail_to_accumulate(call: &Aggregate) -> bool {
-    let is_exact = |ty: &types::Oid| Family::of(*ty) == Family::Integer || *ty == oid::NUMERIC;
-    match &*call.function.name {
-        "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => false,
-        "array_agg" => *call.function.arguments == [oid::ANYARRAY],
-        _ => !call.function.arguments.iter().all(is_exact),
-    }
 }
 
 /// Rewrites an equality so that both operands belong to one type family, that is, they can be

@@ -5,6 +5,8 @@
 //! join. This applies only to equalities within one type family (types that compare without
 //! conversion), because other equalities are not transitive.
 
+use super::failures::may_fail_without_overflow;
+use super::fold::equality;
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::Expr;
@@ -12,6 +14,9 @@ use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
+
+/// Only this many conditions of a join are compared with each other.
+const COMPARED_MAX: usize = 8;
 
 /// Replaces join conditions with filters on the join input `side`. An equality `a = b` in `on` is
 /// replaced if `b` is a column of `side`, `a` is not, and `known(a)` returns a condition `a =
@@ -46,6 +51,34 @@ pub fn transfer(
         }
         false
     });
+}
+
+/// Replaces `b = x` with `a = b` among the conditions of an inner join, if they also have `a = x`, and
+/// `is_filter` accepts `a = b` as a condition on one side.
+pub fn within_sides(on: &mut [Expr], is_filter: &dyn Fn(&Expr) -> bool) {
+    let derive = |first: &Expr, second: &Expr| {
+        let (Expr::Call(one), Expr::Call(other)) = (first, second) else { return None };
+        let (a, Comparison::Equal, x) =
+            comparison(first).filter(|_| one.function == other.function)?
+        else {
+            return None;
+        };
+        let (b, _, y) = comparison(second)?;
+        let operands = [(a, x, b, y), (a, x, y, b), (x, a, b, y), (x, a, y, b)];
+        let (a, _, b, _) = operands.into_iter().find(|(_, x, _, y)| walk::same(x, y))?;
+        let is_plain = Family::of_operator(&one.function)?.is_plainly_ordered()
+            && one.function.arguments[0] == one.function.arguments[1];
+        let equality = Expr::Call(Box::new(equality(&one.function, a.clone(), b.clone())));
+        let is_safe =
+            !walk::has_subplan(&equality) && !may_fail_without_overflow(&equality, &|_| true);
+        (is_plain && is_safe && !is_filter(first) && !is_filter(second) && is_filter(&equality))
+            .then_some(equality)
+    };
+    for place in 1..on.len().min(COMPARED_MAX) {
+        if let Some(equality) = on[..place].iter().find_map(|first| derive(first, &on[place])) {
+            on[place] = equality;
+        }
+    }
 }
 
 fn column_in(operand: &Expr) -> Option<&Expr> {

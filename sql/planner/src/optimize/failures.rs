@@ -8,8 +8,9 @@ use types::{Datum, oid};
 
 use super::selectivity::Comparison;
 use crate::explain::deparse::operator_name;
-use crate::expression::{Call, Cast, Expr, SubPlanKind};
-use crate::logical::ColumnId;
+use crate::expression::{Aggregate, Call, Cast, Expr, SubPlan, SubPlanKind};
+use crate::families::Family;
+use crate::logical::{ColumnId, Logical};
 use crate::walk;
 
 /// Whether the expression can raise an error that depends on the value of a column for which `of`
@@ -18,19 +19,91 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
-/// As [`may_fail_for`], but ignores the overflow of `+`, `-`, `*`, `abs` and `round` of exact numbers.
+/// As [`may_fail_for`], but ignores the overflow of exact numbers.
 pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    let is_exact =
-        |ty: &types::Oid| matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC);
-    let only_overflows = |part: &Expr| {
-        matches!(part, Expr::Call(call) if is_builtin(&call.function)
-            && (matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
-                || matches!(&*call.function.name, "abs" | "round"))
-            && call.function.arguments.iter().all(is_exact))
-    };
     walk::any(expr, &|part| {
         !is_total(part) && !only_overflows(part) && !walk::all_columns(part, &|id| !of(id))
     })
+}
+
+/// Whether this expression node can fail only by an overflow: `+`, `-`, `*`, `abs` and `round` of exact
+/// numbers, a cast between integers, or a subquery without other fallible parts.
+fn only_overflows(part: &Expr) -> bool {
+    let is_integer = |ty: types::Oid| Family::of(ty) == Family::Integer;
+    matches!(part, Expr::Call(call) if is_builtin(&call.function)
+        && (matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
+            || matches!(&*call.function.name, "abs" | "round"))
+        && call.function.arguments.iter().all(is_exact))
+        || matches!(part, Expr::Cast(cast)
+            if is_integer(cast.ty.oid) && is_integer(walk::type_of(&cast.operand).oid))
+        || matches!(part, Expr::SubPlan(plan) if !plan.may_fail)
+}
+
+fn is_exact(ty: &types::Oid) -> bool {
+    matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC)
+}
+
+/// Computes [`SubPlan::may_fail`] for the subquery `input`.
+pub fn subquery_may_fail(plan: &SubPlan, input: &mut Logical) -> bool {
+    fn has_one_row(node: &Logical) -> bool {
+        match node {
+            Logical::Project { input, .. } | Logical::Filter { input, .. } => has_one_row(input),
+            other => {
+                matches!(other, Logical::Aggregate(all) if all.keys.is_empty() && all.sets.len() == 1)
+            }
+        }
+    }
+    let is_safe_kind = match &plan.kind {
+        SubPlanKind::Exists => true,
+        SubPlanKind::Quantified { tests, .. } => tests.iter().all(|test| is_comparison(test)),
+        SubPlanKind::Scalar => has_one_row(input),
+        SubPlanKind::Array { .. } => false,
+    };
+    !is_safe_kind || plan.is_volatile || tree_may_fail(input)
+}
+
+/// Whether computing the tree, for any outer values, can raise an error other than an overflow.
+pub fn tree_may_fail(node: &mut Logical) -> bool {
+    let is_count = |count: &Expr| matches!(count, Expr::Constant { value: Datum::Int8(0..), .. });
+    let mut fails = match &*node {
+        Logical::Values { .. }
+        | Logical::Table(_)
+        | Logical::Join(_)
+        | Logical::Filter { .. }
+        | Logical::Barrier { .. }
+        | Logical::Project { .. }
+        | Logical::Distinct { .. }
+        | Logical::DistinctOn { .. }
+        | Logical::Sort { .. }
+        | Logical::SetOperation(_) => false,
+        Logical::Aggregate(groups) => groups.aggregates.iter().any(|(_, call)| {
+            !is_builtin(&call.function) || !call.direct.is_empty() || may_fail_to_accumulate(call)
+        }),
+        Logical::Limit(limit) => !limit.limit.iter().chain(&limit.offset).all(is_count),
+        Logical::Function { .. }
+        | Logical::Cte { .. }
+        | Logical::WorkingTable { .. }
+        | Logical::ProjectSet { .. }
+        | Logical::Window { .. }
+        | Logical::Recursive(_)
+        | Logical::Lock { .. } => true,
+    };
+    let is_fallible = |part: &Expr| match part {
+        Expr::SubPlan(plan) => plan.may_fail,
+        other => !is_total(other) && !only_overflows(other),
+    };
+    node.expressions_mut(&mut |expr| fails = fails || walk::any(expr, &is_fallible));
+    fails || node.inputs_mut().into_iter().any(tree_may_fail)
+}
+
+/// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
+/// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
+pub fn may_fail_to_accumulate(call: &Aggregate) -> bool {
+    match &*call.function.name {
+        "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => false,
+        "array_agg" => *call.function.arguments == [oid::ANYARRAY],
+        _ => !call.function.arguments.iter().all(is_exact),
+    }
 }
 
 /// Whether the expression can fail for some rows and not for others.

@@ -183,12 +183,13 @@ impl Planner<'_> {
         let references = std::mem::take(&mut self.outer_references);
         let evaluations = std::mem::replace(&mut self.evaluations, UNKNOWN_EVALUATIONS);
         let runs = self.runs;
+        let is_set = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
         let planned = if is_correlated {
             let times = if is_same_for_rows { 1.0 } else { evaluations };
-            self.repeating(times, |planner| planner.plan_tree(input, &need))?
+            self.repeating(times, |planner| planner.plan_rows(input, &need, is_set))?
         } else {
             self.runs = 1.0;
-            self.plan_tree(input, &need)?
+            self.plan_rows(input, &need, is_set)?
         };
         let planned = self.project_to(planned, columns)?.plan;
         (self.outer_references, self.evaluations, self.runs) = (references, evaluations, runs);

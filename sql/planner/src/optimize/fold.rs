@@ -11,7 +11,7 @@ use crate::walk::{
     children_mut, has_subplan, is_constant, is_volatile, replace, same_datum, type_of,
 };
 
-fn boolean(value: Option<bool>) -> Expr {
+pub(super) fn boolean(value: Option<bool>) -> Expr {
     Expr::Constant { value: value.map_or(Datum::Null, Datum::Bool), ty: SqlType::new(oid::BOOL) }
 }
 
@@ -87,6 +87,12 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         Expr::NullIf { left, ty, .. } if is_null(left) => {
             Some(Expr::Constant { value: Datum::Null, ty: *ty })
         }
+        Expr::NullIf { left, right, equal, ty } => match fold_equality(left, right, equal, context)
+        {
+            Some(Some(true)) => Some(Expr::Constant { value: Datum::Null, ty: *ty }),
+            _ => None,
+        },
+        Expr::Extreme { greatest, arguments, ty } => fold_extreme(*greatest, arguments, *ty),
         Expr::Array { elements, element, nested: false } if elements.iter().all(is_constant) => {
             let ty =
                 type_of(&Expr::Array { elements: Vec::new(), element: *element, nested: false });
@@ -114,7 +120,7 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
     compare_as_dates(expr);
 }
 
-fn is_null(expr: &Expr) -> bool {
+pub(super) fn is_null(expr: &Expr) -> bool {
     matches!(expr, Expr::Constant { value: Datum::Null, .. })
 }
 
@@ -180,6 +186,17 @@ fn fold_distinct(
     fold_equality(left, right, equal, context)?.map(|is_equal| !is_equal)
 }
 
+/// The value of GREATEST or LEAST of integer constants.
+fn fold_extreme(greatest: bool, arguments: &[Expr], ty: SqlType) -> Option<Expr> {
+    let number = |argument: &Expr| match argument {
+        Expr::Constant { value: Datum::Int4(number), .. } => Some(*number),
+        _ => None,
+    };
+    let numbers = arguments.iter().map(number).collect::<Option<Vec<i32>>>()?.into_iter();
+    let number = if greatest { numbers.max() } else { numbers.min() }?;
+    Some(Expr::Constant { value: Datum::Int4(number), ty })
+}
+
 fn fold_call(call: &Call, context: &dyn EvalContext) -> Option<Expr> {
     let all_constant = call.arguments.iter().all(is_constant);
     let strict_null = call.function.strict
@@ -240,7 +257,9 @@ fn fold_cast(cast: &Cast, context: &dyn EvalContext) -> Option<Expr> {
 /// use. `body` holds the two comparisons, and refers to `value` through the parameter `slot`.
 fn between(slot: ExecParameter, value: &Expr, body: &Expr) -> Option<Expr> {
     let (Expr::And(sides) | Expr::Or(sides)) = body else { return None };
-    let is_comparison = |side: &Expr| matches!(side, Expr::Call(call) if call.arguments.len() == 2);
+    let is_comparison = |side: &Expr| {
+        is_null(side) || matches!(side, Expr::Call(call) if call.arguments.len() == 2)
+    };
     if sides.len() != 2
         || !sides.iter().all(is_comparison)
         || is_volatile(value)
@@ -294,7 +313,7 @@ fn compare_as_dates(expr: &mut Expr) {
 /// Simplifies an AND or OR. Flattens nested operations of the same kind, and drops TRUE from an AND
 /// and FALSE from an OR. An AND that contains FALSE becomes FALSE, and an OR that contains TRUE
 /// becomes TRUE.
-fn logic(terms: &mut Vec<Expr>, is_and: bool) -> Option<Expr> {
+pub(super) fn logic(terms: &mut Vec<Expr>, is_and: bool) -> Option<Expr> {
     let nested = |term: &Expr| match term {
         Expr::And(_) => is_and,
         Expr::Or(_) => !is_and,

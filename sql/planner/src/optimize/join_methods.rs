@@ -7,7 +7,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
-use super::failures::ordered_conjunction;
+use super::failures::{may_fail_without_overflow, ordered_conjunction};
 use super::index_joins::{Search, index_join, lookup};
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
 use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, search_cost, size};
@@ -28,6 +28,19 @@ use crate::{families, walk};
 /// An outer join, a semi- or anti-join, or a join with further conditions hashes its left side only
 /// if the right side has at least this many rows. A smaller join keeps its left order.
 const SWAPPED_FROM_ROWS: Threshold = Threshold::new(5_000, 1..=16);
+
+/// A join that multiplies its rows by this factor sorts its left side, if only the first rows in the
+/// order of that side are wanted.
+pub(super) const SORTED_FROM_GROWTH: f64 = 4.0;
+/// A join that needs at most this many left rows reads its right side only as far as they need, unless
+/// that side has more than `LAZY_RIGHT_ROWS_MAX` rows.
+const LAZY_LEFT_ROWS_MAX: f64 = 16.0;
+const LAZY_RIGHT_ROWS_MAX: f64 = 100_000.0;
+
+/// The cost of a pair of rows in a nested loop that only compares operands of each side, which it has
+/// computed before. That holds for a right side of at most `COMPARED_ROWS_MAX` rows.
+const COMPARED_PAIR_COST: f64 = 0.003;
+const COMPARED_ROWS_MAX: f64 = 50_000.0;
 
 /// A join whose left input has been planned, but whose algorithm has not been chosen yet.
 struct Pair {
@@ -54,7 +67,8 @@ struct Pair {
     /// `left_goal` left rows. This is the case if the parent node wants its first rows in that
     /// order.
     keeps_order: bool,
-    /// Whether `keeps_order` holds, and the right side is the same throughout the statement.
+    /// Whether the join needs only some left rows, in their order or very few, and the right side is the
+    /// same throughout the statement.
     may_hash_in_order: bool,
 }
 
@@ -172,9 +186,12 @@ impl Pair {
             left_need.limit = need.limit;
             left_need.keep_order_while(|key| is_key_of(key, &left, [&right].into_iter()));
         }
+        let (mut right_rows, mut growth) = (0.0, 0.0);
         let left_goal = left_need.limit.map(|limit| {
             let sides = (size(planner, &left).0, size(planner, &right).0);
-            limit * sides.0 / join_order::joined_rows(planner, kind, (&right, &on), sides)
+            let joined = join_order::joined_rows(planner, kind, (&right, &on), sides);
+            (right_rows, growth) = (sides.1, joined / sides.0);
+            limit * sides.0 / joined
         });
         left_need.limit = left_goal.map(|goal| goal.max(1.0));
         let right_need = side_need(&both, &right);
@@ -189,12 +206,23 @@ impl Pair {
             true => Conditions { keys: Vec::new(), residual: on.clone() },
             false => split_conditions(planner, &on, &left, &right),
         };
-        let left = planner.plan(left, &left_need)?;
+        let mut left = planner.plan(left, &left_need)?;
+        // Without keys, each left row is tested against all right rows.
+        let is_looping = keys.is_empty() && search.is_none() && !yields_left_only(kind);
+        // The estimate for a search by a range is too uncertain.
+        let searches_range = keys.is_empty() && search.is_some();
+        if !is_reference
+            && !searches_range
+            && (if is_looping { right_rows } else { growth }) >= SORTED_FROM_GROWTH
+        {
+            left = sorted_for_goal(planner, left, &left_need)?;
+        }
         let left_goal = left_goal.filter(|goal| {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
         });
         let keeps_order = left_goal.is_some() && !need.order.is_empty();
-        let may_hash_in_order = keeps_order
+        let may_hash_in_order = (keeps_order
+            || left_goal.is_some_and(|goal| goal <= LAZY_LEFT_ROWS_MAX))
             && !is_left_invariant
             && planner.settings.hash_join
             && planner.is_invariant_tree(&mut right);
@@ -246,7 +274,7 @@ impl Pair {
                     && self.on.iter().any(|joining| walk::same(joining, term))
             });
             is_by_equality
-                || by_index < left.total_cost + scan_cost + left.rows * scan_rows * PAIR_COST
+                || by_index < left.total_cost + scan_cost + self.loop_cost(left.rows, scan_rows)
         } else {
             let by_hash = left.total_cost
                 + scan_cost
@@ -282,7 +310,7 @@ impl Pair {
         let need = Need { limit, ..self.right_need.clone() };
         let inner = plan_repeated(planner, keyed.right, &need, runs)?;
         let (right_rows, whole_cost) = size(planner, right);
-        let pairs = runs * right_rows * PAIR_COST;
+        let pairs = self.loop_cost(runs, right_rows);
         let joining = match (self.keys.is_empty(), self.keeps_order) {
             (true, _) => pairs,
             (false, true) => pairs.min(left.total_cost + settings.sort_cost(left.rows)),
@@ -295,6 +323,17 @@ impl Pair {
             let rows = join_order::joined_rows(planner, self.kind, (right, &self.on), sides);
             KeyedPlan { inner: Inner { parameters: keyed.parameters, ..inner }, on: keyed.on, rows }
         }))
+    }
+
+    /// The cost of testing all pairs of rows in a nested loop.
+    fn loop_cost(&self, left_rows: f64, right_rows: f64) -> f64 {
+        let is_comparison = |term: &Expr| comparison(term).is_some() && !walk::has_subplan(term);
+        let later_pair = match right_rows <= COMPARED_ROWS_MAX && self.on.iter().all(is_comparison)
+        {
+            true => COMPARED_PAIR_COST,
+            false => PAIR_COST,
+        };
+        right_rows * (left_rows.min(2.0) * PAIR_COST + (left_rows - 2.0).max(0.0) * later_pair)
     }
 
     /// The estimated number of runs of a right side that runs once per left row.
@@ -320,7 +359,15 @@ impl Pair {
             && index_joinable(self.kind)
             && right.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64
             && self.allows_kept_table()
-            && self.is_sooner_in_order(planner, right, rows, 2.0 * planner.settings.cpu_row)
+            && match self.keeps_order {
+                true => {
+                    self.is_sooner_in_order(planner, right, rows, 2.0 * planner.settings.cpu_row)
+                }
+                false => {
+                    let rows = SWAPPED_FROM_ROWS.get() as f64..=LAZY_RIGHT_ROWS_MAX;
+                    rows.contains(&right.plan.estimate.rows) && self.swapped(right).is_none()
+                }
+            }
     }
 
     /// Whether the join should keep the hash table of its invariant side for all its runs.
@@ -363,7 +410,7 @@ impl Pair {
         let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
         let is_large = right_rows >= SWAPPED_FROM_ROWS.get() as f64
             && right_rows > left_rows * 2.0
-            && self.left_goal.is_none();
+            && (self.left_goal.is_none() || right_rows > left_rows * 10.0);
         // With a further condition, a semi- or anti-join could not stop at a row's first match.
         let has_only_keys = self.residual.is_empty();
         let (is_better, kind, mode) = match self.kind {
@@ -375,7 +422,8 @@ impl Pair {
             JoinKind::Right => (is_large, JoinKind::Left, HashJoinMode::Plain),
             JoinKind::Semi => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightSemi),
             JoinKind::Anti => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightAnti),
-            JoinKind::Full | JoinKind::NullAwareAnti => return None,
+            JoinKind::Full => (is_large, JoinKind::Full, HashJoinMode::Plain),
+            JoinKind::NullAwareAnti => return None,
         };
         is_better.then_some((kind, mode))
     }
@@ -487,6 +535,22 @@ impl Pair {
         };
         Ok(planner.physical(Operator::MergeJoin(Box::new(node)), layout, estimate, order))
     }
+}
+
+/// Sorts the left side of a costly join if the parent wants only the first rows in that order, so that
+/// the other rows are never joined.
+fn sorted_for_goal(planner: &mut Planner<'_>, left: Physical, need: &Need) -> SqlResult<Physical> {
+    let is_computable = |key: &SortKey| {
+        walk::all_columns(&key.expression, &|id| left.layout.contains(&id))
+            && !walk::is_volatile(&key.expression)
+            && !walk::has_subplan(&key.expression)
+            && !may_fail_without_overflow(&key.expression, &|_| true)
+    };
+    let is_worthwhile = need.limit.is_some_and(|goal| goal * 2.0 < left.plan.estimate.rows)
+        && planner.settings.sort
+        && need.order.iter().all(is_computable)
+        && !planner.presorted(&left, &need.order).streams();
+    if is_worthwhile { planner.sorted(left, &need.order) } else { Ok(left) }
 }
 
 fn keeps_right(kind: JoinKind) -> bool {
@@ -633,7 +697,7 @@ pub(super) fn side_need(both: &Need, side: &Logical) -> Need {
     Need::of(&columns)
 }
 
-fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
+pub(super) fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
     on.iter().any(|term| equal_sides(term, left, right).is_some())
 }
 

@@ -1,9 +1,8 @@
-//! Chooses the order of inner joins. For up to twelve inputs it uses dynamic programming over
-//! left-deep orders, and for more inputs a greedy search.
+//! Chooses the order of joins: describes their inputs and conditions for the [`search`].
 //!
-//! Semi- and anti-joins only filter rows, so they may be placed anywhere after the inputs that they
-//! refer to. The search treats the right side of such a join as one more input, which has this
-//! placement rule and shrinks the result.
+//! Semi- and anti-joins only filter rows, and left joins only add columns, so they may be placed
+//! anywhere after the inputs that they refer to. The search treats the right side of such a join as
+//! one more input, which has this placement rule.
 //!
 //! Equated columns form equivalence classes: `a = b AND b = c` allows joining `a` with `c` first,
 //! and makes one equality redundant in the second join. This applies only to equalities within one
@@ -11,6 +10,7 @@
 //! transitive.
 
 mod estimates;
+mod search;
 
 use catalog::IndexKey;
 
@@ -18,10 +18,13 @@ pub use self::estimates::{
     join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
     match_fraction, scan_size, size,
 };
+pub use self::search::{MAXIMUM_BUSHY, Step};
+use self::search::{Search, Start};
 use super::access::{Access, table_size};
 use super::cost::PAGE_BYTES;
 use super::index_shape::{KeyShape, index_shape};
 use super::join_keys::cost_by_keys;
+use super::join_methods::SORTED_FROM_GROWTH;
 use super::nearest::is_key_of;
 use super::physical::{Need, Planner};
 use super::row_goal::first_rows_cost;
@@ -35,8 +38,6 @@ use crate::logical::{ColumnId, Logical, Table};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
-/// The largest number of inputs for which all left-deep orders are tried.
-const MAXIMUM_SEARCH: usize = 12;
 /// The largest number of inputs for which the join order is optimized. The limit is 64 because a
 /// set of inputs is a 64-bit mask. Any larger group of inputs is joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
@@ -155,6 +156,10 @@ struct Leaf {
     depends: u64,
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
+    /// Whether this is the right side of a left join.
+    is_nullable: bool,
+    /// Whether it runs once for each left row.
+    is_lateral: bool,
     lookups: Vec<Lookup>,
     /// The ways to search this join input, apart from the index lookups in `lookups`. Each entry is
     /// a pair: the bit set of the other inputs that supply the search values, and the cost of one
@@ -162,7 +167,7 @@ struct Leaf {
     keyed: Vec<(u64, f64)>,
 }
 
-/// A semi- or anti-join that filters the result of a group of inner joins.
+/// A semi-, anti- or left join with the result of a group of inner joins.
 pub struct Filter {
     pub kind: JoinKind,
     pub on: Vec<Expr>,
@@ -308,19 +313,22 @@ struct Term {
     /// The bit set of the join inputs that the condition refers to.
     set: u64,
     selectivity: f64,
-    is_equal: bool,
+    /// For an equality, the bit sets of the inputs that its two operands refer to.
+    operands: Option<[u64; 2]>,
+    /// For a condition of a [`Filter`], the position of that join's right side.
+    owner: Option<usize>,
     class: Option<usize>,
 }
 
 pub struct JoinOrder {
-    pub order: Vec<usize>,
+    pub order: Vec<Step>,
     /// Whether this order was chosen to return the first rows quickly, as under LIMIT, so that only
     /// part of the first input is read.
     pub stops_early: bool,
 }
 
 /// Finds the cheapest order in which to join `nodes`. The last entries of `nodes` are the right
-/// sides of the semi- and anti-joins in `filters`.
+/// sides of the joins in `filters`.
 pub fn best(
     planner: &mut Planner<'_>,
     nodes: &mut [Logical],
@@ -330,16 +338,21 @@ pub fn best(
     need: &Need,
 ) -> JoinOrder {
     let count = nodes.len();
-    let as_written = || JoinOrder { order: (0..count).collect(), stops_early: count <= 1 };
+    let as_written =
+        || JoinOrder { order: (0..count).map(Step::Input).collect(), stops_early: count <= 1 };
     if count <= 1 || count > MAXIMUM_INPUTS {
         return as_written();
     }
     let mut leaves = leaves_of(planner, nodes, filters);
-    let terms: Vec<&Expr> =
-        terms.iter().chain(filters.iter().flat_map(|filter| &filter.on)).collect();
+    let of_filters = (count - filters.len()..).zip(filters);
+    let of_filters =
+        of_filters.flat_map(|(place, one)| one.on.iter().map(move |term| (term, Some(place))));
+    let (terms, owners): (Vec<&Expr>, Vec<Option<usize>>) =
+        terms.iter().map(|term| (term, None)).chain(of_filters).unzip();
     let mut joined: Vec<Term> = terms
         .iter()
-        .map(|term| {
+        .zip(owners)
+        .map(|(term, owner)| {
             let term: &Expr = term;
             let set = places(nodes, std::slice::from_ref(term));
             let rows = leaves
@@ -351,8 +364,13 @@ pub fn best(
             Term {
                 set,
                 selectivity: planner.estimator(rows).of(term),
-                is_equal: matches!(comparison(term), Some((_, Comparison::Equal, _))),
-                class: classes.place(term),
+                operands: comparison(term).filter(|parts| parts.1 == Comparison::Equal).map(
+                    |(left, _, right)| {
+                        [left, right].map(|one| places(nodes, std::slice::from_ref(one)))
+                    },
+                ),
+                owner,
+                class: classes.place(term).filter(|_| owner.is_none()),
             }
         })
         .collect();
@@ -364,7 +382,8 @@ pub fn best(
     let correlated = correlated_pairs(planner, &terms, &joined);
     let classes = classes.sets.len();
     let mut search = Search { leaves, terms: joined, correlated, classes, keeps_order: false };
-    let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
+    let whole =
+        |leaf: &Leaf| (leaf.depends == 0 && !leaf.is_nullable).then_some((leaf.rows, leaf.cost));
     let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
     let Some(mut all_rows) = search.best(&starts) else { return as_written() };
     if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
@@ -374,14 +393,21 @@ pub fn best(
             let mut own = need.clone();
             own.keep_order_while(is_own);
             own.limit.filter(|_| leaf.depends == 0)?;
-            Some((leaf.rows * fraction, first_rows_cost(planner, node, &own.order, fraction)?))
+            // An input whose rows the joins multiply is worth sorting first.
+            let sorted = || {
+                (all_rows.rows >= leaf.rows * SORTED_FROM_GROWTH && !own.order.is_empty())
+                    .then(|| leaf.cost + planner.settings.sort_cost(leaf.rows))
+            };
+            let cost = first_rows_cost(planner, node, &own.order, fraction).or_else(sorted)?;
+            Some((leaf.rows * fraction, cost))
         };
         let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
         search.keeps_order = !need.order.is_empty();
         if search.keeps_order {
             all_rows.cost += planner.settings.sort_cost(all_rows.rows);
         }
-        if let Some(first_rows) = search.best(&starts).filter(|one| one.cost <= all_rows.cost) {
+        if let Some(first_rows) = search.left_deep(&starts).filter(|one| one.cost <= all_rows.cost)
+        {
             return JoinOrder { order: first_rows.order, stops_early: true };
         }
     }
@@ -391,7 +417,7 @@ pub fn best(
 /// The pairs of join inputs that are joined by a composite key, as bit sets, each with its
 /// [`key_correlation`].
 fn correlated_pairs(planner: &Planner<'_>, terms: &[&Expr], joined: &[Term]) -> Vec<(u64, f64)> {
-    let equalities = || terms.iter().zip(joined).filter(|(_, about)| about.is_equal);
+    let equalities = || terms.iter().zip(joined).filter(|(_, about)| about.operands.is_some());
     let mut sets: Vec<u64> = equalities().map(|(_, about)| about.set).collect();
     sets.sort_unstable();
     let repeated = sets.chunk_by(|a, b| a == b).filter(|same| same.len() > 1).map(|same| same[0]);
@@ -403,7 +429,7 @@ fn correlated_pairs(planner: &Planner<'_>, terms: &[&Expr], joined: &[Term]) -> 
 }
 
 /// Computes the size and the dependencies of each join input. The last entries of `nodes` are the
-/// right sides of the semi- and anti-joins in `filters`.
+/// right sides of the joins in `filters`.
 fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -> Vec<Leaf> {
     let count = nodes.len();
     let inner = count - filters.len();
@@ -418,9 +444,11 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             }
         }
         let (rows, cost) = size(planner, &nodes[place]);
-        let mut keeps = None;
-        if let Some(filter) = place.checked_sub(inner).map(|number| &filters[number]) {
-            depends = places(nodes, &filter.on) & !(1 << place);
+        let (mut keeps, is_lateral) = (None, depends != 0);
+        let filter = place.checked_sub(inner).map(|number| &filters[number]);
+        depends |= filter.map_or(0, |filter| places(nodes, &filter.on) & !(1 << place));
+        let is_nullable = filter.is_some_and(|filter| filter.kind == JoinKind::Left);
+        if let Some(filter) = filter.filter(|_| !is_nullable) {
             if depends == 0 {
                 depends = (1 << inner) - 1;
             }
@@ -444,6 +472,8 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             cost,
             depends,
             keeps,
+            is_nullable,
+            is_lateral,
             lookups: Vec::new(),
             keyed: Vec::new(),
         });
@@ -554,125 +584,6 @@ fn lookups(
         })
         .filter(|lookup| lookup.columns.iter().any(|column| !column.joined.is_empty()))
         .collect()
-}
-
-/// The estimated row count and cost of a join input if it comes first in the join order, or `None`
-/// if it cannot come first.
-type Start = Option<(f64, f64)>;
-
-struct Found {
-    order: Vec<usize>,
-    rows: f64,
-    cost: f64,
-}
-
-struct Search {
-    leaves: Vec<Leaf>,
-    terms: Vec<Term>,
-    /// See [`correlated_pairs`].
-    correlated: Vec<(u64, f64)>,
-    classes: usize,
-    /// Whether the result must keep the order of the first input. If so, the search does not
-    /// consider hash joins.
-    keeps_order: bool,
-}
-
-impl Search {
-    fn best(&self, starts: &[Start]) -> Option<Found> {
-        if starts.len() <= MAXIMUM_SEARCH { self.exhaustive(starts) } else { self.greedy(starts) }
-    }
-
-    /// Estimates the row count and cost after the join input at position `place` is joined to the
-    /// inputs in the bit set `set`. Returns `None` if the input at `place` depends on an input that
-    /// is not in `set`.
-    fn extend(&self, set: u64, rows: f64, cost: f64, place: usize) -> Option<(f64, f64)> {
-        let leaf = &self.leaves[place];
-        if leaf.depends & !set != 0 {
-            return None;
-        }
-        let after = set | 1 << place;
-        let is_completed = |pair: u64| pair & !after == 0 && pair & !set != 0;
-        let completed = self.correlated.iter().filter(|(pair, _)| is_completed(*pair));
-        let correlation = completed.map(|(_, factor)| *factor).fold(1.0, f64::max);
-        let (mut selectivity, mut equal) = (correlation, false);
-        let per_row =
-            leaf.lookups.iter().filter_map(|lookup| lookup.cost(set, leaf.all_rows, correlation));
-        let keyed = leaf.keyed.iter().filter(|(others, _)| others & !set == 0).map(|one| one.1);
-        let look_up = 0.5 + rows * per_row.chain(keyed).fold(f64::INFINITY, f64::min);
-        let mut of_class = vec![1.0f64; self.classes];
-        for term in &self.terms {
-            if term.set & !after == 0 && term.set >> place & 1 == 1 && term.set & set != 0 {
-                match term.class {
-                    Some(class) => of_class[class] = of_class[class].min(term.selectivity),
-                    None => selectivity *= term.selectivity,
-                }
-                equal |= term.is_equal;
-            }
-        }
-        selectivity *= of_class.iter().product::<f64>();
-        let out = match leaf.keeps {
-            Some(kept) => (rows * kept).max(1.0),
-            None => (rows * leaf.rows * selectivity).max(1.0),
-        };
-        let hash = leaf.cost + (rows + leaf.rows * 1.5) * 0.01;
-        let pairs = leaf.cost + rows.max(1.0) * leaf.rows * PAIR_COST;
-        let step = match (equal, self.keeps_order) {
-            (true, false) => hash.min(look_up),
-            (true, true) | (false, _) => pairs.min(look_up),
-        };
-        Some((out, cost + step + out * 0.01))
-    }
-
-    fn exhaustive(&self, starts: &[Start]) -> Option<Found> {
-        let count = self.leaves.len();
-        let mut table: Vec<Option<(f64, f64, usize)>> = vec![None; 1 << count];
-        for (place, start) in starts.iter().enumerate() {
-            table[1 << place] = start.map(|(rows, cost)| (rows, cost, place));
-        }
-        for set in 1..table.len() {
-            let Some((rows, cost, _)) = table[set] else {
-                continue;
-            };
-            for place in (0..count).filter(|place| set >> place & 1 == 0) {
-                if let Some((rows, cost)) = self.extend(set as u64, rows, cost, place) {
-                    let slot = &mut table[set | 1 << place];
-                    if slot.is_none_or(|known| cost < known.1) {
-                        *slot = Some((rows, cost, place));
-                    }
-                }
-            }
-        }
-        let mut order = Vec::with_capacity(count);
-        let mut set = table.len() - 1;
-        let (rows, cost, _) = table[set]?;
-        while set != 0 {
-            let (_, _, last) = table[set]?;
-            order.push(last);
-            set &= !(1 << last);
-        }
-        order.reverse();
-        Some(Found { order, rows, cost })
-    }
-
-    fn greedy(&self, starts: &[Start]) -> Option<Found> {
-        let count = self.leaves.len();
-        let mut order = Vec::with_capacity(count);
-        let (mut set, mut rows, mut cost) = (0u64, 1.0, 0.0);
-        while order.len() < count {
-            let (place, step) = (0..count)
-                .filter(|place| set >> place & 1 == 0)
-                .filter_map(|place| {
-                    let step =
-                        if set == 0 { starts[place] } else { self.extend(set, rows, cost, place) };
-                    step.map(|step| (place, step))
-                })
-                .min_by(|a, b| a.1.1.total_cmp(&b.1.1))?;
-            order.push(place);
-            set |= 1 << place;
-            (rows, cost) = step;
-        }
-        Some(Found { order, rows, cost })
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! side has at most one match.
 
 use catalog::{IndexKey, IndexState};
-use types::Datum;
 
 use super::physical::Need;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -29,10 +28,15 @@ pub fn sufficient_side<'j>(
         | JoinKind::NullAwareAnti => return None,
     };
     let is_removable = !need.columns.iter().any(|id| nullable.makes(*id))
-        && is_unique(nullable, equated_columns(on, nullable).collect())
+        && has_one_match(nullable, on)
         && !on.iter().any(walk::has_effects)
         && !tree::causes_effects(nullable, effects);
     is_removable.then_some(preserved)
+}
+
+/// Whether at most one row of a join's input `side` satisfies `on` for a row of the other input.
+pub fn has_one_match(side: &Logical, on: &[Expr]) -> bool {
+    is_unique(side, equated_columns(on, side).collect())
 }
 
 /// The columns of `node` that the conditions equate with values from outside it.
@@ -94,10 +98,7 @@ fn is_unique(node: &Logical, mut columns: Vec<ColumnId>) -> bool {
             columns.extend(fixed_columns(input));
             all.iter().all(|id| columns.contains(id))
         }
-        Logical::Limit(limit) => {
-            let is_one = matches!(limit.limit, Some(Expr::Constant { value: Datum::Int8(1), .. }));
-            is_one && limit.offset.is_none() && limit.with_ties.is_none()
-        }
+        Logical::Limit(limit) => limit.is_first_row(),
         Logical::DistinctOn { keys, .. } => {
             keys.iter().all(|key| as_column(key).is_some_and(|id| columns.contains(&id)))
         }

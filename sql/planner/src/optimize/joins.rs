@@ -1,10 +1,10 @@
-//! Plans a tree of joins: flattens the inner joins, orders them, and rebuilds a left-deep tree.
+//! Plans a tree of joins: flattens the inner joins, orders them, and rebuilds the tree.
 
 use types::SqlResult;
 
 use super::failures::may_fail;
 use super::join_methods::plan_pair;
-use super::join_order::{self, free_columns};
+use super::join_order::{self, Classes, Step, free_columns};
 use super::physical::{Need, Physical, Planner};
 use super::push::substituted;
 use super::{join_removal, semi_join};
@@ -46,61 +46,60 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
         });
         return planner.plan(joined, &need);
     }
-    let Cluster { mut leaves, mut terms, rights, filters, .. } = cluster;
-    if leaves.is_empty() {
-        // Every input of the inner joins was a single row without columns, so all were dropped. Add
-        // one such row back, because the semi- and anti-joins need a left side.
-        leaves.push(Logical::one_row());
-    }
-    // A condition without columns of the inputs is tested once, before any input is read.
-    let is_outer = |id| !leaves.iter().any(|leaf| leaf.makes(id));
-    let is_tested_once = |term: &mut Expr| {
-        walk::all_columns(term, &is_outer) && !may_fail(term) && !walk::is_volatile(term)
+    let (joined, remaining) = cluster.ordered(planner, &mut need);
+    let planned = match joined {
+        Logical::Join(join) => plan_pair(planner, *join, &need)?,
+        other => planner.plan(other, &need)?,
     };
-    let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
-    let mut classes = join_order::Classes::of(planner, &leaves, &mut terms);
-    let inner = leaves.len();
-    leaves.extend(rights);
-    let best = join_order::best(planner, &mut leaves, &terms, &classes, &filters, &need);
-    need.limit = need.limit.filter(|_| best.stops_early);
-    let mut filters: Vec<Option<join_order::Filter>> = filters.into_iter().map(Some).collect();
-    let mut slots: Vec<Option<Logical>> = leaves.into_iter().map(Some).collect();
-    let mut current: Option<Logical> = None;
-    let mut remaining = terms;
-    for place in best.order {
-        let Some(leaf) = slots[place].take() else {
-            continue;
-        };
-        let filter = place.checked_sub(inner).and_then(|number| filters[number].take());
-        current = Some(match (current, filter) {
-            (None, _) => leaf,
-            (Some(left), Some(filter)) => Logical::Join(Box::new(Join {
-                kind: filter.kind,
-                left,
-                right: leaf,
-                on: filter.on,
-            })),
-            (Some(left), None) => {
-                let (on, rest): (Vec<Expr>, Vec<Expr>) = remaining.into_iter().partition(|term| {
-                    let foreign = slots
-                        .iter()
-                        .flatten()
-                        .any(|other| !walk::all_columns(term, &|id| !other.makes(id)));
-                    !foreign
-                });
-                remaining = rest;
-                let on = classes.without_repetition(on);
-                Logical::Join(Box::new(Join { kind: JoinKind::Inner, left, right: leaf, on }))
-            }
-        });
-    }
-    let planned = match current {
-        Some(Logical::Join(join)) => plan_pair(planner, *join, &need)?,
-        Some(other) => planner.plan(other, &need)?,
-        None => planner.plan(Logical::one_row(), &need)?,
-    };
-    remaining.extend(once);
     planner.filter(planned, remaining)
+}
+
+/// The parts of a cluster that are not in its new tree yet.
+struct Unjoined {
+    /// Each input, with its join unless that is an inner one.
+    inputs: Vec<Option<(Logical, Option<join_order::Filter>)>>,
+    terms: Vec<Expr>,
+    classes: Classes,
+}
+
+impl Unjoined {
+    /// Builds the tree for a join order. `is_elsewhere` accepts the columns of the trees that have
+    /// been built beside this one.
+    fn join(&mut self, order: Vec<Step>, is_elsewhere: &dyn Fn(ColumnId) -> bool) -> Logical {
+        let mut current: Option<Logical> = None;
+        for step in order {
+            let (right, filter) = match step {
+                Step::Input(place) => {
+                    self.inputs[place].take().unwrap_or((Logical::one_row(), None))
+                }
+                Step::Group(steps) => {
+                    let is_left = |id| current.as_ref().is_some_and(|left| left.makes(id));
+                    (self.join(steps, &|id| is_elsewhere(id) || is_left(id)), None)
+                }
+            };
+            let Some(left) = current.take() else {
+                current = Some(right);
+                continue;
+            };
+            let (kind, on) = match filter {
+                Some(filter) => (filter.kind, filter.on),
+                None => (JoinKind::Inner, self.take_terms(is_elsewhere)),
+            };
+            let above =
+                if kind == JoinKind::Left { self.take_terms(is_elsewhere) } else { Vec::new() };
+            current = Some(Logical::Join(Box::new(Join { kind, left, right, on })).filtered(above));
+        }
+        current.unwrap_or_else(Logical::one_row)
+    }
+
+    /// Removes the conditions that read only inputs of the tree that is being built.
+    fn take_terms(&mut self, is_elsewhere: &dyn Fn(ColumnId) -> bool) -> Vec<Expr> {
+        let is_missing =
+            |id| is_elsewhere(id) || self.inputs.iter().flatten().any(|input| input.0.makes(id));
+        let is_ready = |term: &mut Expr| walk::all_columns(term, &|id| !is_missing(id));
+        let ready = self.terms.extract_if(.., is_ready).collect();
+        self.classes.without_repetition(ready)
+    }
 }
 
 /// Whether `join` is a semi- or anti-join whose right side has no outer references. Such a join
@@ -131,18 +130,46 @@ fn filters_cluster(join: &Join) -> bool {
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
 /// reordered, together with the semi- and anti-joins above it.
 #[derive(Default)]
-struct Cluster {
-    leaves: Vec<Logical>,
-    terms: Vec<Expr>,
+pub(super) struct Cluster {
+    pub leaves: Vec<Logical>,
+    pub terms: Vec<Expr>,
     /// The output columns and expressions of the projections that were between the joins.
     /// Flattening moves these projections above the joins.
-    items: Vec<(ColumnId, Expr)>,
-    filters: Vec<join_order::Filter>,
-    /// The right input of each semi- or anti-join in `filters`.
-    rights: Vec<Logical>,
+    pub items: Vec<(ColumnId, Expr)>,
+    pub filters: Vec<join_order::Filter>,
+    /// The right input of each join in `filters`.
+    pub rights: Vec<Logical>,
 }
 
 impl Cluster {
+    /// Joins the inputs in their cheapest order. Also returns the conditions to test above the joins.
+    /// The row goal of `need` is cleared unless that order stops early.
+    pub fn ordered(self, planner: &mut Planner<'_>, need: &mut Need) -> (Logical, Vec<Expr>) {
+        let Cluster { mut leaves, mut terms, rights, filters, .. } = self;
+        if leaves.is_empty() {
+            // Every input of the inner joins was a single row without columns, so all were dropped.
+            // Add one such row back, because the semi- and anti-joins need a left side.
+            leaves.push(Logical::one_row());
+        }
+        // A condition without columns of the inputs is tested once, before any input is read.
+        let is_outer = |id| !leaves.iter().chain(&rights).any(|leaf| leaf.makes(id));
+        let is_tested_once = |term: &mut Expr| {
+            walk::all_columns(term, &is_outer) && !may_fail(term) && !walk::is_volatile(term)
+        };
+        let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
+        let classes = Classes::of(planner, &leaves, &mut terms);
+        let inner = leaves.len();
+        leaves.extend(rights);
+        let best = join_order::best(planner, &mut leaves, &terms, &classes, &filters, need);
+        need.limit = need.limit.filter(|_| best.stops_early);
+        let joins = (0..inner).map(|_| None).chain(filters.into_iter().map(Some));
+        let inputs = leaves.into_iter().zip(joins).map(Some).collect();
+        let mut unjoined = Unjoined { inputs, terms, classes };
+        let joined = unjoined.join(best.order, &|_| false);
+        unjoined.terms.extend(once);
+        (joined, unjoined.terms)
+    }
+
     fn gather(&mut self, node: Logical) {
         limits::check();
         match node {
@@ -241,7 +268,7 @@ impl Cluster {
     }
 }
 
-fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
+pub(super) fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
     node.expressions_mut(&mut |expr| {
         *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items)
     });

@@ -190,9 +190,9 @@ pub(super) fn plan_projected(
 /// of its work before the first row, because a run may need only that row.
 fn is_costly(planner: &Planner<'_>, input: &Physical) -> bool {
     let Estimate { rows, startup_cost, total_cost, .. } = input.plan.estimate;
-    let costly_row = planner.settings.cpu_row * COSTLY_ROW;
-    total_cost >= rows * costly_row
-        || startup_cost >= (total_cost / 4.0).max(HASHED_FROM_ROWS.get() as f64 * costly_row)
+    let cpu_row = planner.settings.cpu_row;
+    total_cost >= rows * cpu_row * COSTLY_ROW
+        || startup_cost >= (total_cost / 4.0).max(HASHED_FROM_ROWS.get() as f64 * cpu_row)
 }
 
 /// Plans the search of `right` by outer values, which keeps its columns and its order.

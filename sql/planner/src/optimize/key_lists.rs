@@ -145,6 +145,7 @@ fn membership_test(list: &List<'_>) -> Expr {
         ty: SqlType::new(oid::BOOL),
         is_volatile: false,
         is_memoized: false,
+        may_fail: true,
     }))
 }
 

@@ -8,8 +8,10 @@ use super::failures::{may_fail_without_overflow, never_fails};
 use super::join_keys::key_of;
 use super::join_methods::equal_sides;
 use super::postpone::{self, Items};
-use super::selectivity::as_column;
-use super::sublinks::{extract, may_fail_within, uses_any_of, uses_outer};
+use super::push::take_gates;
+use super::selectivity::{Comparison, as_column, comparison};
+use super::sublinks::{extract, has_new_failures, may_fail_within, uses_any_of, uses_outer};
+use super::{booleans, conditions};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::JoinKind;
@@ -100,24 +102,24 @@ fn divide(join: &mut Join) -> Option<Parts> {
     }
     let (mut plain, mut correlation, mut lifted) = (right.clone(), Vec::new(), Vec::new());
     extract(&mut plain, &|term| uses_any_of(term, &is_left), &mut correlation);
-    take_left_tests(&mut plain, &is_left, &mut correlation);
-    if uses_outer(&mut plain, &is_left) {
-        while let Logical::Project { input, items } = plain {
-            lifted.push(items);
-            plain = *input;
-        }
+    take_subquery_tests(&mut plain, &is_left, &mut correlation);
+    let is_gate = |term: &Expr| {
+        uses_any_of(term, &is_left) && walk::all_columns(term, &is_left) && !fails(term)
+    };
+    take_gates(&mut plain, &is_gate, &mut correlation);
+    while uses_outer(&mut plain, &is_left)
+        && let Logical::Project { input, items } = plain
+    {
+        lifted.push(items);
+        plain = *input;
     }
     let is_left_test = |term: &Expr| walk::all_columns(term, &is_left);
-    // A subquery without FROM gains nothing, and one that groups its rows is better searched by the
-    // values of each left row.
-    if uses_outer(&mut plain, &is_left)
-        || reads_no_table(&plain)
-        || !only_filters(&plain) && !correlation.iter().all(is_left_test)
-    {
+    // A subquery without FROM gains nothing.
+    if uses_outer(&mut plain, &is_left) || reads_no_table(&plain) {
         return None;
     }
     let mut on = on.clone();
-    for term in &mut on {
+    for term in on.iter_mut().chain(&mut correlation) {
         let had_subquery = walk::has_correlated_subplan(term);
         postpone::inline(term, &lifted);
         if !had_subquery && walk::has_correlated_subplan(term) {
@@ -126,7 +128,10 @@ fn divide(join: &mut Join) -> Option<Parts> {
     }
     let has_key = |terms: &[Expr]| terms.iter().any(|on| equal_sides(on, left, &plain).is_some());
     let (joins_by_key, filters_by_key) = (has_key(&on), has_key(&correlation));
-    if is_outer && !lifted.is_empty() && !joins_by_key && !filters_by_key {
+    // A subquery that groups its rows is better searched by the values of each left row, unless the
+    // join has the only keys.
+    let is_searched = filters_by_key || !joins_by_key && !correlation.iter().all(is_left_test);
+    if is_searched && !only_filters(&plain) {
         return None;
     }
     if !correlation.is_empty() && (is_outer || may_fail_within(&mut plain)) {
@@ -134,11 +139,13 @@ fn divide(join: &mut Join) -> Option<Parts> {
         // subquery. The others are computed above the join, for the matching rows.
         let mut rest = plain.clone();
         postpone::remove_postponed(&mut rest, is_outer);
-        let is_suitable = |term: &Expr| match is_left_test(term) {
-            true => !is_outer || joins_by_key || filters_by_key,
-            false => key_of(term, &plain).is_some() || joins_by_key && !filters_by_key,
+        let is_suitable = |term: &Expr| {
+            is_left_test(term)
+                || key_of(term, &plain).is_some()
+                || joins_by_key && !filters_by_key
+                || !matches!(comparison(term), Some((_, Comparison::Equal, _))) && !fails(term)
         };
-        if may_fail_within(&mut rest) || !correlation.iter().all(is_suitable) {
+        if has_new_failures(&mut rest, &fails) || !correlation.iter().all(is_suitable) {
             return None;
         }
     }
@@ -148,20 +155,31 @@ fn divide(join: &mut Join) -> Option<Parts> {
         return None;
     }
     on.extend(correlation);
+    booleans::normalize_terms(&mut on);
+    conditions::simplify(&mut on);
     Some(Parts { plain, on, lifted })
 }
 
-/// Moves the conditions that read only the left row from the filters at the top of the tree to
-/// `taken`. Unlike [`extract`], this includes conditions with subqueries.
-fn take_left_tests(node: &mut Logical, is_left: &dyn Fn(ColumnId) -> bool, taken: &mut Vec<Expr>) {
+fn fails(expr: &Expr) -> bool {
+    may_fail_without_overflow(expr, &|_| true)
+}
+
+/// Moves the conditions that [`extract`] leaves, because they have subqueries, from the filters at the
+/// top of the tree to `taken`. They must read only the left row, or read it and be unable to fail.
+fn take_subquery_tests(
+    node: &mut Logical,
+    is_left: &dyn Fn(ColumnId) -> bool,
+    taken: &mut Vec<Expr>,
+) {
     limits::check();
     if let Logical::Filter { conditions, .. } = node {
-        let is_test =
-            |term: &mut Expr| uses_any_of(term, is_left) && walk::all_columns(term, is_left);
+        let is_test = |term: &mut Expr| {
+            uses_any_of(term, is_left) && (walk::all_columns(term, is_left) || !fails(term))
+        };
         taken.extend(conditions.extract_if(.., is_test));
     }
     if let Logical::Filter { input, .. } | Logical::Project { input, .. } = node {
-        take_left_tests(input, is_left, taken);
+        take_subquery_tests(input, is_left, taken);
     }
 }
 

@@ -4,6 +4,8 @@
 use functions::FunctionKind;
 
 use super::failures::may_fail_without_overflow;
+use super::fold::truth;
+use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
 use crate::expression::{Expr, SubPlanKind};
 use crate::logical::{ColumnId, Join, Logical};
@@ -103,8 +105,20 @@ pub(super) fn reduce_by_filter(join: &mut Join, conditions: &[Expr]) {
 /// conditions `on` never hold.
 pub(super) fn reduce_by_join(side: &mut Logical, on: &[Expr]) {
     limits::check();
-    if let Logical::Filter { input, .. } | Logical::Project { input, .. } = side {
+    if let Logical::Filter { input, .. } = side {
         return reduce_by_join(input, on);
+    }
+    if let Logical::Project { input, items } = side {
+        if has_outer_join(input) {
+            let inlined: Vec<Expr> =
+                on.iter().map(|term| substituted(term.clone(), items)).collect();
+            // Repeated substitution could make the conditions grow exponentially.
+            let is_usable = !matches!(**input, Logical::Project { .. })
+                && !may_reveal_errors(&inlined)
+                && !inlined.iter().any(walk::is_volatile);
+            reduce_by_join(input, if is_usable { &inlined } else { on });
+        }
+        return;
     }
     let Logical::Join(join) = side else { return };
     if may_reveal_errors(on) {
@@ -184,6 +198,15 @@ pub(super) fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool 
             let is_null = |item: &Expr| becomes_null(item, of);
             is_null(operand)
                 || if *negated { list.iter().any(is_null) } else { list.iter().all(is_null) }
+        }
+        Expr::Case { branches, otherwise, .. } => {
+            let rejects = |result: &Expr| {
+                matches!(truth(result), Some(Some(false) | None)) || rejects_nulls(result, of)
+            };
+            branches
+                .iter()
+                .all(|(condition, result)| rejects(result) || rejects_nulls(condition, of))
+                && otherwise.as_deref().is_none_or(rejects)
         }
         Expr::SubPlan(plan) => {
             matches!(&plan.kind, SubPlanKind::Quantified { left, tests, all: false, .. }

@@ -25,12 +25,12 @@ use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
 use super::shared_filters::{self, FilteredTable};
 use super::{
-    joins, kept_joins, key_lists, laterals, outer_joins, postpone, push, semi_join, simplify,
-    sublinks, system_catalogs, windows,
+    duplicates, joins, kept_joins, key_lists, laterals, outer_joins, outer_order, postpone, push,
+    semi_join, simplify, sublinks, system_catalogs, windows,
 };
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::explain::deparse::operator_name;
-use crate::expression::{Expr, SortKey};
+use crate::expression::{Expr, SortKey, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Logical, Recursive, Table};
 use crate::plan::{
     Bitmap, Estimate, IndexRange, LockStrength, LockTarget, LockWait, Operator, OutputColumn, Plan,
@@ -192,7 +192,17 @@ impl<'a> Planner<'a> {
 
     /// Applies the logical rewrites, such as predicate pushdown, to a tree, and then builds its
     /// physical plan.
-    pub fn plan_tree(&mut self, mut node: Logical, need: &Need) -> SqlResult<Physical> {
+    pub fn plan_tree(&mut self, node: Logical, need: &Need) -> SqlResult<Physical> {
+        self.plan_rows(node, need, false)
+    }
+
+    /// As [`Planner::plan_tree`]. `is_set` says that duplicate rows make no difference to the caller.
+    pub(super) fn plan_rows(
+        &mut self,
+        mut node: Logical,
+        need: &Need,
+        is_set: bool,
+    ) -> SqlResult<Physical> {
         if self.settings.is_reference {
             // The setting `quorate.reference_plan` turns off all rewrites. Conditions then stay
             // where they are written, so no partitions are pruned either.
@@ -213,6 +223,10 @@ impl<'a> Planner<'a> {
         shared_filters::collect(&mut node, false, &mut self.filtered_tables);
         postpone::projections(&mut node);
         outer_joins::lower_semi_joins(&mut node);
+        if !self.columns.effects.is_volatile {
+            duplicates::simplify(&mut node, &need.columns, is_set);
+            outer_order::reorder(self, &mut node);
+        }
         semi_join::drive_by_subqueries(self, &mut node);
         self.plan(node, need)
     }
@@ -269,7 +283,7 @@ impl<'a> Planner<'a> {
 
     fn plan_filter(
         &mut self,
-        input: Logical,
+        mut input: Logical,
         conditions: Vec<Expr>,
         need: &Need,
     ) -> SqlResult<Physical> {
@@ -277,9 +291,14 @@ impl<'a> Planner<'a> {
         // planning can use them. Skip this if a condition is volatile, or if
         // `quorate.reference_plan` asks for an unoptimized plan.
         let mut inner = need.clone().with(&conditions);
-        let mut input = match input {
+        let is_invariant = kept_joins::may_keep(self) && self.is_invariant_input(&mut input, need);
+        // A join that only outer values switch on or off is the same in all runs.
+        let is_switched = is_invariant
+            && conditions.iter().all(|term| walk::all_columns(term, &|id| !input.makes(id)));
+        let input = match input {
             Logical::Join(mut join)
                 if join.kind == crate::plan::JoinKind::Inner
+                    && !is_switched
                     && !self.settings.is_reference
                     && !conditions.iter().any(walk::is_volatile) =>
             {
@@ -295,7 +314,6 @@ impl<'a> Planner<'a> {
             *limit /= kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
         }
         let least = least_kept(self, &input, || size(self, &input).0, &conditions);
-        let is_invariant = kept_joins::may_keep(self) && self.is_invariant_input(&mut input, need);
         let input = self.plan(input, &inner)?;
         let rows = input.plan.estimate.rows;
         let mut filtered = match is_invariant {
@@ -548,7 +566,8 @@ impl<'a> Planner<'a> {
                 if one_time { 1.0 } else { rows },
             )?;
             let mut estimate = current.plan.estimate;
-            estimate.total_cost += estimate.rows * self.settings.cpu_operator;
+            estimate.total_cost += estimate.rows * self.settings.cpu_operator
+                + subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
             if !one_time {
                 estimate.rows *= selectivity;
             } else if super::fold::truth(&condition) == Some(Some(false)) {
@@ -616,6 +635,20 @@ impl<'a> Planner<'a> {
         }
         Ok(())
     }
+}
+
+/// The cost of the planned subqueries of an expression that is evaluated for `rows` rows.
+fn subquery_cost(expr: &Expr, rows: f64) -> f64 {
+    let mut cost = 0.0;
+    if let Expr::SubPlan(plan) = expr {
+        let Estimate { startup_cost, total_cost, rows: found, .. } = plan.plan.estimate;
+        let share =
+            if matches!(plan.kind, SubPlanKind::Exists) { 1.0 / found.max(1.0) } else { 1.0 };
+        let runs = if plan.is_same_for_rows() { 1.0 } else { rows };
+        cost = runs * (startup_cost + (total_cost - startup_cost) * share);
+    }
+    walk::children(expr, &mut |child| cost += subquery_cost(child, rows));
+    cost
 }
 
 /// The estimated number of rows that several set-returning calls yield when they are evaluated in

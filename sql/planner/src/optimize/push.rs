@@ -131,6 +131,7 @@ fn push_through_projection(
     // Normalize again after substituting the projection's expressions: `flag = true` may have
     // become `(a = 1) = true`.
     booleans::normalize_terms(&mut through);
+    super::conditions::simplify(&mut through);
     Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
 }
 
@@ -246,22 +247,22 @@ pub(super) fn renamed(mut term: Expr, from: &[ColumnId], to: &[ColumnId]) -> Exp
     term
 }
 
+/// Whether the condition uses a column of `side` and no column of `other`. It may also use columns of
+/// neither side: these belong to an outer query, and both sides can read them.
+fn only(term: &Expr, side: &Logical, other: &Logical) -> bool {
+    let (mut mine, mut foreign) = (false, false);
+    walk::columns(term, &mut |id| {
+        mine |= side.makes(id);
+        foreign |= other.makes(id);
+    });
+    mine && !foreign && !walk::is_volatile(term)
+}
+
 fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     outer_joins::reduce_by_filter(&mut join, &conditions);
     let Join { kind, mut left, mut right, on } = join;
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let only = |term: &Expr, side: &Logical, other: &Logical| {
-        // The condition must use a column of `side` and no column of `other`. It may also use
-        // columns of neither side: these belong to an outer query, and both sides can read them.
-        let mut mine = false;
-        let mut foreign = false;
-        walk::columns(term, &mut |id| {
-            mine |= side.makes(id);
-            foreign |= other.makes(id);
-        });
-        mine && !foreign && !walk::is_volatile(term)
-    };
     if kind == JoinKind::Inner {
         for term in on.iter().chain(&conditions) {
             to_left.extend(disjunctions::implied(term, &left));
@@ -322,6 +323,13 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
             _ => above.push(term),
         }
     }
+    if kind == JoinKind::Inner && stay.len() > 1 {
+        equal_values::within_sides(&mut stay, &|term| {
+            only(term, &left, &right) || only(term, &right, &left)
+        });
+        to_left.extend(stay.extract_if(.., |term| only(term, &left, &right)));
+        to_right.extend(stay.extract_if(.., |term| only(term, &right, &left)));
+    }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
         above.extend(stay.extract_if(.., |term| is_gate(term)));
         outer_joins::reduce_by_join(&mut left, &stay);
@@ -329,19 +337,33 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
         let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
         equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
     }
-    let mut left = push(left, to_left);
+    if matches!(kind, JoinKind::Left | JoinKind::Right) {
+        let (preserved, nullable) =
+            if kind == JoinKind::Left { (&mut left, &mut right) } else { (&mut right, &mut left) };
+        outer_joins::reduce_by_join(preserved, &above);
+        outer_joins::reduce_by_join(nullable, &stay);
+    }
+    let left = push(left, to_left);
     if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti) {
         let known = |id| equal_values::within(&left, id);
         equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
     }
-    let mut right = push(right, to_right);
-    if !matches!(kind, JoinKind::Right | JoinKind::Full) {
-        take_gates(&mut left, &mut above);
+    let right = push(right, to_right);
+    with_gates_above(Join { kind, left, right, on: stay }, above)
+}
+
+/// Filters a join by the conditions `above`, and by the gates of the sides that it cannot do without.
+fn with_gates_above(mut join: Join, mut above: Vec<Expr>) -> Logical {
+    if join.kind == JoinKind::Inner {
+        join.left = with_lateral_gates(join.left, &mut join.right);
     }
-    if matches!(kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right) {
-        take_gates(&mut right, &mut above);
+    if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
+        take_gates(&mut join.left, &is_gate, &mut above);
     }
-    Logical::Join(Box::new(Join { kind, left, right, on: stay })).filtered(above)
+    if matches!(join.kind, JoinKind::Inner | JoinKind::Semi | JoinKind::Right) {
+        take_gates(&mut join.right, &is_gate, &mut above);
+    }
+    Logical::Join(Box::new(join)).filtered(above)
 }
 
 /// Whether the condition is a *gate*: it has one value for all rows, and so is tested only once.
@@ -349,13 +371,32 @@ fn is_gate(term: &Expr) -> bool {
     !uses_any(term) && !walk::has_effects(term)
 }
 
-/// Removes the gates without which the node has no rows. Above a join, they save reading both sides.
-fn take_gates(node: &mut Logical, gates: &mut Vec<Expr>) {
+/// Moves the conditions of a LATERAL subquery that read only the left row to the `left` side of its
+/// inner join.
+fn with_lateral_gates(left: Logical, right: &mut Logical) -> Logical {
+    let is_left_test = |term: &Expr| {
+        uses_any(term)
+            && all_columns(term, &|id| left.makes(id))
+            && !walk::has_effects(term)
+            && !may_fail_without_overflow(term, &|_| true)
+    };
+    let mut tests = Vec::new();
+    take_gates(right, &is_left_test, &mut tests);
+    if tests.is_empty() { left } else { push(left, tests) }
+}
+
+/// Removes the conditions without which the node has no rows, and which `is_gate` finds to have one
+/// value for all of its rows. Above a join, they save reading both sides.
+pub(super) fn take_gates(
+    node: &mut Logical,
+    is_gate: &dyn Fn(&Expr) -> bool,
+    gates: &mut Vec<Expr>,
+) {
     limits::check();
     match node {
         Logical::Filter { input, conditions } => {
             gates.extend(conditions.extract_if(.., |term| is_gate(term)));
-            take_gates(input, gates);
+            take_gates(input, is_gate, gates);
             if conditions.is_empty() {
                 *node = std::mem::replace(&mut **input, Logical::one_row());
             }
@@ -364,10 +405,10 @@ fn take_gates(node: &mut Logical, gates: &mut Vec<Expr>) {
         | Logical::Window { input, .. }
         | Logical::Distinct { input, .. }
         | Logical::DistinctOn { input, .. }
-        | Logical::Sort { input, .. } => take_gates(input, gates),
-        Logical::Limit(limit) => take_gates(&mut limit.input, gates),
+        | Logical::Sort { input, .. } => take_gates(input, is_gate, gates),
+        Logical::Limit(limit) => take_gates(&mut limit.input, is_gate, gates),
         Logical::Aggregate(aggregation) if aggregation.sets.iter().all(|set| !set.is_empty()) => {
-            take_gates(&mut aggregation.input, gates);
+            take_gates(&mut aggregation.input, is_gate, gates);
         }
         // Leaving a gate in place is always safe.
         _ => {}

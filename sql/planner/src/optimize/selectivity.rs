@@ -66,6 +66,18 @@ impl Comparison {
         }
     }
 
+    /// Whether the comparison holds for operands in this order.
+    pub fn accepts(self, order: Ordering) -> bool {
+        match self {
+            Comparison::Equal => order.is_eq(),
+            Comparison::NotEqual => order.is_ne(),
+            Comparison::Less => order.is_lt(),
+            Comparison::LessOrEqual => order.is_le(),
+            Comparison::Greater => order.is_gt(),
+            Comparison::GreaterOrEqual => order.is_ge(),
+        }
+    }
+
     /// The same comparison with its operands exchanged.
     pub fn swapped(self) -> Comparison {
         match self {
@@ -351,8 +363,10 @@ impl Estimator<'_> {
             return unknown;
         };
         let guess = if name.contains("~~") { patterns::guess_like(text) } else { LIKE };
-        let guess = if negated { 1.0 - guess } else { guess };
-        let Some(id) = as_column(operand) else { return guess };
+        let of_test = |matching: f64| if negated { 1.0 - matching } else { matching };
+        // Without statistics, nothing suggests that most values match.
+        let Some(id) = as_column(operand) else { return of_test(guess.min(0.5)) };
+        let guess = of_test(guess);
         if matches!(name, "~~" | "!~~") && patterns::is_plain(text) {
             let kind = if negated { Comparison::NotEqual } else { Comparison::Equal };
             return self.compared(Some(id), kind, Some(pattern));

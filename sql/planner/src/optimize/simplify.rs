@@ -4,11 +4,11 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::is_recoverable;
-use super::fold::{equality, fold, truth};
+use super::failures::{is_recoverable, subquery_may_fail};
+use super::fold::{equality, fold};
 use super::push::substituted;
 use super::sublinks::uses_outer;
-use super::{booleans, disjunctions, extremes, known_subqueries};
+use super::{booleans, conditions, disjunctions, extremes, known_subqueries};
 use crate::expression::{Aggregate, Expr, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Limit, Logical};
 use crate::plan::{Effects, JoinKind, Operator};
@@ -49,6 +49,7 @@ fn fold_subqueries(expr: &mut Expr, columns: &mut Columns, context: &dyn EvalCon
         && let Some(mut subquery) = columns.subqueries[id].take()
     {
         fold_tree(&mut subquery.input, columns, context);
+        plan.may_fail = subquery_may_fail(plan, &mut subquery.input);
         let simpler = known_subqueries::simplify(plan, &mut subquery, columns);
         columns.subqueries[id] = Some(subquery);
         if let Some(simpler) = simpler {
@@ -66,29 +67,13 @@ fn simplify_conjunction(terms: &mut Vec<Expr>, context: &dyn EvalContext) {
     }
     booleans::normalize_terms(terms);
     for mut term in std::mem::take(terms) {
-        if replace_nulls(&mut term) | split_not_in(&mut term) {
+        if split_not_in(&mut term) {
             fold(&mut term, context);
         }
         walk::conjuncts(term, terms);
     }
-    if let Some(never) = terms.iter().position(|term| truth(term) == Some(Some(false))) {
-        *terms = vec![terms.swap_remove(never)];
-    }
+    conditions::simplify(terms);
     disjunctions::factor(terms);
-}
-
-/// Replaces NULL with FALSE among the ANDs and ORs of a condition, which rejects a row for either.
-/// Returns whether there was one.
-fn replace_nulls(term: &mut Expr) -> bool {
-    limits::check();
-    if let Expr::And(parts) | Expr::Or(parts) = term {
-        return parts.iter_mut().fold(false, |found, part| replace_nulls(part) | found);
-    }
-    let is_null = truth(term) == Some(None);
-    if is_null {
-        *term = Expr::Constant { value: Datum::Bool(false), ty: SqlType::new(oid::BOOL) };
-    }
-    is_null
 }
 
 /// Turns `x NOT IN (a, b)` into `NOT x = a AND NOT x = b` if an item is a column, so that each

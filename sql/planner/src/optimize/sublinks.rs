@@ -252,6 +252,11 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
 /// Whether turning the subquery into a join could raise a new error. A join computes all rows of
 /// the subquery, not only those that match one outer row.
 pub fn may_fail_within(node: &mut Logical) -> bool {
+    has_new_failures(node, &may_fail)
+}
+
+/// As [`may_fail_within`], for the expressions that `fails` accepts.
+pub fn has_new_failures(node: &mut Logical, fails: &dyn Fn(&Expr) -> bool) -> bool {
     match node {
         // A table scan adds no risk of errors. Predicate pushdown has not run yet, so its filter
         // holds only row-level security policies, and these are evaluated for all rows whether or
@@ -263,8 +268,8 @@ pub fn may_fail_within(node: &mut Logical) -> bool {
         | Logical::Sort { .. }
         | Logical::Join(_) => {
             let mut found = false;
-            node.expressions_mut(&mut |expr| found = found || may_fail(expr));
-            found || node.inputs_mut().into_iter().any(may_fail_within)
+            node.expressions_mut(&mut |expr| found = found || fails(expr));
+            found || node.inputs_mut().into_iter().any(|input| has_new_failures(input, fails))
         }
         // The nodes below are computed in full whether or not the subquery becomes a join, so the
         // rewrite cannot make them raise new errors. The exception is a node with LATERAL

@@ -19,6 +19,7 @@ mod growth;
 mod inlining;
 mod inverted;
 mod join_costs;
+mod join_shortcuts;
 mod large_objects;
 mod large_values;
 mod loops;

@@ -2,17 +2,20 @@
 
 use catalog::{AttributeNumber, IndexKey};
 
-use super::equal_columns;
+use super::{PAIR_COST, equal_columns};
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Logical, Table};
+use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::optimize::access::{access_paths, index_joinable};
+use crate::optimize::fold::truth;
 use crate::optimize::join_keys::cost_by_keys;
 use crate::optimize::kept_joins::run_cost;
 use crate::optimize::limiting::UNKNOWN_LIMIT_ROWS;
 use crate::optimize::physical::{Planner, function_rows};
+use crate::optimize::searched_join::cheapest_search;
 use crate::optimize::selectivity::{Comparison, as_column, comparison};
 use crate::optimize::{shared_filters, system_catalogs};
 use crate::plan::JoinKind;
+use crate::walk;
 
 /// The estimated rows and cost of the cheapest way to read the `needed` columns of a table.
 pub fn scan_size(
@@ -40,6 +43,9 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             (rows, rows * 0.02)
         }
         Logical::Filter { input, conditions } => {
+            if conditions.iter().any(|term| truth(term) == Some(Some(false))) {
+                return (1.0, 0.0);
+            }
             let (rows, cost) = size(planner, input);
             let kept = kept_of(planner, input, rows, conditions);
             ((rows * kept).max(1.0), cost + rows * planner.settings.cpu_operator)
@@ -84,19 +90,7 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             .iter()
             .map(|input| size(planner, &input.0))
             .fold((0.0, 0.0), |sum, this| (sum.0 + this.0, sum.1 + this.1)),
-        Logical::Join(join) => {
-            let (left, left_cost) = size(planner, &join.left);
-            let (right, right_cost) = size(planner, &join.right);
-            let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
-            let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
-                Some(outer_cost + outer_rows * cost_by_keys(planner, inner, &join.on)?)
-            };
-            let by_left = index_joinable(join.kind).then(|| by_keys(left, left_cost, &join.right));
-            let by_right = matches!(join.kind, JoinKind::Inner | JoinKind::Right)
-                .then(|| by_keys(right, right_cost, &join.left));
-            let hash = left_cost + right_cost + (left + right) * planner.settings.cpu_row;
-            (rows, by_left.into_iter().chain(by_right).flatten().fold(hash, f64::min))
-        }
+        Logical::Join(join) => join_size(planner, join),
         Logical::Function { calls, .. } => {
             let rows = function_rows(calls.iter());
             (rows, rows * planner.settings.cpu_row)
@@ -111,6 +105,53 @@ pub fn size(planner: &Planner<'_>, node: &Logical) -> (f64, f64) {
             (rows, rows * 0.02)
         }
         Logical::Recursive(_) => (200.0, 100.0),
+    }
+}
+
+fn join_size(planner: &Planner<'_>, join: &Join) -> (f64, f64) {
+    let (left, left_cost) = size(planner, &join.left);
+    let (right, right_cost) = size(planner, &join.right);
+    let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
+    let cpu_row = planner.settings.cpu_row;
+    let added_rows = (rows - left - right).max(0.0) * cpu_row;
+    if is_lateral(&join.right, &join.left) {
+        return (rows, left_cost + left * (right_cost + right * cpu_row));
+    }
+    let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
+        Some(outer_cost + outer_rows * cost_by_keys(planner, inner, &join.on)?)
+    };
+    let by_left = index_joinable(join.kind).then(|| by_keys(left, left_cost, &join.right));
+    let by_right = matches!(join.kind, JoinKind::Inner | JoinKind::Right)
+        .then(|| by_keys(right, right_cost, &join.left));
+    let is_equality = |term: &Expr| matches!(comparison(term), Some((_, Comparison::Equal, _)));
+    let mut whole = left_cost + right_cost + (left + right) * cpu_row;
+    if !join.on.is_empty() && !join.on.iter().any(is_equality) {
+        let terms: Vec<&Expr> = join.on.iter().collect();
+        let searches = [(left, &join.right), (right, &join.left)].into_iter();
+        let searches = searches
+            .filter_map(|(runs, side)| Some(runs * cheapest_search(planner, side, &terms)?.0));
+        whole += searches.fold(left * right * PAIR_COST, f64::min);
+    }
+    (rows, by_left.into_iter().chain(by_right).flatten().fold(whole, f64::min) + added_rows)
+}
+
+/// Whether the filters or the select list of a join's input `node` read columns of its `left` input.
+fn is_lateral(node: &Logical, left: &Logical) -> bool {
+    limits::check();
+    let reads_left = |expr: &Expr| !walk::all_columns(expr, &|id| !left.makes(id));
+    match node {
+        Logical::Table(table) => table.filter.iter().any(reads_left),
+        Logical::Filter { input, conditions } => {
+            conditions.iter().any(reads_left) || is_lateral(input, left)
+        }
+        Logical::Project { input, items } => {
+            items.iter().any(|item| reads_left(&item.1)) || is_lateral(input, left)
+        }
+        Logical::Sort { input, .. } | Logical::Distinct { input, .. } => is_lateral(input, left),
+        Logical::Aggregate(groups) => is_lateral(&groups.input, left),
+        Logical::Limit(limit) => is_lateral(&limit.input, left),
+        // Missing a reference only makes the estimate too low.
+        _ => false,
     }
 }
 

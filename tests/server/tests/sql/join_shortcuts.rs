@@ -1,0 +1,99 @@
+//! Tests the rewrites and the run-time checks that keep the intermediate results of joins small. The
+//! expected results are those of PostgreSQL 16.
+
+use tests::connect::{connect, rows};
+use tests::{Options, Server};
+use tokio_postgres::Client;
+
+use crate::cases::check_cases;
+
+#[rustfmt::skip]
+const SETUP: &[&str] = &[
+    "create table a as select g id, g % 5 k, nullif(g * 7 % 100, 14) v, nullif(g % 3, 0) = 1 f, 't' || g % 40 t from generate_series(1, 300) g",
+    "create table b as select g id, g % 4 k, nullif(g * 11 % 100, 22) v, 't' || nullif(g % 30, 3) t from generate_series(1, 300) g",
+    "create table s as select g id, g % 3 v from generate_series(1, 4) g",
+    "analyze a, b, s",
+];
+
+/// A query, its result, and the most rows that all of its plan nodes together may return.
+#[rustfmt::skip]
+const QUERIES: &[(&str, &str, Option<u64>)] = &[
+    // Conditions that never hold, and equalities in disguise.
+    ("select count(*) from a join b on a.k = b.k where a.v <> a.v", "0", Some(2)),
+    ("select count(*) from a, b where a.f and not a.f", "0", Some(2)),
+    ("select count(*) from a where v between null and k", "0", Some(2)),
+    ("select count(*) from a where v not in (1, null) or v is distinct from v", "0", Some(2)),
+    ("select count(*), count(*) filter (where v = v) from a where v >= v or v in (k, v)", "297|297", None),
+    ("select count(*) from a join b on not (a.v <> b.id)", "294", None),
+    ("select count(*), count(b.id) from a left join b on b.v between a.v and a.v", "888|882", None),
+    // Duplicates that make no difference.
+    ("select distinct a.k from a left join b on b.k = a.k order by 1", "0 ; 1 ; 2 ; 3 ; 4", Some(400)),
+    ("select max(a.v), count(distinct a.k) from a, b", "99|5", Some(700)),
+    ("select max(a.v), count(a.k) from a, b where b.id < 4", "99|900", None),
+    ("select distinct b.k from a join b on a.v < b.k - 1 order by 1", "2 ; 3", None),
+    ("select count(*) from s where exists (select from a left join b on a.k = b.k where a.v + s.id > 100)", "3", None),
+    ("select count(*) from (select a.k from a left join b on a.k = b.k intersect all select k from b) x", "300", None),
+    // The keys of a hash join filter the joins below it.
+    ("select count(*), sum(b.v) from s left join (a cross join b) on a.id + 0 = s.id", "1200|59136", Some(10_000)),
+    ("select count(*), count(x.n) from s left join (select a.id, (select count(*) from b where b.v > a.id) n from a, s t) x on x.id * 2 = s.id", "10|8", None),
+    ("select count(*) from s left join (select a.id, 10 / (a.id - 7) q from a join b on b.id = a.id and b.v <> 7 + a.k - a.k and a.id <> 7) x on x.q = s.id", "9", None),
+    // Left joins among inner joins, and joins of two joins.
+    ("select count(*) from a cross join b left join s on s.id = a.id where s.v > 1 or a.id = 299", "600", Some(10_000)),
+    ("select count(*), sum(b.v) from a left join b on a.v < b.v join s on s.id + 0 = a.id and (b.id is null or b.k < s.id)", "457|27834", Some(10_000)),
+    ("select count(*) from a join s on s.id + 0 = a.id join b on b.v > a.v join s t on t.id + 0 = b.id", "7", Some(3_000)),
+    // LATERAL subqueries that only filter.
+    ("select count(*), count(x.w) from a left join lateral (select a.v + b.v w from b where b.v > a.id + 90) x on true", "400|87", Some(5_000)),
+    ("select count(*) from a, lateral (select k, count(*) from b where a.id < 3 group by k) x", "8", Some(1_000)),
+    ("select count(*) from a left join lateral (select 1 / a.k q from b where a.k <> 0 and b.id < 3) x on true where q = 1", "120", None),
+    // Nested loops that compare operands of each side.
+    ("select count(*) from a join b on a.t < b.t and (a.f or b.v is not distinct from a.v)", "12349", None),
+    ("select count(*), count(b.id) from a left join b on a.f and not (a.v + 1 >= b.v) and a.id in (select id from s where s.v < a.k)", "509|210", None),
+    ("select count(*) from a where not exists (select from b where b.v > a.v + 50 and b.t >= a.t)", "156", None),
+    ("select count(*) from a join b on case when a.k = 0 then false else 100 / a.k > b.v end or a.v > b.v + 90", "36765", None),
+    ("select count(*) from a join b on a.k + b.k > 50 and 100 / a.k > b.v", "0", None),
+    ("select count(*) from a join b on a.v < b.v and 100 / (a.id - 250) > b.v", "ERROR 22012", None),
+    // Only the first rows.
+    ("select a.v, b.id from a join b on a.k <> b.k order by 1, 2 limit 2", "0|1 ; 0|1", Some(3_000)),
+    ("select 3 in (select id from a), 1000 not in (select id from a), null::int in (select id from a where id < 0)", "t|t|f", None),
+    ("select count(*) filter (where v in (select v from b)), count(*) filter (where id not in (select v from b)) from a", "294|0", None),
+    ("select count(*) from s, a where a.v > all (select v - 20 from b where b.k <= s.id and v > 0) or a.id in (select v from b where b.id < s.id * 9)", "309", None),
+    ("select count(*) from (select id from a where v + id < 0 except select x.id from a x, b) e", "0", Some(2)),
+    ("select count(*) from (select x.id from a x, b intersect select id from s where v + id < 0) e", "0", Some(2)),
+];
+
+async fn checked_server(options: Options) -> (Server, Client) {
+    let server = Server::start(options);
+    let client = connect(&server).await;
+    for statement in SETUP {
+        rows(&client, statement).await;
+    }
+    for (query, result, _) in QUERIES {
+        check_cases(&client, &[(*query, *result)]).await;
+    }
+    (server, client)
+}
+
+/// The rows that the plan node of an `EXPLAIN ANALYZE` line has returned in all of its runs.
+fn returned_rows(line: &str) -> Option<u64> {
+    let (rows, loops) =
+        line.split_once("actual rows=")?.1.strip_suffix(')')?.split_once(" loops=")?;
+    Some(rows.parse::<u64>().ok()? * loops.parse::<u64>().ok()?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joins_avoid_large_intermediate_results() {
+    let (_server, client) = checked_server(Options::default()).await;
+    for (query, _, most) in QUERIES {
+        let Some(most) = most else { continue };
+        let plan = rows(&client, &format!("explain (analyze, timing off) {query}")).await;
+        let returned: u64 = plan.iter().filter_map(|line| returned_rows(line)).sum();
+        assert!((1..=*most).contains(&returned), "{query}\n{}", plan.join("\n"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shortened_joins_give_the_same_rows_when_they_spill() {
+    let mut options = Options::default();
+    options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
+    checked_server(options).await;
+}
