@@ -75,6 +75,7 @@ pub struct TemporaryFile {
     owner: FileOwner,
     quota: Option<SpillQuota>,
     charged_bytes: AtomicU64,
+    end: AtomicU64,
 }
 
 impl TemporaryFile {
@@ -82,7 +83,8 @@ impl TemporaryFile {
         let handle = tempfile::tempfile_in(directory)
             .map_err(|error| owner.error(Action::Create, &error))?;
         let cipher = Cipher::random();
-        Ok(TemporaryFile { handle, cipher, owner, quota: None, charged_bytes: AtomicU64::new(0) })
+        let (charged_bytes, end) = Default::default();
+        Ok(TemporaryFile { handle, cipher, owner, quota: None, charged_bytes, end })
     }
 
     /// Charges every later write to `quota`, until the file is dropped.
@@ -92,12 +94,14 @@ impl TemporaryFile {
         self
     }
 
-    /// Writes all of `bytes`. Fails with 53400 above the quota, 53100 on a full disk, and 58030
-    /// on any other I/O error.
+    /// Appends all of `bytes`, and returns their offset. Fails with 53400 above the quota, 53100 on
+    /// a full disk, and 58030 on any other I/O error.
     ///
-    /// Callers only append. Two writes at one offset would use the same part of the key stream.
-    pub fn write_at(&self, bytes: &[u8], mut offset: u64) -> SqlResult<()> {
+    /// No offset is written twice, not even after an error, because that would reuse the key stream.
+    pub fn append(&self, bytes: &[u8]) -> SqlResult<u64> {
         self.charge(bytes.len() as u64)?;
+        let start = self.end.fetch_add(bytes.len() as u64, Relaxed);
+        let mut offset = start;
         for part in bytes.chunks(WRITE_BYTES) {
             let mut encrypted = part.to_vec();
             self.cipher.apply(&mut encrypted, offset);
@@ -105,7 +109,7 @@ impl TemporaryFile {
             written.map_err(|error| self.owner.error(Action::Write, &error))?;
             offset += part.len() as u64;
         }
-        Ok(())
+        Ok(start)
     }
 
     /// Fills all of `bytes`. Reading past the end of the file is an error.
@@ -163,8 +167,8 @@ mod tests {
         let stored = [(); 2].map(|()| {
             let file = TemporaryFile::create(&std::env::temp_dir(), FileOwner::Statement);
             let (file, mut bytes) = (file.expect("created"), vec![0; plain.len()]);
-            file.write_at(&plain[..7], 0).expect("written");
-            file.write_at(&plain[7..], 7).expect("written");
+            file.append(&plain[..7]).expect("written");
+            assert_eq!(file.append(&plain[7..]), Ok(7));
             file.read_at(&mut bytes[3..], 3).expect("read");
             assert_eq!(bytes[3..], plain[3..]);
             file.handle.read_exact_at(&mut bytes, 0).expect("read");
@@ -185,9 +189,9 @@ mod tests {
             file.expect("created").with_quota(Some(quota))
         };
         let (first, second) = (create(), create());
-        first.write_at(&[0; 1_000], 0).expect("below the limit");
-        second.write_at(&[0; 24], 0).expect("at the limit");
-        let error = second.write_at(&[0], 24).expect_err("above the limit");
+        first.append(&[0; 1_000]).expect("below the limit");
+        second.append(&[0; 24]).expect("at the limit");
+        let error = second.append(&[0]).expect_err("above the limit");
         assert_eq!(error.sqlstate(), "53400");
         assert_eq!(error.message(), "temporary file size exceeds temp_file_limit (1kB)");
         drop(second);

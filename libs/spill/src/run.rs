@@ -59,7 +59,7 @@ impl RunWriter {
         }
         self.buffer.extend_from_slice(&encode_length(record.len())?);
         self.flush()?;
-        self.file.write_at(record, self.flushed_bytes)?;
+        self.file.append(record)?;
         self.flushed_bytes += record.len() as u64;
         Ok(())
     }
@@ -100,7 +100,7 @@ impl RunWriter {
 
     fn flush(&mut self) -> SqlResult<()> {
         if !self.buffer.is_empty() {
-            self.file.write_at(&self.buffer, self.flushed_bytes)?;
+            self.file.append(&self.buffer)?;
             self.flushed_bytes += self.buffer.len() as u64;
             self.buffer.clear();
         }

@@ -350,10 +350,12 @@ impl Replay<'_> {
         if let Some(batch) = self.deletes.take() {
             self.write(&batch.statement())?;
         }
-        for extent in std::mem::take(&mut self.spooled) {
-            self.output.write_all(&self.script.inserts.get(extent)?).map_err(io_error)?;
+        if !self.spooled.is_empty() {
+            for extent in std::mem::take(&mut self.spooled) {
+                self.output.write_all(&self.script.inserts.get(extent)?).map_err(io_error)?;
+            }
+            self.script.inserts.clear()?;
         }
-        self.script.inserts.clear();
         self.inserts.take().map_or(Ok(()), |batch| self.write(&batch.statement()))
     }
 

@@ -2,7 +2,7 @@
 //! job that describes these commits can process it, for example until its table's definition is
 //! known.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use protocol::run::DecidedRun;
@@ -17,21 +17,18 @@ pub struct Extent {
 }
 
 pub struct Spool {
+    folder: PathBuf,
     file: TemporaryFile,
-    end: u64,
 }
 
 impl Spool {
     pub fn new(folder: &Path) -> SqlResult<Spool> {
         let file = TemporaryFile::create(folder, FileOwner::Transaction)?;
-        Ok(Spool { file, end: 0 })
+        Ok(Spool { folder: folder.to_owned(), file })
     }
 
     pub fn put(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
-        let extent = Extent { offset: self.end, length: bytes.len() };
-        self.file.write_at(bytes, self.end)?;
-        self.end += bytes.len() as u64;
-        Ok(extent)
+        Ok(Extent { offset: self.file.append(bytes)?, length: bytes.len() })
     }
 
     pub fn get(&self, extent: Extent) -> SqlResult<Bytes> {
@@ -50,9 +47,8 @@ impl Spool {
         })
     }
 
-    /// Discards the file's contents, so that its space is reused. All byte ranges returned so far
-    /// become invalid.
-    pub fn clear(&mut self) {
-        self.end = 0;
+    /// Frees the file's space. All byte ranges returned so far become invalid.
+    pub fn clear(&mut self) -> SqlResult<()> {
+        Spool::new(&self.folder).map(|empty| *self = empty)
     }
 }

@@ -116,8 +116,9 @@ impl Records {
             };
         }
         self.parts.retain(|part| part.first < end);
-        if let Some(last) = self.parts.last_mut() {
-            last.count = last.count.min(end - last.first);
+        match self.parts.last_mut() {
+            Some(last) => last.count = last.count.min(end - last.first),
+            None => self.file = None,
         }
     }
 
@@ -134,14 +135,13 @@ impl Records {
         let (first, records) = (self.spilled(), &self.memory[..count]);
         let Some(oldest) = records.iter().map(|record| record.since).min() else { return Ok(()) };
         let encoded = postcard::to_stdvec(records).expect("plain data");
-        let offset = self.parts.last().map_or(0, |last| last.offset + last.bytes as u64);
         let file = match &mut self.file {
             Some(file) => file,
             absent @ None => {
                 absent.insert(TemporaryFile::create(directory, FileOwner::Transaction)?)
             }
         };
-        file.write_at(&encoded, offset)?;
+        let offset = file.append(&encoded)?;
         self.parts.push(Part { first, count, oldest, offset, bytes: encoded.len() });
         self.key_bytes -=
             self.memory.drain(..count).map(|record| record.subject.key_bytes()).sum::<usize>();

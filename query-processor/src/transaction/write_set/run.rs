@@ -57,7 +57,7 @@ impl IndexedRun {
             keys: 0,
             cached: Mutex::default(),
         };
-        let (mut block, mut offset, mut entries) = (Vec::new(), 0, entries.peekable());
+        let (mut block, mut entries) = (Vec::new(), entries.peekable());
         let mut previous = None;
         while let Some((key, versions)) = entries.next().transpose()? {
             if run.keys == 0 {
@@ -76,15 +76,9 @@ impl IndexedRun {
             }
             // Write the last entry's versions separately, because they may be too large to copy
             // into `block`.
-            for part in [&block, &versions] {
-                run.file.write_at(part, offset)?;
-                offset += part.len() as u64;
-            }
-            run.blocks.push(BlockHandle {
-                last_key: key[..].into(),
-                offset: offset - bytes as u64,
-                bytes,
-            });
+            let offset = run.file.append(&block)?;
+            run.file.append(&versions)?;
+            run.blocks.push(BlockHandle { last_key: key[..].into(), offset, bytes });
             block.clear();
         }
         Ok(run)
