@@ -284,6 +284,8 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             Ok(ExitCode::SUCCESS)
         }
         Command::QueryProcessor(options) => {
+            // The process is started through a file descriptor, whose number would be its name.
+            let _ = std::fs::write("/proc/self/comm", "quorate-qp");
             logging::start(&options.log_level);
             if let Some(seed) = options.tiny_thresholds {
                 protocol::threshold::make_tiny(seed);

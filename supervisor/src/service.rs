@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
 use session::{ManagedProcessor, ProcessorFault, ProcessorView, QueryProcessor, Route};
 use tokio::sync::{Notify, mpsc};
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use crate::config::SupervisorConfig;
@@ -47,6 +47,8 @@ struct Shared {
     machine: Machine,
     processors: BTreeMap<ProcessorId, Arc<dyn ManagedProcessor>>,
     ready_at: BTreeMap<ProcessorId, Instant>,
+    /// The task that waits for each query processor's faults. Dropping its set ends it.
+    watchers: BTreeMap<ProcessorId, JoinSet<()>>,
     started_at: Instant,
     factory: Factory,
     /// This supervisor's current contribution to the gauge of draining query processors.
@@ -74,20 +76,31 @@ impl Supervisor {
     ) -> Result<Arc<Supervisor>, String> {
         let first = factory().await?;
         let mut machine = Machine::new(config);
-        let mut processors = BTreeMap::new();
+        let (mut processors, mut watchers) = (BTreeMap::new(), BTreeMap::<_, JoinSet<()>>::new());
         let (requests, inbox) = mpsc::channel(MAXIMUM_REQUESTS);
         for output in machine.step(Duration::ZERO, rand::random(), Input::Tick) {
             if let Output::Start(id) = output {
                 processors.insert(id, Arc::clone(&first));
                 machine.step(Duration::ZERO, rand::random(), Input::Started(id));
-                tokio::spawn(watch(id, Arc::downgrade(&first), requests.clone()));
+                watchers.entry(id).or_default().spawn(watch(
+                    id,
+                    Arc::downgrade(&first),
+                    requests.clone(),
+                ));
             }
         }
         assert!(machine.serving().is_some(), "the machine asks for a processor at its first step");
         let started_at = Instant::now();
         let ready_at = processors.keys().map(|id| (*id, started_at)).collect();
-        let shared =
-            Shared { machine, processors, ready_at, started_at, factory, reported_draining: 0 };
+        let shared = Shared {
+            machine,
+            processors,
+            ready_at,
+            watchers,
+            started_at,
+            factory,
+            reported_draining: 0,
+        };
         serving_gauge().increment(1.0);
         let supervisor = Arc::new(Supervisor {
             shared: Arc::new(Mutex::new(shared)),
@@ -224,6 +237,7 @@ impl Supervisor {
             }
             Output::Retire(id) => {
                 shared.ready_at.remove(&id);
+                shared.watchers.remove(&id);
                 if let Some(processor) = shared.processors.remove(&id) {
                     processor.retire();
                 }
@@ -234,9 +248,10 @@ impl Supervisor {
     /// Registers a query processor that has finished starting.
     fn started(&self, id: ProcessorId, processor: Arc<dyn ManagedProcessor>) {
         metrics::counter!("quorate_query_processor_starts_total").increment(1);
-        tokio::spawn(watch(id, Arc::downgrade(&processor), self.requests.clone()));
+        let watching = watch(id, Arc::downgrade(&processor), self.requests.clone());
         {
             let mut shared = self.shared.lock();
+            shared.watchers.entry(id).or_default().spawn(watching);
             shared.processors.insert(id, processor);
             shared.ready_at.insert(id, Instant::now());
         }

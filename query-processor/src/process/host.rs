@@ -269,10 +269,10 @@ impl ManagedProcessor for IsolatedProcessor {
                     return ProcessorFault::OverMemoryLimit;
                 }
             }
-            match child.upgrade() {
-                Some(child) if !child.is_retired.load(Ordering::SeqCst) => ProcessorFault::Exited,
-                _ => std::future::pending().await,
+            if child.upgrade().is_none_or(|child| child.is_retired.load(Ordering::SeqCst)) {
+                std::future::pending::<()>().await;
             }
+            ProcessorFault::Exited
         })
     }
 

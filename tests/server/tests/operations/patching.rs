@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tests::server::{processors, program};
+use tests::server::{processors, program, wait_for_increase};
 use tests::wait::poll;
 use tests::{Options, Server, forming};
 
@@ -55,6 +55,25 @@ fn status_saying(server: &Server, text: &str) -> Value {
     let says = |status: &Value| status["messages"].to_string().contains(text);
     let status = poll(LIMIT, || Some(forming::status(server)).filter(says));
     status.unwrap_or_else(|| panic!("no \"{text}\" in {:#}", forming::status(server)))
+}
+
+#[test]
+fn recycled_processes_leave_no_open_files_in_the_node() {
+    let server = Server::start(Options::default().with(&[
+        "--qp-isolation",
+        "process",
+        "--qp-max-age",
+        "1s",
+    ]));
+    let open =
+        || std::fs::read_dir(format!("/proc/{}/fd", server.process_id())).expect("it runs").count();
+    let before = open();
+    wait_for_increase(&server, "quorate_query_processor_starts_total", 6);
+    assert!(
+        poll(LIMIT, || (open() <= before + 1).then_some(())).is_some(),
+        "{before}, then {}",
+        open()
+    );
 }
 
 #[test]
