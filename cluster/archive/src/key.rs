@@ -51,6 +51,10 @@ impl KeySource {
             KeySource::Command { command } => {
                 let failed = |reason| Error::Unavailable(format!("the key command {reason}"));
                 let bytes = command::output(command, limit, command::TIMEOUT).map_err(failed)?;
+                // A pipeline succeeds although its first command has failed.
+                if bytes.trim_ascii().is_empty() {
+                    return Err(failed("printed nothing".to_owned()));
+                }
                 ("the key command's output".to_owned(), bytes)
             }
         };
@@ -159,6 +163,14 @@ impl Key {
     /// Fails unless the source gives a valid key now.
     pub fn check(&self) -> Result<()> {
         self.read().map(drop)
+    }
+
+    /// The key's file, if it comes from one.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        match self.source.as_ref()? {
+            KeySource::File(path) => Some(path),
+            KeySource::Command { .. } => None,
+        }
     }
 
     /// The key that the source gives now. Anything new is encrypted with this one, because a key

@@ -60,8 +60,8 @@ fn context(archive: Uuid, generation: u32) -> Vec<u8> {
     [&archive.as_bytes()[..], &generation.to_le_bytes(), FOLDER.as_bytes()].concat()
 }
 
-fn wrong_key(store: &dyn Store) -> Error {
-    Error::Invalid(format!("the archive at {store} cannot be decrypted: wrong key"))
+fn undecryptable(store: &dyn Store, cause: &str) -> Error {
+    Error::Invalid(format!("the archive at {store} cannot be decrypted: {cause}"))
 }
 
 /// The contents of one object of the ring.
@@ -152,7 +152,8 @@ impl Generation {
                 found => found?,
             };
             let opened = key.open(|key| Some((key, stored.unwrap_with(key, &context)?)))?;
-            let (key, (position, secrets)) = opened.ok_or_else(|| wrong_key(store))?;
+            let (key, (position, secrets)) =
+                opened.ok_or_else(|| undecryptable(store, "wrong key"))?;
             if secrets.len() != (number as usize + 1) * SECRET_BYTES {
                 return Err(Error::damaged(&first, "wrong number of secrets"));
             }
@@ -188,7 +189,8 @@ impl KeyRing {
             None => {
                 let first =
                     key.open(|key| (key.fingerprint(archive) == fingerprint).then_some(key));
-                let key = first?.ok_or_else(|| wrong_key(&*store))?;
+                let cause = "wrong key, or it was rotated and keys/ is missing";
+                let key = first?.ok_or_else(|| undecryptable(&*store, cause))?;
                 let (secrets, stored) = (key.0.to_vec(), Stored::default());
                 Generation { number: 0, secrets, key, is_key_old: false, stored }
             }
@@ -280,6 +282,23 @@ impl KeyRing {
             found.extend(read.err().map(|error| (name, error)));
         }
         Ok(found)
+    }
+
+    /// Fails if the key comes from a file that no longer opens the archive. The key may then exist
+    /// only in this process. Sends no request to the store.
+    pub fn check_key_file(&self) -> Result<()> {
+        let Some(path) = self.key.file() else { return Ok(()) };
+        let (key, current) = (self.key.read()?, self.current());
+        let context = context(self.archive, current.number);
+        if current.stored.unwrap_with(key, &context).is_some()
+            || current.number == 0 && key.0 == current.key.0
+        {
+            return Ok(());
+        }
+        let path = path.display();
+        Err(Error::Invalid(format!(
+            "key file {path} no longer opens the archive; put its key back"
+        )))
     }
 
     /// Verifies both objects of the ring.

@@ -77,12 +77,11 @@ impl SettingsChange {
     /// differs, the key file is included even if it is unchanged.
     pub fn since(&self, earlier: &SettingsChange) -> SettingsChange {
         let location = self.location.clone().filter(|_| self.location != earlier.location);
+        let is_new_key =
+            (&self.key_file, &self.key_command) != (&earlier.key_file, &earlier.key_command);
         SettingsChange {
             turn_off: self.turn_off && !earlier.turn_off,
-            key_file: self
-                .key_file
-                .clone()
-                .filter(|_| location.is_some() || self.key_file != earlier.key_file),
+            key_file: self.key_file.clone().filter(|_| location.is_some() || is_new_key),
             key_command: None,
             retention: self.retention.filter(|_| self.retention != earlier.retention),
             location,

@@ -77,3 +77,20 @@ async fn key_is_rotated_while_nodes_change_their_options_one_at_a_time() {
     let visible = nodes.iter().map(|node| node.log() + &forming::status(node).to_string());
     assert!(visible.into_iter().all(|text| !text.contains(OLD) && !text.contains(NEW)));
 }
+
+#[tokio::test]
+async fn node_reports_a_key_file_that_no_longer_opens_its_archive() {
+    let (store, keys) = (Store::directory(), tempfile::tempdir().expect("a directory"));
+    let (own, other) = (write(keys.path(), "own", OLD), write(keys.path(), "other", NEW));
+    let node = Server::start(store.options().with(&["--archive-key-file", &own]));
+    archived(&node).await;
+    refused(
+        quorate(&node, &["backup", "retire-key", "--check", "--archive-key-file", &other]),
+        2,
+        "wrong key",
+    );
+    for (key, is_reported) in [(NEW, true), (OLD, false)] {
+        write(keys.path(), "own", key);
+        status_when(&node, |status| status.to_string().contains("no longer opens") == is_reported);
+    }
+}

@@ -20,7 +20,7 @@ use crate::status;
 // text of every command that includes these options with `#[command(flatten)]`.
 #[derive(Debug, Args)]
 pub struct KeyOptions {
-    /// With --archive: the file with the key of an encrypted archive.
+    /// The file with the key of an encrypted archive. Without --archive, the default is the node's key.
     #[arg(long, env = "QUORATE_ARCHIVE_KEY_FILE", value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
     /// A shell command that prints that key.
@@ -62,20 +62,23 @@ impl KeyOptions {
         source(self.archive_key_file.as_deref(), self.archive_key_command.as_deref())
     }
 
-    /// The key of the archive of a node that has named `of_node`. Only the node's own user runs the
+    /// The given key, or else `of_node`, which a node has named. Only the node's own user runs the
     /// node's command, because the node could otherwise run programs as another user, such as root.
     pub fn for_node(
         &self,
         node: &LocalNode,
         of_node: Option<KeySource>,
     ) -> Result<Option<KeySource>, Exit> {
+        if let Some(given) = self.source()? {
+            return Ok(Some(given));
+        }
         let user = rustix::process::geteuid().as_raw();
         let is_own = node.path().metadata().is_ok_and(|directory| directory.uid() == user);
         if is_own || !matches!(of_node, Some(KeySource::Command { .. })) {
             return Ok(of_node);
         }
         let message = "the node's key comes from a command: run this as the node's user, or pass --archive-key-command";
-        self.source()?.map(Some).ok_or_else(|| Exit::new(Code::Usage, message))
+        Err(Exit::new(Code::Usage, message))
     }
 }
 
