@@ -103,6 +103,11 @@ impl Node {
             }
             (State::Project(rows), Operator::Project { input, .. }) => (&mut rows.node, &**input),
             (State::NestedLoop(state), Operator::NestedLoop(join)) if drives(join.kind) => {
+                if join.right.estimate.total_cost < budget
+                    && state.is_ended_by_right(join, context)?
+                {
+                    return Ok(true);
+                }
                 (state.left(), &join.left)
             }
             (State::HashJoin(state), Operator::HashJoin(join)) if drives(join.kind) => {
@@ -115,6 +120,9 @@ impl Node {
                     return Ok(true);
                 }
                 (state.left(), &join.left)
+            }
+            (State::HashJoin(state), Operator::HashJoin(join)) if join.kind == JoinKind::Right => {
+                (state.right(), &join.right)
             }
             (State::IndexJoin(state), Operator::IndexJoin(join)) => (state.left(), &join.left),
             // Nothing is known about other operators.

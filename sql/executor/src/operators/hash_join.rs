@@ -30,7 +30,7 @@ const FILTER_BUILD_FROM_ROWS: Threshold = Threshold::new(20_000, 1..=16);
 /// side by their keys.
 const BUFFERED_MAX: Threshold = Threshold::new(1 << 16, 1..=16);
 /// A right side of this estimated cost is also filtered, however few rows it returns.
-const FILTER_BUILD_FROM_COST: f64 = 2_000.0;
+const FILTER_BUILD_FROM_COST: f64 = 200.0;
 
 pub struct HashJoinState {
     left: Input,

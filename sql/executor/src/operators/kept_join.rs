@@ -75,6 +75,8 @@ impl KeptJoinState {
             rows.runs += 1;
             if let Some(direct) = direct {
                 self.start_search(join, direct, rows.runs, context)?;
+            } else if rows.runs == 1 && needs_match(join, context) {
+                rows.peek(&join.right, join.left.estimate.startup_cost, context)?;
             }
         }
         match (&mut self.direct, direct) {
@@ -121,8 +123,7 @@ impl KeptJoinState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let returns_pairs = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
-        let needs_match = matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
-            && !context.statement().effects.is_volatile;
+        let needs_match = needs_match(join, context);
         let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
         while output.len() < size {
             steps += 1;
@@ -163,6 +164,12 @@ impl KeptJoinState {
         }
         Ok((!output.is_empty()).then_some(output))
     }
+}
+
+/// Whether the left side need not be read if the right side is empty.
+fn needs_match(join: &HashJoin, context: &Context) -> bool {
+    matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
+        && !context.statement().effects.is_volatile
 }
 
 /// Evaluates the join's condition for two rows. `left` serves as the buffer for the joined row.

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use planner::plan::HashJoin;
+use planner::plan::{HashJoin, Plan};
 use protocol::threshold::Threshold;
 use types::{Datum, SqlResult};
 
@@ -119,6 +119,17 @@ impl KeptRows {
     /// Whether the input has been read to its end, and no search can find a row.
     pub(super) fn is_empty(&self) -> bool {
         self.input.is_none() && self.entries.is_empty() && self.file.is_none()
+    }
+
+    /// Ends the input if it turns out to be empty at an estimated cost below `budget`. Call it before
+    /// the first search.
+    pub(super) fn peek(&mut self, plan: &Plan, budget: f64, context: &Context) -> SqlResult<()> {
+        if let Some(input) = &mut self.input
+            && input.node.is_known_empty(plan, budget, context)?
+        {
+            self.input = None;
+        }
+        Ok(())
     }
 
     fn entry(&self, number: usize) -> &[Datum] {

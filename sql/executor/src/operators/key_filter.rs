@@ -92,7 +92,9 @@ impl KeyBloomFilter {
         // Stop counting after the first `TRIAL_ROWS` rows, so that the counters cannot overflow.
         if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
             self.tested.fetch_add(1, Ordering::Relaxed);
-            self.passed.fetch_add(u32::from(passes), Ordering::Relaxed);
+            if passes {
+                self.passed.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -182,6 +184,11 @@ impl KeyFilter {
     ) -> SqlResult<bool> {
         if !self.keys.is_selective() {
             return Ok(true);
+        }
+        if let [column] = self.columns[..]
+            && let Some(ScanColumn::Attribute(attribute)) = columns.get(column)
+        {
+            return Ok(self.keys.passes(std::iter::once(&codec.column(view, *attribute)?)));
         }
         let mut values: SmallVec<[Datum; 4]> = SmallVec::new();
         for &column in &self.columns {

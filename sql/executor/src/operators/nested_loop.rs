@@ -36,9 +36,8 @@ pub struct NestedLoopState {
 struct RightSide {
     input: Input,
     is_fresh: bool,
-    /// Whether the input has a row, once that is known. It is set only for a join that needs a
-    /// match for each left row, and whose right side is the same for all of them.
-    has_rows: Option<bool>,
+    /// The result of [`RightSide::ends_join`], once the input has been tried.
+    ends_join: Option<bool>,
     memo: Option<Memo<Arc<[Row]>>>,
     /// The rows of the current run, while the memo records it.
     recorded: Vec<Row>,
@@ -88,10 +87,12 @@ impl RightSide {
         }
     }
 
-    /// Whether the join has no rows because its right side has none. Call it between two runs.
+    /// Whether the join has no rows because its right side has none, or because it is an anti-join
+    /// without a condition whose right side has one. Call it between two runs.
     fn ends_join(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<bool> {
-        if self.has_rows.is_none()
-            && matches!(join.kind, JoinKind::Inner | JoinKind::Semi)
+        let is_ended_by_row = join.kind == JoinKind::Anti && join.condition.is_none();
+        if self.ends_join.is_none()
+            && (is_ended_by_row || matches!(join.kind, JoinKind::Inner | JoinKind::Semi))
             && join.parameters.is_empty()
             && matches!(join.right.operator, Operator::Materialize { .. })
             && !context.statement().effects.is_volatile
@@ -101,17 +102,17 @@ impl RightSide {
             let is_early = self.is_fresh;
             self.start_input(join);
             let first = self.input.next_slice(&join.right, context);
-            self.has_rows = Some(match first.map(|row| row.is_some()) {
+            self.ends_join = Some(match first.map(|row| row.is_some() == is_ended_by_row) {
                 // Bad data on the right side is an error only if the left side has a row.
                 Err(error) if is_early && matches!(&error.sqlstate()[..2], "21" | "22" | "P0") => {
                     self.input = Input::new(&join.right);
                     self.is_fresh = true;
-                    true
+                    false
                 }
                 found => found?,
             });
         }
-        Ok(self.has_rows == Some(false))
+        Ok(self.ends_join == Some(true))
     }
 
     /// Returns the next right row, and whether it `matches` the current left row.
@@ -183,7 +184,7 @@ impl RightSide {
 
     fn rescan(&mut self, join: &NestedLoop, changed: bool) {
         self.input.rescan(&join.right, changed || !join.parameters.is_empty());
-        (self.is_fresh, self.has_rows, self.replayed) = (true, None, None);
+        (self.is_fresh, self.ends_join, self.replayed) = (true, None, None);
         // The right side may also read the parameters of an enclosing plan.
         if changed {
             (self.memo, self.stored) = (None, StoredSearch::new(join));
@@ -216,7 +217,7 @@ impl NestedLoopState {
             right: RightSide {
                 input: Input::new(&join.right),
                 is_fresh: true,
-                has_rows: None,
+                ends_join: None,
                 memo: None,
                 recorded: Vec::new(),
                 stored: StoredSearch::new(join),
@@ -236,6 +237,11 @@ impl NestedLoopState {
 
     pub fn right(&mut self) -> &mut Node {
         &mut self.right.input.node
+    }
+
+    /// Whether a look at the right side shows that the join has no rows. Call it before the first batch.
+    pub fn is_ended_by_right(&mut self, join: &NestedLoop, context: &Context) -> SqlResult<bool> {
+        self.right.ends_join(join, context)
     }
 
     pub fn expect_rows(&mut self, join: &NestedLoop, rows: usize) {

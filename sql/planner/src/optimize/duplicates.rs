@@ -7,7 +7,7 @@
 use super::join_methods::has_keys;
 use super::sublinks::uses_outer;
 use crate::expression::Aggregate;
-use crate::logical::{ColumnId, Logical};
+use crate::logical::{ColumnId, Logical, SetOperation};
 use crate::plan::{JoinKind, SetKind};
 use crate::{tree, walk};
 
@@ -81,6 +81,23 @@ fn simplify_join(node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
     };
     if let Some(side) = sufficient {
         *node = std::mem::replace(side, Logical::one_row());
+        return simplify_below(node, used, is_set);
+    }
+    // A full join has a row if either side has one.
+    if join.kind == JoinKind::Full
+        && is_left_unread
+        && is_right_unread
+        && has_keys(&join.on, &join.left, &join.right)
+    {
+        let sides = [&mut join.left, &mut join.right];
+        let inputs = sides.map(|side| (std::mem::replace(side, Logical::one_row()), Vec::new()));
+        *node = Logical::SetOperation(Box::new(SetOperation {
+            kind: SetKind::Union,
+            all: true,
+            inputs: inputs.into(),
+            columns: Vec::new(),
+            partitions: None,
+        }));
         return simplify_below(node, used, is_set);
     }
     // A join by keys stays, so that either side can be searched by the rows of the other.

@@ -90,6 +90,7 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         Expr::NullIf { left, right, equal, ty } => match fold_equality(left, right, equal, context)
         {
             Some(Some(true)) => Some(Expr::Constant { value: Datum::Null, ty: *ty }),
+            Some(_) if type_of(left) == *ty => Some((**left).clone()),
             _ => None,
         },
         Expr::Extreme { greatest, arguments, ty } => fold_extreme(*greatest, arguments, *ty),
@@ -192,7 +193,12 @@ fn fold_extreme(greatest: bool, arguments: &[Expr], ty: SqlType) -> Option<Expr>
         Expr::Constant { value: Datum::Int4(number), .. } => Some(*number),
         _ => None,
     };
-    let numbers = arguments.iter().map(number).collect::<Option<Vec<i32>>>()?.into_iter();
+    let numbers = arguments
+        .iter()
+        .filter(|argument| !is_null(argument))
+        .map(number)
+        .collect::<Option<Vec<i32>>>()?
+        .into_iter();
     let number = if greatest { numbers.max() } else { numbers.min() }?;
     Some(Expr::Constant { value: Datum::Int4(number), ty })
 }

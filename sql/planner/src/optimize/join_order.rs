@@ -52,6 +52,8 @@ const FETCHED_ROW: f64 = 0.6;
 const READ_ROW: f64 = 0.03;
 /// The share of the cache that one table is assumed to have.
 const TABLE_SHARE_OF_CACHE: f64 = 0.5;
+/// The assumed chance that joins have fewer rows than a LIMIT wants, so that they run to their end.
+const CHANCE_OF_TOO_FEW_ROWS: f64 = 0.01;
 /// The cost of a nested loop for each pair of rows.
 pub const PAIR_COST: f64 = 0.0125;
 
@@ -406,7 +408,11 @@ pub fn best(
         if search.keeps_order {
             all_rows.cost += planner.settings.sort_cost(all_rows.rows);
         }
-        if let Some(first_rows) = search.left_deep(&starts).filter(|one| one.cost <= all_rows.cost)
+        let first_rows = search.left_deep(&starts);
+        search.keeps_order = false;
+        let risk = |order| search.whole_cost(order).unwrap_or(0.0) * CHANCE_OF_TOO_FEW_ROWS;
+        if first_rows.as_ref().is_some_and(|one| one.cost + risk(&one.order) <= all_rows.cost)
+            && let Some(first_rows) = first_rows
         {
             return JoinOrder { order: first_rows.order, stops_early: true };
         }
@@ -503,6 +509,11 @@ fn add_searches(
         if let Some((cost, searching)) = cheapest_search(planner, node, terms) {
             let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
             let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
+            // The search must not be taken for more selective than its conditions are in a join.
+            let is_searching = |term: &Expr| searching.iter().any(|one| walk::same(one, term));
+            let used = terms.iter().zip(joined).filter(|(term, _)| is_searching(term));
+            let kept: f64 = used.map(|(_, about)| about.selectivity).product();
+            let cost = cost.max(leaves[place].rows * kept * PAIR_COST);
             leaves[place].keyed.extend((others != 0).then_some((others, cost)));
         }
     }

@@ -127,6 +127,22 @@ fn filters_cluster(join: &Join) -> bool {
     false
 }
 
+/// Whether the items of a projection may be computed above the joins that read them.
+fn are_movable(items: &[(ColumnId, Expr)]) -> bool {
+    items.iter().all(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
+}
+
+/// Whether [`Cluster::gather`] finds inner joins in the tree.
+fn is_cluster(node: &Logical) -> bool {
+    limits::check();
+    match node {
+        Logical::Join(join) => join.kind == JoinKind::Inner || filters_cluster(join),
+        Logical::Project { input, items } => are_movable(items) && is_cluster(input),
+        // Any other node is one input of the cluster.
+        _ => false,
+    }
+}
+
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
 /// reordered, together with the semi- and anti-joins above it.
 #[derive(Default)]
@@ -190,12 +206,7 @@ impl Cluster {
                 self.filters.push(join_order::Filter { kind: join.kind, on });
                 self.rights.push(join.right);
             }
-            Logical::Project { input, items: own }
-                if matches!(*input, Logical::Join(ref join) if join.kind == JoinKind::Inner)
-                    && own
-                        .iter()
-                        .all(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1)) =>
-            {
+            Logical::Project { input, items: own } if are_movable(&own) && is_cluster(&input) => {
                 self.gather(*input);
                 let own: Vec<(ColumnId, Expr)> = own
                     .into_iter()

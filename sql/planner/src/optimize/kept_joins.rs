@@ -186,13 +186,13 @@ pub(super) fn plan_projected(
     search(planner, input, Conditions::default(), rows, None)
 }
 
-/// Whether the input's rows cost more to compute than to keep. That includes an input that does much
+/// Whether the input's rows cost more to compute than to keep. That includes an input that does some
 /// of its work before the first row, because a run may need only that row.
 fn is_costly(planner: &Planner<'_>, input: &Physical) -> bool {
     let Estimate { rows, startup_cost, total_cost, .. } = input.plan.estimate;
     let cpu_row = planner.settings.cpu_row;
     total_cost >= rows * cpu_row * COSTLY_ROW
-        || startup_cost >= (total_cost / 4.0).max(HASHED_FROM_ROWS.get() as f64 * cpu_row)
+        || startup_cost >= (total_cost / 50.0).max(HASHED_FROM_ROWS.get() as f64 * cpu_row)
 }
 
 /// Plans the search of `right` by outer values, which keeps its columns and its order.

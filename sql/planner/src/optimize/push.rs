@@ -6,7 +6,7 @@ use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::uses_any_of;
 use super::{booleans, disjunctions, equal_values, outer_joins, using_columns};
-use crate::expression::Expr;
+use crate::expression::{Expr, SubPlanKind};
 use crate::families::Family;
 use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
 use crate::plan::{JoinKind, SetKind};
@@ -122,9 +122,14 @@ fn push_through_projection(
     items: Vec<(ColumnId, Expr)>,
     conditions: Vec<Expr>,
 ) -> Logical {
+    // A copy of an uncorrelated EXISTS runs only once more, and may save reading the input.
+    let is_costly = |part: &Expr| {
+        matches!(part, Expr::SubPlan(plan)
+            if !matches!(plan.kind, SubPlanKind::Exists) || !plan.parameters.is_empty() || plan.may_fail)
+    };
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);
-        item.is_none_or(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
+        item.is_none_or(|item| !walk::has_effects(&item.1) && !walk::any(&item.1, &is_costly))
     };
     let (through, above) = split(conditions, |term| all_columns(term, &may_inline));
     let mut through = through.into_iter().map(|term| substituted(term, &items)).collect();

@@ -365,7 +365,10 @@ impl Estimator<'_> {
         let guess = if name.contains("~~") { patterns::guess_like(text) } else { LIKE };
         let of_test = |matching: f64| if negated { 1.0 - matching } else { matching };
         // Without statistics, nothing suggests that most values match.
-        let Some(id) = as_column(operand) else { return of_test(guess.min(0.5)) };
+        let Some(id) = as_column(operand) else {
+            let matches_all = name.contains("~~") && &**text == "%";
+            return of_test(if matches_all { 1.0 } else { guess.min(0.5) });
+        };
         let guess = of_test(guess);
         if matches!(name, "~~" | "!~~") && patterns::is_plain(text) {
             let kind = if negated { Comparison::NotEqual } else { Comparison::Equal };

@@ -5,9 +5,12 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{may_fail, may_fail_for, may_fail_without_overflow};
+use super::failures::{
+    may_fail, may_fail_for, may_fail_without_overflow, never_fails, tree_may_fail,
+};
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
+use super::push::take_gates;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::{decorrelate, postpone};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
@@ -154,12 +157,19 @@ fn as_join(
         if is_exists {
             input = any_rows(input);
         }
-        if !is_plain(&input) || tree::is_volatile(&mut input) {
+        let may_extract = is_plain(&input);
+        if !may_extract && (!is_exists || tree_may_fail(&mut input))
+            || tree::is_volatile(&mut input)
+        {
             return None;
         }
         substitute(&mut input, plan);
         let is_outer = |id: ColumnId| outer.makes(id);
-        if is_exists {
+        if !may_extract {
+            // A condition on the outer row alone can leave any subquery.
+            let is_gate = |term: &Expr| walk::all_columns(term, &is_outer) && never_fails(term);
+            take_gates(&mut input, &is_gate, &mut on);
+        } else if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
             let fails = |term: &Expr| may_fail_without_overflow(term, &|id| !is_outer(id));
             if is_protected && on.iter().any(fails) {

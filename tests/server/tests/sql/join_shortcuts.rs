@@ -59,6 +59,21 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s, a where a.v > all (select v - 20 from b where b.k <= s.id and v > 0) or a.id in (select v from b where b.id < s.id * 9)", "309", None),
     ("select count(*) from (select id from a where v + id < 0 except select x.id from a x, b) e", "0", Some(2)),
     ("select count(*) from (select x.id from a x, b intersect select id from s where v + id < 0) e", "0", Some(2)),
+    ("select exists (select from a full join b on a.v = b.v), exists (select from (select * from a where v + id < 0) x full join s on x.id = s.id)", "t|t", Some(20)),
+    ("select exists (select from (select * from a where v + id < 0) x full join (select * from s where v > id) y on x.id = y.id)", "f", None),
+    ("select count(*), max(1) from a full join b on a.v = b.v", "894|1", None),
+    ("select count(*) from s, lateral (select distinct a.k from a where not exists (select from b where s.id > 1)) x", "5", Some(1_000)),
+    ("select count(*) from (select nullif(2, 0) n, k from a group by id, k) x join s on x.n = s.id where nullif(1, 1) is null", "300", None),
+    ("select count(*) from a, lateral (select b.v + 1 w from b where a.id in (select id * 2 from s union all select v + 0 from b)) x, s where x.w = s.id * 30", "882", Some(5_000)),
+    // Conditions that have one value for all rows of a subquery.
+    ("select count(*) from a where exists (select from (select k, count(*) from b group by k) x where a.v is null)", "3", Some(1_000)),
+    ("select count(*) from a where not exists (select from (select distinct k from b) x where a.f limit 1)", "200", None),
+    ("select count(*) from a where exists (select count(*) from b where a.v is null)", "300", None),
+    ("select count(*) from a where exists (select k from b where a.f group by k having count(*) > 75) or exists (select k from b where a.f group by rollup (k) offset 4)", "100", None),
+    ("select count(*) from a where exists (select k from b where a.f group by k offset 3) and not exists (select k from b where a.k = 1 group by k offset 4)", "100", None),
+    ("select count(*) from (select a.id, exists (select from s) e from a) x join b on b.id = x.id where not x.e", "0", Some(10)),
+    ("select count(*) from (select a.id, exists (select from s) e from a) x right join b on b.id = x.id + 9 and (x.e or x.id = 1) where x.e is null", "9", None),
+    ("select greatest(null::int, 6, 2), least(null::int, 6, 2), least(null::int, null::int), nullif(1, 2.5), nullif(3, null::int)", "6|2||1|3", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -75,8 +90,7 @@ async fn checked_server(options: Options) -> (Server, Client) {
 
 /// The rows that the plan node of an `EXPLAIN ANALYZE` line has returned in all of its runs.
 fn returned_rows(line: &str) -> Option<u64> {
-    let (rows, loops) =
-        line.split_once("actual rows=")?.1.strip_suffix(')')?.split_once(" loops=")?;
+    let (rows, loops) = line.split_once("actual rows=")?.1.strip_suffix(')')?.split_once(" loops=")?;
     Some(rows.parse::<u64>().ok()? * loops.parse::<u64>().ok()?)
 }
 

@@ -80,6 +80,20 @@ impl Search {
         }
     }
 
+    /// The cost of a left-deep order if all its rows are read.
+    pub fn whole_cost(&self, order: &[Step]) -> Option<f64> {
+        let (mut set, mut rows, mut cost) = (0u64, 0.0, 0.0);
+        for step in order {
+            let Step::Input(place) = *step else { return None };
+            (rows, cost) = match set {
+                0 => (self.leaves[place].rows, self.leaves[place].cost),
+                _ => self.extend(set, rows, cost, place)?,
+            };
+            set |= 1 << place;
+        }
+        Some(cost)
+    }
+
     /// The factor by which composite keys raise the selectivity of a join of two sets of inputs.
     fn correlation(&self, left: u64, right: u64) -> f64 {
         let is_completed = |pair: u64| pair & left != 0 && pair & right != 0;
