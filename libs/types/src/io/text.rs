@@ -365,6 +365,8 @@ pub fn output(type_oid: Oid, datum: &Datum, formats: &Formats, out: &mut String)
             let _ = write!(out, "{position}");
         }
         Datum::Bits(value) => {
+            limits::reserve(value.len());
+            out.reserve(value.len());
             let _ = write!(out, "{value}");
         }
         Datum::Vector(values) | Datum::HalfVector(values) => vector::write(values, out),
