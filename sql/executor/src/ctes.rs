@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use planner::plan::Plan;
-use types::SqlResult;
+use types::{SqlError, SqlResult};
 
 use crate::context::{Context, internal};
 use crate::node::Node;
@@ -30,6 +30,8 @@ enum Producer {
     Running,
     Paused(Node),
     Done,
+    /// A join may have ignored this error, so another reader can still ask for the rows.
+    Failed(SqlError),
 }
 
 impl Context {
@@ -49,6 +51,10 @@ impl Context {
             match std::mem::replace(&mut state.producer, Producer::Running) {
                 Producer::Unstarted => (Node::new(&cte.plan), 0),
                 Producer::Paused(node) => (node, state.rows),
+                Producer::Failed(error) => {
+                    state.producer = Producer::Failed(error.clone());
+                    return Err(error);
+                }
                 Producer::Running | Producer::Done => {
                     return Err(internal("a WITH query reads itself"));
                 }
@@ -58,8 +64,9 @@ impl Context {
         let filled =
             self.fill_chunk(&mut node, &cte.plan, if rows < EXACT_ROWS { 1 } else { rows });
         self.cte_depth.set(self.cte_depth.get() - 1);
-        let (chunk, has_more) = filled?;
         let state = &mut self.ctes.borrow_mut()[id];
+        let (chunk, has_more) =
+            filled.inspect_err(|error| state.producer = Producer::Failed(error.clone()))?;
         state.producer = if has_more { Producer::Paused(node) } else { Producer::Done };
         state.rows += chunk.rows();
         state.chunks.push(Arc::new(chunk));

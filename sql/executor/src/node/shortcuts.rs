@@ -69,10 +69,13 @@ impl Node {
     }
 
     /// Reads the first batch ahead, and returns whether there is none. An error from the values of a row
-    /// is raised only when that batch is asked for.
+    /// is raised only when that batch is asked for, unless the failed work may have had effects.
     pub(crate) fn is_empty(&mut self, plan: &Plan, context: &Context) -> SqlResult<bool> {
+        let statement = context.statement();
+        let has_effects =
+            || statement.effects.is_volatile || statement.ctes.iter().any(|cte| cte.modifies);
         let first = match self.next(plan, context) {
-            Err(error) if !is_data_error(&error) => return Err(error),
+            Err(error) if !is_data_error(&error) || has_effects() => return Err(error),
             first => first,
         };
         Ok(matches!(**self.peeked.insert(Box::new(first)), Ok(None)))

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use encoding::RowView;
 use functions::Volatility;
 use planner::expression::Expr;
+use planner::optimize::failures::may_compute_early;
 use planner::plan::ScanColumn;
 use planner::walk;
 use protocol::threshold::Threshold;
@@ -114,7 +115,8 @@ pub struct JoinFilter {
 impl JoinFilter {
     /// Whether the join keys `values` may be computed an additional time, and for more rows.
     pub fn allows(values: &[Expr]) -> bool {
-        values.iter().all(|key| is_pure(key) && walk::volatility(key) == Volatility::Immutable)
+        let is_immutable = |key| is_pure(key) && walk::volatility(key) == Volatility::Immutable;
+        values.iter().all(|key| is_immutable(key) && may_compute_early(key))
     }
 
     pub fn new(keys: KeyBloomFilter, values: &[Expr], context: &Context) -> JoinFilter {

@@ -116,6 +116,36 @@ pub fn never_fails(expr: &Expr) -> bool {
     !walk::any(expr, &|part| !is_total(part) || matches!(part, Expr::SubPlan(_)))
 }
 
+/// Whether the expression may be computed for rows that the query excludes, or that row security
+/// hides. Its cost is bounded by the size of the row, and it fails at most with a data error, which
+/// the caller must defer.
+pub fn may_compute_early(expr: &Expr) -> bool {
+    // Comparing arrays, ranges or records fails once it reaches a part that has no comparison.
+    let takes_parts = |function: &FunctionDef| {
+        let types = [oid::RECORD, oid::ANYARRAY, oid::ANYRANGE, oid::ANYMULTIRANGE];
+        function.arguments.iter().any(|ty| types.contains(ty))
+    };
+    let divides = |function: &FunctionDef| {
+        is_builtin(function)
+            && matches!(operator_name(function.oid), Some("/" | "%"))
+            && function.arguments.iter().all(is_exact)
+    };
+    !walk::any(expr, &|part| match part {
+        Expr::SubPlan(_) => true,
+        Expr::Call(call) if divides(&call.function) => false,
+        Expr::Call(call) if takes_parts(&call.function) => true,
+        Expr::Distinct { equal: function, .. }
+        | Expr::NullIf { equal: function, .. }
+        | Expr::InList { equal: function, .. }
+        | Expr::AnyAll { function, .. }
+            if takes_parts(function) =>
+        {
+            true
+        }
+        other => !is_total(other) && !only_overflows(other),
+    })
+}
+
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
 /// that can raise an error keep their relative order, because an earlier one may exclude the rows
 /// for which a later one would fail. Correlated subqueries come last, because they are costly,

@@ -17,7 +17,7 @@ mod equal_values;
 mod expression_statistics;
 pub mod extended;
 mod extremes;
-mod failures;
+pub mod failures;
 pub mod finish;
 pub mod fold;
 pub mod implied;

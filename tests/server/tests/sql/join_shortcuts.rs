@@ -111,3 +111,28 @@ async fn shortened_joins_give_the_same_rows_when_they_spill() {
     options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
     checked_server(options).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn early_work_of_joins_reveals_no_hidden_row_and_hides_no_error() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create role reader; create table blocked as select 77 id; create table log (x int primary key);
+        create table t as select g id, case g when 77 then 'not a query' else 'w' end q from generate_series(1, 300) g;
+        create table big as select g id, g % 100 k, g % 13 v from generate_series(1, 6000) g;
+        create table two as select generate_series(0, 1) x;
+        create function logged(int) returns int language plpgsql as 'begin insert into log values ($1); return $1; end';
+        grant select on t, blocked to reader; alter table t enable row level security;
+        create policy p on t using (not exists (select from blocked where blocked.id = t.id)); analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    #[rustfmt::skip]
+    check_cases(&client, &[
+        ("select count(*) from t left join t u on t.id + u.id < 40 and numnode(t.q::tsquery) < u.id", "966"),
+        ("with d as (insert into log select 1 from two returning x) select count(*) from d where x in (select k from big where v + 0 = 99)", "ERROR 23505"),
+        ("with d as materialized (select 1 / x x from two) select count(*) from d where x in (select k from big where v + 0 = 99) union all select sum(x) from d", "ERROR 22012"),
+        ("select count(*) from (select 1 / logged(x) k from two offset 0) s where k in (select k from big where v + 0 = 99)", "ERROR 22012"),
+        ("select count(*) from log", "0"),
+    ]).await;
+    rows(&client, "set role reader").await;
+    let probe = "select count(*) from t join (values (1), (2)) k (x) on k.x = numnode(to_tsquery('simple', q))";
+    check_cases(&client, &[(probe, "299")]).await;
+}

@@ -5,6 +5,7 @@
 
 use functions::Volatility;
 use planner::expression::Expr;
+use planner::optimize::failures::may_compute_early;
 use planner::plan::NestedLoop;
 use planner::walk;
 use types::{Datum, Row, SqlResult};
@@ -123,14 +124,18 @@ impl PairFilter {
         if self.rows == rows.len() {
             return Ok(true);
         }
-        let (scope, known) = (context.scope(), self.right_values.len());
-        for row in &rows[self.rows..] {
-            compute(&self.operands.right, row, &scope, &mut self.right_values)?;
-        }
-        self.rows = rows.len();
+        let scope = context.scope();
         let bytes = |value: &Value| value.as_ref().map_or(size_of::<Datum>(), datum_bytes);
-        self.reservation.grow(self.right_values[known..].iter().map(bytes).sum());
-        Ok(may_keep(&self.reservation, context))
+        for row in &rows[self.rows..] {
+            let known = self.right_values.len();
+            compute(&self.operands.right, row, &scope, &mut self.right_values)?;
+            self.rows += 1;
+            self.reservation.grow(self.right_values[known..].iter().map(bytes).sum());
+            if !may_keep(&self.reservation, context) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Finds the first right row from position `from` on that may match the left row.
@@ -183,7 +188,9 @@ impl Operands {
     }
 
     fn may_compute(&self, value: &Expr) -> bool {
-        is_pure(value) && (self.allows_stable || walk::volatility(value) == Volatility::Immutable)
+        is_pure(value)
+            && may_compute_early(value)
+            && (self.allows_stable || walk::volatility(value) == Volatility::Immutable)
     }
 
     fn add_left(&mut self, value: &Expr) -> usize {
