@@ -116,7 +116,7 @@ impl Node {
             (State::HashJoin(state), Operator::HashJoin(join)) if drives(join.kind) => {
                 // The join would read this side first anyway.
                 if join.kind == JoinKind::Inner
-                    && join.right.estimate.total_cost <= join.left.estimate.total_cost
+                    && join.right.estimate.total_cost <= join.left.estimate.total_cost * 4.0
                     && !matches!(join.right.operator, Operator::VirtualScan { .. })
                     && state.right().is_known_empty(&join.right, budget, context)?
                 {

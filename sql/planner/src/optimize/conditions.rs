@@ -8,7 +8,7 @@ use functions::{FunctionDef, tables};
 use types::Datum;
 
 use super::failures::may_fail_without_overflow;
-use super::fold::{boolean, is_null, logic, truth};
+use super::fold::{boolean, equality, is_null, logic, truth};
 use super::selectivity::{Comparison, comparison};
 use crate::expression::{Call, Expr};
 use crate::families::Family;
@@ -65,6 +65,11 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
             Some(_) => None,
             None => constant(false),
         },
+        Expr::Distinct { left, right, equal, negated }
+            if *negated != is_negated && is_plain(equal) && (is_value(left) || is_value(right)) =>
+        {
+            Some(Expr::Call(Box::new(equality(equal, (**left).clone(), (**right).clone()))))
+        }
         Expr::Distinct { left, right, equal, negated } => (is_plain(equal)
             && is_itself(left, right))
         .then(|| boolean(Some(*negated != is_negated))),
@@ -166,6 +171,10 @@ fn is_itself(one: &Expr, other: &Expr) -> bool {
     std::mem::discriminant(one) == std::mem::discriminant(other)
         && walk::same(one, other)
         && may_drop(one)
+}
+
+fn is_value(expr: &Expr) -> bool {
+    walk::is_constant(expr) && !is_null(expr)
 }
 
 fn may_drop(value: &Expr) -> bool {

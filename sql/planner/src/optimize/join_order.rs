@@ -9,11 +9,14 @@
 //! type family (types that compare without conversion), because other equalities are not
 //! transitive.
 
+mod classes;
 mod estimates;
 mod search;
 
 use catalog::IndexKey;
 
+pub use self::classes::Classes;
+use self::classes::equal_columns;
 pub use self::estimates::{
     join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
     match_fraction, scan_size, size,
@@ -32,8 +35,7 @@ use super::searched_join::cheapest_search;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use super::shared_filters;
 use crate::explain::deparse::operator_name;
-use crate::expression::{Call, Expr, SortKey};
-use crate::families::Family;
+use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Logical, Table};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
@@ -173,122 +175,6 @@ struct Leaf {
 pub struct Filter {
     pub kind: JoinKind,
     pub on: Vec<Expr>,
-}
-
-/// Equivalence classes: sets of columns that the join conditions make equal to each other.
-#[derive(Default)]
-pub struct Classes {
-    sets: Vec<Vec<ColumnId>>,
-    /// The sets of columns that are already known to be equal, because a join built earlier has
-    /// checked their equality.
-    joined: Vec<Vec<ColumnId>>,
-}
-
-impl Classes {
-    /// Computes the equivalence classes of a group of inner joins, and adds to `terms` the
-    /// equalities that follow by transitivity.
-    pub fn of(planner: &Planner<'_>, leaves: &[Logical], terms: &mut Vec<Expr>) -> Classes {
-        let mut sets: Vec<Vec<ColumnId>> = Vec::new();
-        let mut samples: Vec<(ColumnId, ColumnId, Call)> = Vec::new();
-        for term in terms.iter() {
-            let Some((a, b, call)) = equal_columns(term) else {
-                continue;
-            };
-            samples.push((a, b, call.clone()));
-            unite(&mut sets, a, b);
-        }
-        // Drop an equivalence class if it contains two columns of the same join input, or a column
-        // that no input produces. The equalities of a dropped class stay as the query wrote them.
-        sets.retain(|set| {
-            leaves.iter().all(|leaf| set.iter().filter(|id| leaf.makes(**id)).count() <= 1)
-                && set.iter().all(|id| leaves.iter().any(|leaf| leaf.makes(*id)))
-        });
-        for set in &sets {
-            for (place, &a) in set.iter().enumerate() {
-                for &b in &set[place + 1..] {
-                    let known =
-                        samples.iter().any(|(x, y, _)| (*x, *y) == (a, b) || (*x, *y) == (b, a));
-                    let of_type = planner.columns.facts[a].ty.oid;
-                    if known || planner.columns.facts[b].ty.oid != of_type {
-                        continue;
-                    }
-                    let sample = samples.iter().find(|(x, y, _)| {
-                        set.contains(x)
-                            && planner.columns.facts[*x].ty.oid == of_type
-                            && planner.columns.facts[*y].ty.oid == of_type
-                    });
-                    if let Some((x, y, call)) = sample {
-                        let mut term = Expr::Call(Box::new(call.clone()));
-                        // Build the implied equality from a copy of an existing equality. Replace
-                        // only the columns, so that the copy keeps the binary-compatible casts
-                        // around them.
-                        walk::replace(&mut term, &mut |part| match part {
-                            Expr::Column { index, .. } if index == x => {
-                                Some(planner.columns.column(a))
-                            }
-                            Expr::Column { index, .. } if index == y => {
-                                Some(planner.columns.column(b))
-                            }
-                            _ => None,
-                        });
-                        terms.push(term);
-                    }
-                }
-            }
-        }
-        Classes { sets, joined: Vec::new() }
-    }
-
-    fn place(&self, term: &Expr) -> Option<usize> {
-        let (a, b, _) = equal_columns(term)?;
-        self.sets.iter().position(|set| set.contains(&a) && set.contains(&b))
-    }
-
-    /// Removes redundant equalities from `on`, the conditions of the next join. An equality is
-    /// redundant if it follows from equalities that are already checked, which `self.joined`
-    /// tracks.
-    ///
-    /// Two columns of one equivalence class may not have been compared yet, because no implied
-    /// equality is added between columns of different types. So the class alone does not prove that
-    /// an equality is redundant.
-    pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
-        on.retain(|term| match (self.place(term), equal_columns(term)) {
-            (Some(_), Some((a, b, _))) => unite(&mut self.joined, a, b),
-            _ => true,
-        });
-        on
-    }
-}
-
-/// Merges the sets that contain the columns `a` and `b`. Returns false if they were already in the
-/// same set.
-fn unite(sets: &mut Vec<Vec<ColumnId>>, a: ColumnId, b: ColumnId) -> bool {
-    let [of_a, of_b] = [a, b].map(|id| sets.iter().position(|set| set.contains(&id)));
-    match (of_a, of_b) {
-        (Some(x), Some(y)) if x == y => return false,
-        (Some(x), Some(y)) => {
-            let moved = sets.remove(x.max(y));
-            sets[x.min(y)].extend(moved);
-        }
-        (Some(x), None) => sets[x].push(b),
-        (None, Some(y)) => sets[y].push(a),
-        (None, None) => sets.push(vec![a, b]),
-    }
-    true
-}
-
-fn equal_columns(term: &Expr) -> Option<(ColumnId, ColumnId, &Call)> {
-    let Expr::Call(call) = term else {
-        return None;
-    };
-    Family::of_operator(&call.function)?;
-    match comparison(term)? {
-        (left, Comparison::Equal, right) => match (as_column(left)?, as_column(right)?) {
-            (a, b) if a != b => Some((a, b, call)),
-            _ => None,
-        },
-        _ => None,
-    }
 }
 
 /// Collects the outer references of a tree: the columns that it uses but does not produce.
@@ -510,7 +396,11 @@ fn add_searches(
             let about = |term: &&Expr| places(nodes, std::slice::from_ref(*term));
             let others = searching.iter().map(about).fold(0, |all, set| all | set) & !(1 << place);
             // The search must not be taken for more selective than its conditions are in a join.
-            let is_searching = |term: &Expr| searching.iter().any(|one| walk::same(one, term));
+            let is_own = |value: &Expr| as_column(value).is_some_and(|id| node.makes(id));
+            let is_searching = |term: &Expr| {
+                comparison(term).is_some_and(|(left, _, right)| is_own(left) || is_own(right))
+                    && searching.iter().any(|one| walk::same(one, term))
+            };
             let used = terms.iter().zip(joined).filter(|(term, _)| is_searching(term));
             let kept: f64 = used.map(|(_, about)| about.selectivity).product();
             let cost = cost.max(leaves[place].rows * kept * PAIR_COST);

@@ -260,9 +260,11 @@ fn value_of(expr: &Expr, fixed: &Fixed, input: &Logical) -> Option<Option<Datum>
             || matches!(part, Expr::SubPlan(plan)
                 if matches!(&plan.kind, SubPlanKind::Quantified { tests, .. } if tests.iter().any(is_mutable)))
     };
+    // A subquery that cannot fail calls only simple built-in functions.
+    let is_opaque = |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail && !plan.parameters.is_empty());
     let is_fixed = walk::all_columns(expr, &|id| find(id).is_some() || !input.makes(id))
         && !walk::has_effects(expr)
-        && !walk::has_correlated_subplan(expr)
+        && !walk::any(expr, &is_opaque)
         && !walk::any(expr, &reads_setting);
     is_fixed.then_some(None)
 }

@@ -158,17 +158,15 @@ fn as_join(
             input = any_rows(input);
         }
         let may_extract = is_plain(&input);
-        if !may_extract && (!is_exists || tree_may_fail(&mut input))
-            || tree::is_volatile(&mut input)
-        {
+        // An anti-join would compute its right side even if no row passes the gates.
+        let may_gate = is_exists && !(negated && tree_may_fail(&mut input));
+        if !may_extract && !may_gate || tree::is_volatile(&mut input) {
             return None;
         }
         substitute(&mut input, plan);
         let is_outer = |id: ColumnId| outer.makes(id);
         if !may_extract {
-            // A condition on the outer row alone can leave any subquery.
-            let is_gate = |term: &Expr| walk::all_columns(term, &is_outer) && never_fails(term);
-            take_gates(&mut input, &is_gate, &mut on);
+            take_gates(&mut input, &|term| is_gate(term, outer), &mut on);
         } else if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
             let fails = |term: &Expr| may_fail_without_overflow(term, &|id| !is_outer(id));
@@ -195,8 +193,12 @@ fn as_join(
     if correlated && is_protected && may_fail_within(&mut input) {
         return None;
     }
-    let kind = if negated { JoinKind::Anti } else { JoinKind::Semi };
-    Some((kind, input, on))
+    Some((if negated { JoinKind::Anti } else { JoinKind::Semi }, input, on))
+}
+
+/// Whether the condition reads only the `outer` row, so that it can leave any subquery.
+fn is_gate(term: &Expr, outer: &Logical) -> bool {
+    walk::all_columns(term, &|id| outer.makes(id)) && never_fails(term)
 }
 
 /// Strips DISTINCT, ORDER BY and a LIMIT of at least one row from an EXISTS subquery. None of them

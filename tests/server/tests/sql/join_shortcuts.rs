@@ -74,6 +74,12 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from (select a.id, exists (select from s) e from a) x join b on b.id = x.id where not x.e", "0", Some(10)),
     ("select count(*) from (select a.id, exists (select from s) e from a) x right join b on b.id = x.id + 9 and (x.e or x.id = 1) where x.e is null", "9", None),
     ("select greatest(null::int, 6, 2), least(null::int, 6, 2), least(null::int, null::int), nullif(1, 2.5), nullif(3, null::int)", "6|2||1|3", None),
+    ("select count(*) from a, lateral (select distinct a.k, exists (select from s where s.id > a.k) from b) x", "300", Some(2_000)),
+    // Equalities that follow from others.
+    ("select count(*) from s join a on a.k = s.id join b on b.v + 1 = a.k where b.id > s.v", "720", None),
+    ("select count(*) from s join a on a.v = s.id join b on b.k + 1 = a.v and b.k + 1 = s.id join s t on t.v + 1 = s.id and t.id = b.k + 1", "0", None),
+    ("select count(*), count(t.id) from s join a on a.v = s.id left join s t on t.id = a.k join b on b.k * 2 = s.id and b.v + 0 = a.v", "0|0", None),
+    ("select count(*), count(*) filter (where v is not distinct from 7) from a where not (v is distinct from 7) or v is not distinct from null", "6|3", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
