@@ -2,7 +2,7 @@
 
 use types::SqlResult;
 
-use super::failures::may_fail;
+use super::failures::{may_fail, may_fail_without_overflow};
 use super::join_methods::plan_pair;
 use super::join_order::{self, Classes, Step, free_columns};
 use super::physical::{Need, Physical, Planner};
@@ -127,20 +127,19 @@ fn filters_cluster(join: &Join) -> bool {
     false
 }
 
-/// Whether the items of a projection may be computed above the joins that read them.
-fn are_movable(items: &[(ColumnId, Expr)]) -> bool {
-    items.iter().all(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
-}
-
-/// Whether [`Cluster::gather`] finds inner joins in the tree.
-fn is_cluster(node: &Logical) -> bool {
+/// Whether a projection lies on inner joins, and its items may be computed wherever they are read.
+fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
     limits::check();
-    match node {
-        Logical::Join(join) => join.kind == JoinKind::Inner || filters_cluster(join),
-        Logical::Project { input, items } => are_movable(items) && is_cluster(input),
+    // A semi-join may protect an item from errors.
+    let is_safe = || !items.iter().any(|item| may_fail_without_overflow(&item.1, &|_| true));
+    let is_on_joins = match input {
+        Logical::Join(join) => join.kind == JoinKind::Inner || filters_cluster(join) && is_safe(),
+        Logical::Project { input, items } => is_movable(items, input) && is_safe(),
         // Any other node is one input of the cluster.
         _ => false,
-    }
+    };
+    is_on_joins
+        && items.iter().all(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
 }
 
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
@@ -206,7 +205,7 @@ impl Cluster {
                 self.filters.push(join_order::Filter { kind: join.kind, on });
                 self.rights.push(join.right);
             }
-            Logical::Project { input, items: own } if are_movable(&own) && is_cluster(&input) => {
+            Logical::Project { input, items: own } if is_movable(&own, &input) => {
                 self.gather(*input);
                 let own: Vec<(ColumnId, Expr)> = own
                     .into_iter()

@@ -96,7 +96,8 @@ async fn checked_server(options: Options) -> (Server, Client) {
 
 /// The rows that the plan node of an `EXPLAIN ANALYZE` line has returned in all of its runs.
 fn returned_rows(line: &str) -> Option<u64> {
-    let (rows, loops) = line.split_once("actual rows=")?.1.strip_suffix(')')?.split_once(" loops=")?;
+    let (rows, loops) =
+        line.split_once("actual rows=")?.1.strip_suffix(')')?.split_once(" loops=")?;
     Some(rows.parse::<u64>().ok()? * loops.parse::<u64>().ok()?)
 }
 
