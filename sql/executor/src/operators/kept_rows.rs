@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use planner::plan::{HashJoin, Plan};
 use protocol::threshold::Threshold;
-use types::{Datum, SqlResult};
+use types::{Datum, SqlError, SqlResult};
 
 use super::memo::may_keep;
 use super::sort::RowMerge;
@@ -35,6 +35,8 @@ pub(crate) struct KeptRows {
     chains: FastMap<u64, (usize, usize)>,
     reservation: Reservation,
     file: Option<SortedFile>,
+    /// The error that has left the rows incomplete. A join above may ignore it and search again.
+    error: Option<SqlError>,
     /// The number of times that the join has been started.
     pub runs: usize,
 }
@@ -80,6 +82,7 @@ impl KeptRows {
             chains: FastMap::default(),
             reservation: Reservation::new(context.memory()),
             file: None,
+            error: None,
             runs: 0,
         }
     }
@@ -91,6 +94,9 @@ impl KeptRows {
         join: &HashJoin,
         context: &Context,
     ) -> SqlResult<Option<Cow<'_, [Datum]>>> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
         if search.key.has_null() {
             return Ok(None);
         }
@@ -107,10 +113,10 @@ impl KeptRows {
                 if search.accepts(self.entry(next)) {
                     break next;
                 }
-            } else if !self.read_row(join, context)? {
+            } else if !self.read_row(join, context).map_err(|error| self.fail(error))? {
                 return Ok(None);
             } else if !self.entries.is_empty() && !may_keep(&self.reservation, context) {
-                self.spill(join, context)?;
+                self.spill(join, context).map_err(|error| self.fail(error))?;
             }
         };
         Ok(Some(Cow::Borrowed(&self.entry(found)[join.right_keys.len()..])))
@@ -118,18 +124,25 @@ impl KeptRows {
 
     /// Whether the input has been read to its end, and no search can find a row.
     pub(super) fn is_empty(&self) -> bool {
-        self.input.is_none() && self.entries.is_empty() && self.file.is_none()
+        self.error.is_none()
+            && self.input.is_none()
+            && self.entries.is_empty()
+            && self.file.is_none()
     }
 
     /// Ends the input if it turns out to be empty at an estimated cost below `budget`. Call it before
     /// the first search.
     pub(super) fn peek(&mut self, plan: &Plan, budget: f64, context: &Context) -> SqlResult<()> {
         if let Some(input) = &mut self.input
-            && input.node.is_known_empty(plan, budget, context)?
+            && input.node.is_known_empty(plan, budget, context).map_err(|error| self.fail(error))?
         {
             self.input = None;
         }
         Ok(())
+    }
+
+    fn fail(&mut self, error: SqlError) -> SqlError {
+        self.error.insert(error).clone()
     }
 
     fn entry(&self, number: usize) -> &[Datum] {

@@ -114,6 +114,7 @@ fn make_shape(planner: &Planner<'_>, table: &Table, index: &Index) -> Option<Ind
     if let Some(sql) = &index.predicate {
         walk::conjuncts(index_expression(planner.catalog, table, sql)?, &mut predicate);
         super::booleans::normalize_terms(&mut predicate);
+        super::conditions::simplify(&mut predicate);
     }
     Some(IndexShape { keys, predicate })
 }

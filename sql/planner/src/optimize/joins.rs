@@ -2,7 +2,7 @@
 
 use types::SqlResult;
 
-use super::failures::{may_fail, may_fail_without_overflow};
+use super::failures::may_fail;
 use super::join_methods::plan_pair;
 use super::join_order::{self, Classes, Step, free_columns};
 use super::physical::{Need, Physical, Planner};
@@ -131,7 +131,7 @@ fn filters_cluster(join: &Join) -> bool {
 fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
     limits::check();
     // A semi-join may protect an item from errors.
-    let is_safe = || !items.iter().any(|item| may_fail_without_overflow(&item.1, &|_| true));
+    let is_safe = || !items.iter().any(|item| may_fail(&item.1));
     let is_on_joins = match input {
         Logical::Join(join) => join.kind == JoinKind::Inner || filters_cluster(join) && is_safe(),
         Logical::Project { input, items } => is_movable(items, input) && is_safe(),

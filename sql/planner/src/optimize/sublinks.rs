@@ -158,8 +158,8 @@ fn as_join(
             input = any_rows(input);
         }
         let may_extract = is_plain(&input);
-        // An anti-join would compute its right side even if no row passes the gates.
-        let may_gate = is_exists && !(negated && tree_may_fail(&mut input));
+        // Even if no row passes the gates, an anti-join computes its right side, and a semi-join may.
+        let may_gate = is_exists && !negated && !tree_may_fail(&mut input);
         if !may_extract && !may_gate || tree::is_volatile(&mut input) {
             return None;
         }

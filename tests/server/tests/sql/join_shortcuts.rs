@@ -138,7 +138,14 @@ async fn early_work_of_joins_reveals_no_hidden_row_and_hides_no_error() {
         ("with d as materialized (select 1 / x x from two) select count(*) from d where x in (select k from big where v + 0 = 99) union all select sum(x) from d", "ERROR 22012"),
         ("select count(*) from (select 1 / logged(x) k from two offset 0) s where k in (select k from big where v + 0 = 99)", "ERROR 22012"),
         ("select count(*) from log", "0"),
+        ("select sum(n) from big, (select (select count(*) from (select 1 / x k from two offset 0) d where k = o.x) n from two o offset 0) r", "ERROR 22012"),
+        ("select count(*) from t where exists (with recursive r (n) as (select 1 union all select n from r) select from r where t.id < 0 group by n)", "0"),
+        ("select count(*) from t where not exists (select from two where t.id < 0 group by x having sum(x + 2147483647) > 5)", "300"),
     ]).await;
+    rows(&client, "create index partial on big (id) where k is not distinct from 1").await;
+    let plan =
+        rows(&client, "explain select * from big where id = 1 and k is not distinct from 1").await;
+    assert!(plan.concat().contains("partial"), "{plan:?}");
     rows(&client, "set role reader").await;
     let probe = "select count(*) from t join (values (1), (2)) k (x) on k.x = numnode(to_tsquery('simple', q))";
     check_cases(&client, &[(probe, "299")]).await;
