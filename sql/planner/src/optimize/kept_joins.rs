@@ -10,7 +10,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use super::access::Access;
-use super::failures::{is_recoverable, may_fail, may_fail_without_overflow, never_fails};
+use super::failures::{is_recoverable, may_fail, never_fails};
 use super::join_methods::{finish_condition, finish_keys, output_layout};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{Comparison, comparison};
@@ -148,19 +148,11 @@ pub(super) fn plan_filter(
     input: Physical,
     terms: Vec<Expr>,
 ) -> SqlResult<Physical> {
-    let is_invariant = |term: &Expr| planner.is_invariant(term, &|id| input.layout.contains(&id));
-    if terms.iter().all(is_invariant) {
-        return planner.filter(input, terms);
-    }
-    // Rows that fail the same condition in every run are not kept.
-    let (early, terms): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(|term| {
-        is_invariant(term)
-            && !walk::has_subplan(term)
-            && !may_fail_without_overflow(term, &|_| true)
-    });
-    let input = planner.filter(input, early)?;
     let rows = input.plan.estimate.rows;
     let is_own = |id| input.layout.contains(&id);
+    if terms.iter().all(|term| planner.is_invariant(term, &is_own)) {
+        return planner.filter(input, terms);
+    }
     let mut conditions = split_keys(planner, terms.clone(), &is_own, &never_fails);
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
     if !is_searched && !is_costly(planner, &input) {

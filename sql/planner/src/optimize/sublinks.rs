@@ -12,7 +12,7 @@ use super::index_conditions::unwidened;
 use super::join_order::free_columns;
 use super::push::take_gates;
 use super::selectivity::{Comparison, as_column, comparison};
-use super::{decorrelate, outer_joins, postpone};
+use super::{decorrelate, postpone};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
@@ -164,7 +164,6 @@ fn as_join(
             return None;
         }
         substitute(&mut input, plan);
-        outer_joins::reduce(&mut input);
         let is_outer = |id: ColumnId| outer.makes(id);
         if !may_extract {
             take_gates(&mut input, &|term| is_gate(term, outer), &mut on);

@@ -80,11 +80,6 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s join a on a.v = s.id join b on b.k + 1 = a.v and b.k + 1 = s.id join s t on t.v + 1 = s.id and t.id = b.k + 1", "0", None),
     ("select count(*), count(t.id) from s join a on a.v = s.id left join s t on t.id = a.k join b on b.k * 2 = s.id and b.v + 0 = a.v", "0|0", None),
     ("select count(*), count(*) filter (where v is not distinct from 7) from a where not (v is distinct from 7) or v is not distinct from null", "6|3", None),
-    // Conditions of a subquery that are the same for all outer rows, or that reject the NULLs of an outer join.
-    ("select count(*) from a, lateral (select * from (select id, count(*) n from b group by id) g where g.n between a.v and 0) x", "0", Some(3_000)),
-    ("select count(*) from s where not exists (select from a left join b on a.k = b.k where b.v = s.v)", "0", None),
-    ("select count(*) from s where exists (select from a left join b on a.k = b.k where b.v is not distinct from nullif(s.v, 1) and a.k = s.id)", "2", None),
-    ("select count(*) from (select a.id, 10 = all (select v from s) e from a) x join b on b.id = x.id where x.e", "0", Some(10)),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
