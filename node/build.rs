@@ -15,7 +15,6 @@ fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     folder.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
 
-#[expect(clippy::print_stdout, reason = "Cargo reads a build script's output")]
 fn main() -> io::Result<()> {
     let mut pending = vec![PathBuf::from("../query-processor/src")];
     for group in GROUPS {

@@ -45,7 +45,7 @@ class LiveNodes(Case):
     def test_every_metric_and_panel_has_data(self) -> None:
         run(QUORATE, "cert", "create-ca", "--certs-dir", self.scratch / "ca")
         shared = [f"--ca-dir={self.scratch / 'ca'}", "--adjudicators=1"]
-        self.start_node("primary", 0, *shared, f"--archive={self.scratch / 'archive'}")
+        self.start_node("primary", 0, *shared, f"--archive={self.scratch / 'archive'}", "--audit-log=stderr")
         self.sql("create table t as select 1 as n")
         self.sql("create subscription s connection 'user=u' publication p with (connect = false)")
         self.start_node("standby", 1, *shared, f"--standby-of={HOST}:7432")

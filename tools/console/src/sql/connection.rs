@@ -30,7 +30,6 @@ impl Connection {
             database: login.database,
             password: login.password.map(str::as_bytes),
             parameters: &parameters,
-            ..pg_client::Login::default()
         };
         let (connection, _notices) =
             pg_client::Connection::open(stream, &startup, MAXIMUM_BYTES).await?;
