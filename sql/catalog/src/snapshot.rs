@@ -63,6 +63,15 @@ pub enum DescriptorChange {
     Remove(Oid),
 }
 
+impl DescriptorChange {
+    pub fn oid(&self) -> Oid {
+        match self {
+            DescriptorChange::Put(descriptor) => descriptor.oid(),
+            DescriptorChange::Remove(oid) => *oid,
+        }
+    }
+}
+
 /// A snapshot of the catalog: all descriptors as of one timestamp, together with the built-in
 /// system relations. The maps that grow with the number of tables, types, routines, schemas and
 /// roles are persistent data structures, so a clone shares their memory.

@@ -69,16 +69,9 @@ fn used_objects(catalog: &Catalog, effects: &DdlEffects) -> Vec<Descriptor> {
         DescriptorChange::Put(_) | DescriptorChange::Remove(_) => None,
     }));
     for change in &effects.changes {
-        used.remove(&changed_oid(change));
+        used.remove(&change.oid());
     }
     used.into_iter().filter_map(|oid| catalog.descriptor(oid)).collect()
-}
-
-fn changed_oid(change: &DescriptorChange) -> Oid {
-    match change {
-        DescriptorChange::Put(descriptor) => descriptor.oid(),
-        DescriptorChange::Remove(oid) => *oid,
-    }
 }
 
 fn changed_objects(catalog: &Catalog, effects: &DdlEffects, is_truncation: bool) -> Vec<Object> {
@@ -164,7 +157,11 @@ impl Auditor<'_> {
             }
         }
         let used = used_objects(catalog, effects);
-        let oids = effects.changes.iter().map(changed_oid).chain(used.iter().map(Descriptor::oid));
+        let oids = effects
+            .changes
+            .iter()
+            .map(DescriptorChange::oid)
+            .chain(used.iter().map(Descriptor::oid));
         let mut tables = oids.filter_map(|oid| catalog.relation(oid));
         if !classes.iter().any(|class| self.wants(*class))
             && !tables.any(|table| self.is_audited(&mut writer, catalog, table))

@@ -54,9 +54,9 @@ impl UncommittedCatalog {
         self.current = self.current.with_changes(&changes);
         self.references.take();
         for change in changes {
-            let oid = changed_oid(&change);
+            let oid = change.oid();
             if !self.changed.insert(oid) {
-                self.changes.retain(|earlier| changed_oid(earlier) != oid);
+                self.changes.retain(|earlier| earlier.oid() != oid);
             }
             self.changes.push(change);
         }
@@ -64,12 +64,5 @@ impl UncommittedCatalog {
 
     pub fn into_parts(self) -> (Catalog, Vec<DescriptorChange>) {
         (self.current, self.changes)
-    }
-}
-
-fn changed_oid(change: &DescriptorChange) -> Oid {
-    match change {
-        DescriptorChange::Put(descriptor) => descriptor.oid(),
-        DescriptorChange::Remove(oid) => *oid,
     }
 }
