@@ -17,7 +17,8 @@ mod writer;
 
 use std::ops::Range;
 
-use types::{Datum, Oid};
+use types::numeric::Numeric;
+use types::{Datum, Oid, oid};
 
 use self::references::{LOADED_VERSION, SKIPPED, STORED_VERSION};
 pub use self::writer::RowWriter;
@@ -120,7 +121,21 @@ pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<
 /// are ignored.
 pub fn decode_row(bytes: &[u8], types: &[Oid]) -> Result<Vec<Datum>, EncodingError> {
     let view = RowView::new(bytes)?;
-    types.iter().enumerate().map(|(index, &type_oid)| view.get(index, type_oid)).collect()
+    let mut row = vec![Datum::Null; types.len()];
+    for (index, slot) in row.iter_mut().enumerate() {
+        view.get_into(index, types[index], slot)?;
+    }
+    Ok(row)
+}
+
+#[inline]
+fn int4(bytes: &[u8]) -> Option<i32> {
+    bytes.try_into().ok().map(i32::from_le_bytes)
+}
+
+#[inline]
+fn int8(bytes: &[u8]) -> Option<i64> {
+    bytes.try_into().ok().map(i64::from_le_bytes)
 }
 
 /// A view of an encoded row that decodes individual columns on demand.
@@ -210,6 +225,52 @@ impl<'a> RowView<'a> {
                 }
             }
         }
+    }
+
+    /// As [`RowView::get`], but builds a value of a common type directly in `slot`. Moving a datum that
+    /// has just been built stalls the CPU for longer than decoding it takes.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub fn get_into(
+        &self,
+        column: usize,
+        type_oid: Oid,
+        slot: &mut Datum,
+    ) -> Result<(), EncodingError> {
+        if !slot.is_null() {
+            *slot = Datum::Null;
+        }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "calling the NULL's destructor would force a move"
+        )]
+        let mut put = |value| std::mem::forget(std::mem::replace(slot, value));
+        let is_decoded = match (self.raw(column), type_oid) {
+            (Ok(None), _) => Some(()),
+            (Ok(Some(bytes)), oid::INT4) => int4(bytes).map(|value| put(Datum::Int4(value))),
+            (Ok(Some(bytes)), oid::DATE) => int4(bytes).map(|value| put(Datum::Date(value))),
+            (Ok(Some(bytes)), oid::INT8) => int8(bytes).map(|value| put(Datum::Int8(value))),
+            (Ok(Some(bytes)), oid::TIMESTAMP) => {
+                int8(bytes).map(|value| put(Datum::Timestamp(value)))
+            }
+            (Ok(Some(bytes)), oid::TIMESTAMPTZ) => {
+                int8(bytes).map(|value| put(Datum::TimestampTz(value)))
+            }
+            (Ok(Some(&[byte])), oid::BOOL) => {
+                put(Datum::Bool(byte != 0));
+                Some(())
+            }
+            (Ok(Some(bytes)), oid::NUMERIC) => {
+                Numeric::from_stored(bytes).map(|value| put(Datum::Numeric(value)))
+            }
+            (Ok(Some(bytes)), oid::TEXT | oid::VARCHAR | oid::BPCHAR) => {
+                str::from_utf8(bytes).ok().map(|value| put(Datum::Text(value.into())))
+            }
+            _ => None,
+        };
+        if is_decoded.is_none() {
+            *slot = self.get(column, type_oid)?;
+        }
+        Ok(())
     }
 
     /// The column's bytes; `None` if null or absent.

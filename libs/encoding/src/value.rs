@@ -1,7 +1,6 @@
 //! The encoding of one value of known kind. It is compact and little-endian, and does not preserve
 //! order.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use types::bits::BitString;
@@ -21,24 +20,6 @@ use crate::{EncodingError, RowView};
 /// The most elements that an array's decoder reserves room for or decodes between two checks of the
 /// statement's limits.
 const ELEMENTS_AT_ONCE: usize = 4_096;
-
-/// Equal texts of fewer bytes than this share one allocation if a thread decodes them repeatedly.
-/// They are typically statuses, codes and tags.
-const SHORT_TEXT_BYTES: usize = 16;
-
-/// The last short text that a thread has decoded among those with one hash.
-struct RecentText {
-    /// The text's bytes, padded with zeros, and its length plus one in the last byte.
-    key: [u8; SHORT_TEXT_BYTES],
-    /// Set at the second occurrence, so that a text that never repeats costs little.
-    shared: Option<Arc<str>>,
-}
-
-thread_local! {
-    static RECENT_TEXTS: RefCell<[RecentText; 256]> = const {
-        RefCell::new([const { RecentText { key: [0; SHORT_TEXT_BYTES], shared: None } }; 256])
-    };
-}
 
 pub(crate) fn write_value(datum: &Datum, out: &mut Vec<u8>) {
     limits::check();
@@ -135,7 +116,7 @@ pub(crate) fn read_value(
             let number = Numeric::from_stored(bytes);
             return number.map(Datum::Numeric).ok_or(EncodingError::Corrupt("number"));
         }
-        Kind::Text => return read_text(bytes).map(Datum::Text),
+        Kind::Text => return Ok(Datum::Text(text(bytes)?.into())),
         Kind::Ltree => return Ok(Datum::Ltree(text(bytes)?.into())),
         Kind::Hstore => return crate::reader::hstore(bytes),
         Kind::Citext => return Ok(Datum::Citext(text(bytes)?.into())),
@@ -203,31 +184,6 @@ pub(crate) fn read_value(
         }
     };
     if bytes.is_empty() { Ok(datum) } else { Err(EncodingError::Corrupt("length of a value")) }
-}
-
-fn read_text(bytes: &[u8]) -> Result<Arc<str>, EncodingError> {
-    let copy = || text(bytes).map(Arc::<str>::from);
-    if bytes.len() >= SHORT_TEXT_BYTES {
-        return copy();
-    }
-    let mut key = [0; SHORT_TEXT_BYTES];
-    key[..bytes.len()].copy_from_slice(bytes);
-    key[SHORT_TEXT_BYTES - 1] = bytes.len() as u8 + 1;
-    let number = u128::from_le_bytes(key);
-    let mix = |word: u64| word.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    let hash = mix(mix(number as u64).rotate_left(32) ^ (number >> 64) as u64);
-    let shared = RECENT_TEXTS.try_with(|texts| {
-        let recent = &mut texts.borrow_mut()[usize::from((hash >> 56) as u8)];
-        if recent.key != key {
-            *recent = RecentText { key, shared: None };
-            return None;
-        }
-        if recent.shared.is_none() {
-            recent.shared = copy().ok();
-        }
-        recent.shared.clone()
-    });
-    shared.ok().flatten().map_or_else(copy, Ok)
 }
 
 fn write_range(range: &Range, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::oid::Oid;
+use crate::text::Text;
 
 /// One row of values.
 pub type Row = Vec<Datum>;
@@ -24,7 +25,7 @@ pub enum Datum {
     Float8(f64),
     /// A `numeric`: an exact number of any size, NaN or an infinity.
     Numeric(crate::numeric::Numeric),
-    Text(Arc<str>),
+    Text(Text),
     Bytea(Arc<[u8]>),
     /// The one-byte type `"char"`.
     Char(u8),
@@ -66,9 +67,9 @@ pub enum Datum {
     HalfVector(Arc<[f32]>),
     SparseVector(Arc<crate::vector::sparse::SparseVector>),
     /// `citext`: text that compares case-insensitively.
-    Citext(Arc<str>),
+    Citext(Text),
     /// Labels joined by dots. Not [`Datum::Text`], because it orders label by label.
-    Ltree(Arc<str>),
+    Ltree(Text),
     Hstore(Arc<crate::hstore::Hstore>),
 }
 
@@ -110,12 +111,14 @@ impl Array {
 }
 
 impl Datum {
+    #[inline]
     pub fn is_null(&self) -> bool {
         matches!(self, Datum::Null)
     }
 
     /// Copies the text. Fails the statement with 53200 if the copy does not fit its memory budget.
-    pub fn text(text: impl Into<Arc<str>> + AsRef<str>) -> Datum {
+    #[inline]
+    pub fn text(text: impl Into<Text> + AsRef<str>) -> Datum {
         limits::reserve(text.as_ref().len());
         Datum::Text(text.into())
     }

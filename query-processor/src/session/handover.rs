@@ -131,7 +131,7 @@ fn restored_cursor(
     let mut values = &saved.values[..];
     let row = |_| (0..saved.row_width).map(|_| read_datum(&mut values)).collect::<Result<Row, _>>();
     let rows: Vec<Row> = (0..saved.row_count).map(row).collect::<Result<_, _>>()?;
-    let bytes = rows.iter().map(executor::memory::row_bytes).sum();
+    let bytes = rows.iter().map(|row| executor::memory::row_bytes(row)).sum();
     Ok(Portal {
         prepared: Arc::new(Prepared::restored(saved.statement, None, texts)),
         parameters: Vec::new(),

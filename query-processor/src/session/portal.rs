@@ -321,7 +321,7 @@ impl Source {
             Source::Plan { execution, .. } => EXECUTION_BYTES + execution.lock().memory_bytes(),
             Source::Rows { rows, .. } => {
                 let ends = rows.front().into_iter().chain(rows.back());
-                ends.map(row_bytes).sum::<usize>() / 2 * rows.len()
+                ends.map(|row| row_bytes(row)).sum::<usize>() / 2 * rows.len()
             }
         }
     }

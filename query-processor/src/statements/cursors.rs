@@ -238,7 +238,7 @@ pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResu
     let column = |(name, ty)| OutputColumn { name, ty, table: 0, attribute: 0 };
     let columns: Arc<[OutputColumn]> = query.columns.into_iter().map(column).collect();
     let rows = Vec::from(query.rows);
-    let bytes = rows.iter().map(row_bytes).sum::<usize>();
+    let bytes = rows.iter().map(|row| row_bytes(row)).sum::<usize>();
     let budget = session.services.config.query_memory;
     if bytes > budget {
         return Err(out_of_memory(budget));

@@ -1,7 +1,7 @@
 //! Static metadata of PostgreSQL 16: the columns of the system relations, and their constant rows.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use functions::context::NoSession;
 use protocol::TableId;
@@ -254,7 +254,7 @@ fn names() -> &'static FunctionNames {
 
 /// A string datum.
 pub fn text(value: &str) -> Datum {
-    Datum::Text(Arc::from(value))
+    Datum::Text(value.into())
 }
 
 #[cfg(test)]

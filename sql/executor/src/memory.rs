@@ -151,7 +151,7 @@ pub fn out_of_memory(budget: usize) -> SqlError {
 }
 
 /// Estimates the memory that a row occupies.
-pub fn row_bytes(row: &Row) -> usize {
+pub fn row_bytes(row: &[Datum]) -> usize {
     std::mem::size_of::<Row>() + row.iter().map(datum_bytes).sum::<usize>()
 }
 
@@ -169,7 +169,7 @@ fn any_datum_bytes(datum: &Datum) -> usize {
     limits::check();
     let outside = match datum {
         Datum::Hstore(map) => map.size_bytes() + 48 * map.pairs().len(),
-        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => 16 + text.len(),
+        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => text.heap_bytes(),
         Datum::Bytea(bytes) => 16 + bytes.len(),
         Datum::Numeric(number) => 48 + number.large_bytes(),
         Datum::Interval(_) => 32,

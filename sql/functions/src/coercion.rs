@@ -163,6 +163,9 @@ pub fn apply_cast(
         }
         CastPath::InputOutput { source, target } => {
             let text = input_output::output(context, *source, value)?;
+            if *target == oid::TEXT {
+                return Ok(Datum::text(text));
+            }
             // An explicit cast must truncate or pad a string of the wrong length, but the input
             // function would reject it. So for such a cast, call the input function without the
             // type modifier, and apply the modifier afterwards.

@@ -6,7 +6,7 @@ use crate::builtin::element_of;
 use crate::datetime::{apply_interval_modifier, round_to_modifier};
 use crate::error::{SqlError, SqlResult};
 use crate::oid::{self, Oid};
-use crate::{Array, Datum, sqlstate};
+use crate::{Array, Datum, Text, sqlstate};
 
 /// The maximum length of a `name`, in bytes.
 pub(super) const NAME_BYTES: usize = 63;
@@ -115,7 +115,7 @@ fn position_after(text: &str, count: usize) -> Option<usize> {
 
 /// The truncated text; `None` if it already fits. Truncating only trailing blanks is never an
 /// error.
-fn fit_text(text: &str, modifier: i32, explicit: bool, name: &str) -> SqlResult<Option<Arc<str>>> {
+fn fit_text(text: &str, modifier: i32, explicit: bool, name: &str) -> SqlResult<Option<Text>> {
     let length = (modifier - 4).max(0);
     let Some(end) = position_after(text, length as usize) else {
         return Ok(None);
@@ -129,7 +129,7 @@ fn fit_text(text: &str, modifier: i32, explicit: bool, name: &str) -> SqlResult<
     Ok(Some(text[..end].into()))
 }
 
-fn pad_text(text: Arc<str>, modifier: i32, explicit: bool) -> SqlResult<Arc<str>> {
+fn pad_text(text: Text, modifier: i32, explicit: bool) -> SqlResult<Text> {
     if let Some(fitted) = fit_text(&text, modifier, explicit, "character")? {
         return Ok(fitted);
     }

@@ -224,7 +224,7 @@ pub fn merged_rows<'a>(
             }
             break;
         }
-        bytes += new.as_ref().map_or(0, crate::memory::row_bytes);
+        bytes += new.as_deref().map_or(0, crate::memory::row_bytes);
         inserted.push(new);
         if bytes >= COMPUTED_BYTES_MAX {
             break;

@@ -326,8 +326,8 @@ impl TriggerQueue {
         let (old, new) = (old.map(<[_]>::to_vec), new.cloned());
         let pending = PendingRow { sequence: self.rows, triggers, old, new };
         self.rows += 1;
-        self.bytes +=
-            pending.old.as_ref().map_or(0, row_bytes) + pending.new.as_ref().map_or(0, row_bytes);
+        self.bytes += pending.old.as_deref().map_or(0, row_bytes)
+            + pending.new.as_deref().map_or(0, row_bytes);
         if self.rows > MAXIMUM_PENDING_ROWS || self.bytes > MAXIMUM_PENDING_BYTES {
             return Err(SqlError::new("54000", "too many pending trigger events in one statement")
                 .hint("Change fewer rows at a time."));

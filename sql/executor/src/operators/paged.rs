@@ -42,7 +42,7 @@ impl Element for Row {
 
 impl Element for Option<Row> {
     fn size_bytes(&self) -> usize {
-        self.as_ref().map_or(size_of::<Row>(), row_bytes)
+        self.as_deref().map_or(size_of::<Row>(), row_bytes)
     }
 
     fn into_row(self) -> Row {

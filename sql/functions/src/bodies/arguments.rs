@@ -68,6 +68,7 @@ pub(crate) fn timetz(arguments: &[Datum], position: usize) -> SqlResult<(i64, i3
     }
 }
 
+#[inline]
 pub(crate) fn text(arguments: &[Datum], position: usize) -> SqlResult<&str> {
     match &arguments[position] {
         Datum::Text(value) => Ok(value),

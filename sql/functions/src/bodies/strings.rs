@@ -2,7 +2,7 @@
 //! (`pg_proc.prosrc`). Positions count characters and start at 1.
 
 use limits::Checked;
-use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
+use types::{Array, Datum, SqlError, SqlResult, Text, oid, sqlstate};
 
 use crate::bodies::arguments::{
     check_length, int4, int4_result, integer, invalid_parameter, out_of_range, reserve_length, text,
@@ -44,13 +44,6 @@ pub(crate) fn upper_char(character: char) -> char {
     char::from_u32(u32::from(character) + offset).unwrap_or(character)
 }
 
-fn upper_case(value: &str) -> String {
-    if value.is_ascii() {
-        return value.to_ascii_uppercase();
-    }
-    value.chars().checked().map(upper_char).collect()
-}
-
 fn capitalized(value: &str, is_ascii: bool) -> String {
     let mut result = String::with_capacity(value.len());
     let mut inside_word = false;
@@ -73,16 +66,24 @@ pub(crate) fn folded(context: &dyn EvalContext, value: &str) -> String {
 }
 
 pub(crate) fn lower(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
-    Ok(Datum::text(folded(context, text(arguments, 0)?)))
+    let value = text(arguments, 0)?;
+    Ok(match value.is_ascii() || context.is_ascii_locale() {
+        true => edited(value, str::make_ascii_lowercase),
+        false => Datum::text(lower_case(value)),
+    })
 }
 
 pub(crate) fn upper(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let value = text(arguments, 0)?;
-    Ok(Datum::text(if context.is_ascii_locale() {
-        value.to_ascii_uppercase()
-    } else {
-        upper_case(value)
-    }))
+    Ok(match value.is_ascii() || context.is_ascii_locale() {
+        true => edited(value, str::make_ascii_uppercase),
+        false => Datum::text(value.chars().checked().map(upper_char).collect::<String>()),
+    })
+}
+
+fn edited(value: &str, change: fn(&mut str)) -> Datum {
+    limits::reserve(value.len());
+    Datum::Text(Text::edited(value, change))
 }
 
 pub(crate) fn initcap(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -189,10 +190,7 @@ pub(crate) fn quote_any_literal(
 pub(crate) fn textcat(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let (left, right) = (text(arguments, 0)?, text(arguments, 1)?);
     reserve_length(context, left.len() + right.len())?;
-    let mut joined = String::with_capacity(left.len() + right.len());
-    joined.push_str(left);
-    joined.push_str(right);
-    Ok(Datum::text(joined))
+    Ok(Datum::Text(Text::concat(left, right)))
 }
 
 /// `text || anything` and `anything || text`.
@@ -215,7 +213,7 @@ pub(crate) fn any_concatenation(
 }
 
 /// The part of `value` from character `start` (1-based, may be below 1) for `length` characters.
-pub(crate) fn substring(value: &str, start: i32, length: Option<i32>) -> SqlResult<String> {
+pub(crate) fn substring(value: &str, start: i32, length: Option<i32>) -> SqlResult<&str> {
     let first = i64::from(start);
     let end = match length {
         Some(length) if length < 0 => {
@@ -229,7 +227,7 @@ pub(crate) fn substring(value: &str, start: i32, length: Option<i32>) -> SqlResu
     };
     let skip = usize::try_from((first - 1).max(0)).unwrap_or(usize::MAX);
     let take = usize::try_from((end - first.max(1)).max(0)).unwrap_or(usize::MAX);
-    Ok(split_after(split_after(value, skip).1, take).0.to_owned())
+    Ok(split_after(split_after(value, skip).1, take).0)
 }
 
 pub(crate) fn text_substr(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -256,9 +254,9 @@ fn overlay(
     }
     let after = start.checked_add(length).ok_or_else(|| out_of_range("integer"))?;
     check_length(context, value.len() * 2 + replacement.len())?;
-    let mut result = substring(value, 1, Some(start - 1))?;
+    let mut result = substring(value, 1, Some(start - 1))?.to_owned();
     result.push_str(replacement);
-    result.push_str(&substring(value, after, None)?);
+    result.push_str(substring(value, after, None)?);
     Ok(Datum::text(result))
 }
 
