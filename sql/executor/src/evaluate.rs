@@ -191,6 +191,25 @@ impl<'a> Scope<'a> {
     }
 }
 
+/// Binds `$name` to a reference to the value of an expression, or returns its error. A computed value
+/// stays where it was built, because moving it would stall the CPU.
+macro_rules! let_value {
+    ($name:ident = $expression:expr, $row:expr, $scope:expr) => {
+        let computed;
+        let $name: &Datum = match $crate::evaluate::known_value($expression, $row, $scope) {
+            Some(value) => value,
+            None => {
+                computed = $crate::evaluate::evaluate($expression, $row, $scope);
+                match computed {
+                    Ok(ref value) => value,
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+    };
+}
+pub(crate) use let_value;
+
 /// Whether a condition is true. NULL counts as false.
 pub fn is_true(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
     // Stop at the first conjunct that is false or NULL, because the later conjuncts might raise
@@ -221,11 +240,16 @@ fn truth(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Optio
             limits::check();
             Ok(truth(operand, row, scope)?.map(|value| !value))
         }
-        other => Ok(match *evaluate_borrowed(other, row, scope)? {
-            Datum::Bool(value) => Some(value),
-            _ => None,
-        }),
+        other => {
+            let_value!(value = other, row, scope);
+            Ok(truth_of(value))
+        }
     }
+}
+
+#[inline]
+fn truth_of(value: &Datum) -> Option<bool> {
+    if let Datum::Bool(value) = value { Some(*value) } else { None }
 }
 
 #[inline]
@@ -240,14 +264,14 @@ fn compared(
     {
         return Ok(Some(test.accepts(left.cmp(&right))));
     }
-    let left = evaluate_borrowed(left, row, scope)?;
-    let right = evaluate_borrowed(right, row, scope)?;
+    let_value!(left = left, row, scope);
+    let_value!(right = right, row, scope);
     if left.is_null() || right.is_null() {
         return Ok(None);
     }
-    match direct::order(&left, &right) {
+    match direct::order(left, right) {
         Some(order) => Ok(Some(test.accepts(order))),
-        None => call_test(&call.function, left.into_owned(), right.into_owned(), scope),
+        None => call_test(&call.function, left.clone(), right.clone(), scope),
     }
 }
 
@@ -263,35 +287,30 @@ pub fn evaluate_borrowed<'a>(
     row: &'a [Datum],
     scope: &Scope<'a>,
 ) -> SqlResult<Cow<'a, Datum>> {
-    match expression {
-        Expr::Column { index, .. } if *index < row.len() => Ok(Cow::Borrowed(&row[*index])),
-        Expr::Constant { value, .. } => Ok(Cow::Borrowed(value)),
-        other => borrow_any(other, row, scope),
+    match known_value(expression, row, scope) {
+        Some(value) => Ok(Cow::Borrowed(value)),
+        None => evaluate(expression, row, scope).map(Cow::Owned),
     }
 }
 
-fn borrow_any<'a>(
+/// The value of a column, a constant, a parameter or an invariant that has been computed.
+#[inline]
+pub(crate) fn known_value<'a>(
     expression: &'a Expr,
     row: &'a [Datum],
     scope: &Scope<'a>,
-) -> SqlResult<Cow<'a, Datum>> {
+) -> Option<&'a Datum> {
     match expression {
-        Expr::Constant { value, .. } => Ok(Cow::Borrowed(value)),
-        Expr::Column { index, .. } => match row.get(*index) {
-            Some(value) => Ok(Cow::Borrowed(value)),
-            None => Err(internal("an expression names a column its input does not have")),
+        Expr::Column { index, .. } => row.get(*index),
+        Expr::Constant { value, .. } => Some(value),
+        Expr::Parameter { number, .. } => scope.parameters.get(*number),
+        Expr::Cast(cast) => match cast.operand {
+            Expr::Column { index, .. } if is_relabeled_column(cast) => row.get(index),
+            _ => None,
         },
-        Expr::Parameter { number, .. } => match scope.parameters.get(*number) {
-            Some(value) => Ok(Cow::Borrowed(value)),
-            None => Err(internal("a parameter was not given")),
-        },
-        Expr::Cast(cast) if is_relabeled_column(cast) => {
-            evaluate_borrowed(&cast.operand, row, scope)
-        }
-        _ => match marked(expression) {
-            Some((number, invariant)) => evaluate_invariant(number, invariant, scope),
-            None => evaluate(expression, row, scope).map(Cow::Owned),
-        },
+        Expr::Let { .. } => scope.invariants?.known(marked(expression)?.0),
+        // Other expressions must be evaluated.
+        _ => None,
     }
 }
 
@@ -301,18 +320,12 @@ pub(crate) fn is_relabeled_column(cast: &Cast) -> bool {
         && matches!(cast.operand, Expr::Column { .. })
 }
 
-fn evaluate_invariant<'a>(
-    number: usize,
-    invariant: &Expr,
-    scope: &Scope<'a>,
-) -> SqlResult<Cow<'a, Datum>> {
+fn evaluate_invariant(number: usize, invariant: &Expr, scope: &Scope<'_>) -> SqlResult<Datum> {
     let compute = || evaluate(invariant, &[], scope);
-    let Some(invariants) = scope.invariants else {
-        return compute().map(Cow::Owned);
-    };
+    let Some(invariants) = scope.invariants else { return compute() };
     match invariants.known(number) {
-        Some(value) => Ok(Cow::Borrowed(value)),
-        None => invariants.compute(number, compute).map(Cow::Owned),
+        Some(value) => Ok(value.clone()),
+        None => invariants.compute(number, compute),
     }
 }
 
@@ -328,9 +341,11 @@ pub fn evaluate(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
 fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
     limits::check();
     match expression {
-        Expr::Constant { .. } | Expr::Column { .. } | Expr::Parameter { .. } => {
-            evaluate_borrowed(expression, row, scope).map(Cow::into_owned)
-        }
+        Expr::Constant { value, .. } => Ok(value.clone()),
+        Expr::Column { .. } | Expr::Parameter { .. } => match known_value(expression, row, scope) {
+            Some(value) => Ok(value.clone()),
+            None => Err(internal("an expression reads a column or parameter that was not given")),
+        },
         Expr::ExecParameter { id, .. } => Ok(match scope.exec {
             ExecValues::Fixed(values) => values.get(*id).cloned(),
             ExecValues::Slots(slots) => slots.borrow().get(*id).cloned(),
@@ -341,14 +356,11 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
             Ok(truth(expression, row, scope)?.map_or(Datum::Null, Datum::Bool))
         }
         Expr::IsNull { operand, negated } => {
-            let value = evaluate_borrowed(operand, row, scope)?;
-            Ok(Datum::Bool(test_null(&value, *negated)))
+            let_value!(value = operand, row, scope);
+            Ok(Datum::Bool(test_null(value, *negated)))
         }
         Expr::BooleanTest { operand, value, negated } => {
-            let actual = match *evaluate_borrowed(operand, row, scope)? {
-                Datum::Bool(actual) => Some(actual),
-                _ => None,
-            };
+            let actual = truth(operand, row, scope)?;
             Ok(Datum::Bool((actual == *value) != *negated))
         }
         Expr::Distinct { left, right, equal, negated } => {
@@ -396,10 +408,10 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
         },
         Expr::Subscript(subscript) => collections::subscript(subscript, row, scope),
         Expr::RowCompare { operator, pairs } => row_compare(*operator, pairs, row, scope),
-        Expr::Let { .. } if marked(expression).is_some() => {
-            evaluate_borrowed(expression, row, scope).map(Cow::into_owned)
-        }
         Expr::Let { slot, value, body } => {
+            if let Some((number, invariant)) = marked(expression) {
+                return evaluate_invariant(number, invariant, scope);
+            }
             let value = evaluate(value, row, scope)?;
             scope.with_slot(*slot, value, |scope| evaluate(body, row, scope))
         }
@@ -419,12 +431,12 @@ fn is_distinct(
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<bool> {
-    let left = evaluate_borrowed(left, row, scope)?;
-    let right = evaluate_borrowed(right, row, scope)?;
+    let_value!(left = left, row, scope);
+    let_value!(right = right, row, scope);
     Ok(match (left.is_null(), right.is_null()) {
         (true, true) => false,
         (true, false) | (false, true) => true,
-        (false, false) => test_borrowed(equal, &left, &right, scope)? != Some(true),
+        (false, false) => test_borrowed(equal, left, right, scope)? != Some(true),
     })
 }
 
@@ -507,9 +519,20 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
         ([left, right], Some(test)) => {
             Ok(compared(call, (left, test, right), row, scope)?.map_or(Datum::Null, Datum::Bool))
         }
-        ([only], _) => apply(std::slice::from_ref(&*evaluate_borrowed(only, row, scope)?)),
+        ([only], _) => {
+            let_value!(only = only, row, scope);
+            apply(std::slice::from_ref(only))
+        }
         ([left, right], None) => {
-            apply(&[evaluate(left, row, scope)?, evaluate(right, row, scope)?])
+            let_value!(left = left, row, scope);
+            let_value!(right = right, row, scope);
+            apply(&[left.clone(), right.clone()])
+        }
+        ([first, second, third], _) => {
+            let_value!(first = first, row, scope);
+            let_value!(second = second, row, scope);
+            let_value!(third = third, row, scope);
+            apply(&[first.clone(), second.clone(), third.clone()])
         }
         (all, _) => {
             let mut arguments: SmallVec<[Datum; 8]> = SmallVec::with_capacity(all.len());
@@ -580,11 +603,11 @@ fn domain_check(check: &DomainCheck, row: &[Datum], scope: &Scope<'_>) -> SqlRes
 }
 
 fn evaluate_cast(cast: &Cast, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
-    let value = evaluate_borrowed(&cast.operand, row, scope)?;
+    let_value!(value = &cast.operand, row, scope);
     if value.is_null() && cast.path.is_strict() {
         return Ok(Datum::Null);
     }
-    functions::apply_cast(scope.session, &cast.path, &value, cast.ty.modifier, cast.explicit)
+    functions::apply_cast(scope.session, &cast.path, value, cast.ty.modifier, cast.explicit)
 }
 
 fn extreme(
@@ -615,7 +638,7 @@ fn in_list(
     row: &[Datum],
     scope: &Scope<'_>,
 ) -> SqlResult<Option<bool>> {
-    let value = evaluate_borrowed(operand, row, scope)?;
+    let_value!(value = operand, row, scope);
     if value.is_null() {
         return Ok(if list.is_empty() { Some(false) } else { None });
     }
@@ -624,12 +647,12 @@ fn in_list(
     if equal.oid < oid::FIRST_USER_OID
         && let Some(set) = set_of(list, scope)
     {
-        return Ok(set.find(&normalize(value.into_owned(), expression_type(operand).oid)));
+        return Ok(set.find(&normalize(value.clone(), expression_type(operand).oid)));
     }
     let mut unknown = false;
     for item in list.iter() {
-        let item = evaluate_borrowed(item, row, scope)?;
-        match test_borrowed(equal, &value, &item, scope)? {
+        let_value!(item = item, row, scope);
+        match test_borrowed(equal, value, item, scope)? {
             Some(true) => return Ok(Some(true)),
             Some(false) => {}
             None => unknown = true,

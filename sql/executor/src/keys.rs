@@ -10,6 +10,7 @@ use types::{Datum, Row, SqlResult, SqlType, compare, oid};
 
 use crate::evaluate::{Scope, evaluate, evaluate_borrowed};
 use crate::inspect::expression_type;
+use crate::integer_columns::integer_of;
 
 /// A fast hasher for in-memory hash tables. It is not resistant to crafted collisions.
 #[derive(Default)]
@@ -75,7 +76,6 @@ impl Hasher for CarriedHasher {
     }
 }
 
-pub type KeyMap<V> = std::collections::HashMap<HashKey, V, BuildHasherDefault<CarriedHasher>>;
 pub type KeySet = std::collections::HashSet<HashKey, BuildHasherDefault<CarriedHasher>>;
 pub type FastMap<K, V> = std::collections::HashMap<K, V, BuildHasherDefault<FastHasher>>;
 
@@ -120,6 +120,9 @@ pub fn same(left: &Datum, right: &Datum) -> bool {
         (Datum::Null, _) | (_, Datum::Null) => false,
         (Datum::Int4(left), Datum::Int4(right)) => left == right,
         (Datum::Int8(left), Datum::Int8(right)) => left == right,
+        (Datum::Text(left), Datum::Text(right)) => {
+            std::ptr::eq::<str>(&**left, &**right) || left == right
+        }
         _ => compare::equal(left, right),
     }
 }
@@ -225,6 +228,18 @@ struct OrderItem {
     nulls_first: bool,
 }
 
+/// The values whose [abbreviated keys](SortOrder::abbreviated) can be compared with each other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    Null,
+    Bytes,
+    Number {
+        scale: u16,
+    },
+    /// The value has no abbreviation.
+    Other,
+}
+
 /// A row comparator for an ORDER BY clause.
 #[derive(Clone, Debug)]
 pub struct SortOrder {
@@ -315,6 +330,36 @@ impl SortOrder {
         right: (&[Datum], &[Datum]),
     ) -> Ordering {
         if self.plain { self.compare(left.1, right.1) } else { self.compare(left.0, right.0) }
+    }
+
+    /// Abbreviates the first sort key of a row, given as for [`SortOrder::compare_keyed`]. Among values of
+    /// one class and NULLs, a row with a smaller number sorts first.
+    #[inline]
+    pub fn abbreviated(&self, (keys, row): (&[Datum], &[Datum])) -> (u64, Class) {
+        limits::check();
+        let Some(item) = self.items.first() else { return (0, Class::Other) };
+        let integer = |number: i64| number.cast_unsigned() ^ (1 << 63);
+        let bytes = |bytes: &[u8]| {
+            (0..8).fold(0, |high, at| high << 8 | u64::from(bytes.get(at).copied().unwrap_or(0)))
+        };
+        let (number, class) = match &(if self.plain { row } else { keys })[item.column] {
+            Datum::Null => return (if item.nulls_first { 0 } else { u64::MAX }, Class::Null),
+            Datum::Text(text) => (bytes(text.as_bytes()), Class::Bytes),
+            Datum::Bytea(value) => (bytes(value), Class::Bytes),
+            Datum::Uuid(value) => (bytes(value.as_bytes()), Class::Bytes),
+            Datum::Numeric(value) => match value.as_parts() {
+                Some((mantissa, scale)) => {
+                    let clamped = mantissa.clamp(i64::MIN.into(), i64::MAX.into());
+                    (integer(clamped as i64), Class::Number { scale })
+                }
+                None => (0, Class::Other),
+            },
+            other => match integer_of(other) {
+                Some(number) => (integer(number), Class::Number { scale: 0 }),
+                None => (0, Class::Other),
+            },
+        };
+        (if item.descending { !number } else { number }, class)
     }
 
     /// Compares two values of the sort key at `position`.

@@ -4,6 +4,7 @@ pub mod aggregate;
 pub mod aggregate_call;
 pub mod bitmap;
 pub mod distinct;
+mod distinct_rows;
 pub mod functions;
 pub mod hash_join;
 pub mod index_join;

@@ -308,6 +308,21 @@ impl RowCodec {
         Ok(view.get(column, type_oid)?)
     }
 
+    /// As [`RowCodec::column`], for a value that is kept in `slot`.
+    #[inline]
+    pub fn column_into(
+        &self,
+        view: &RowView<'_>,
+        column: usize,
+        slot: &mut Datum,
+    ) -> SqlResult<()> {
+        match self.types.get(column) {
+            Some(&type_oid) if view.has(column) => view.get_into(column, type_oid, slot)?,
+            _ => *slot = self.column(view, column)?,
+        }
+        Ok(())
+    }
+
     /// The values of an index's columns in a row, for indexes without expressions.
     pub fn index_values(&self, position: usize, row: &[Datum]) -> SqlResult<Row> {
         self.index(position)?

@@ -140,9 +140,14 @@ impl Node {
     /// that fail the filter.
     pub(crate) fn push_key_filter(&mut self, plan: &Plan, filter: JoinFilter) {
         limits::check();
-        if self.pass_key_filter(plan, &filter).is_none() && filter.saves_work && !filter.has_effects
-        {
-            self.key_filters.push(filter);
+        match self.pass_key_filter(plan, &filter) {
+            // A group that fails the filter may now lack some of its rows. No parent may see its
+            // aggregates, because a condition on them could raise an error.
+            Some(()) if matches!(self.state, State::Aggregate(_)) => {
+                self.key_filters.push(filter.required())
+            }
+            None if filter.saves_work && !filter.has_effects => self.key_filters.push(filter),
+            Some(()) | None => {}
         }
     }
 
@@ -175,6 +180,25 @@ impl Node {
             }
             (State::Materialize(state), Operator::Materialize { input }) => {
                 (state.input(), &**input, filter.clone())
+            }
+            (State::Aggregate(state), Operator::Aggregate(node))
+                if matches!(&node.sets[..], [only] if only.len() == node.keys.len())
+                    && node
+                        .aggregates
+                        .iter()
+                        .all(|call| call.function.oid < oid::FIRST_USER_OID) =>
+            {
+                (
+                    state.input(),
+                    &node.input,
+                    filter.for_groups(|index, _| node.keys.get(index).cloned())?,
+                )
+            }
+            (State::Distinct(state), Operator::Distinct { input }) => {
+                (state.input(), &**input, filter.for_groups(|_, column| Some(column.clone()))?)
+            }
+            (State::Sort(state), Operator::Sort { input, .. }) if !filter.has_effects => {
+                (state.input(), &**input, filter.for_side(0..usize::MAX)?)
             }
             (State::HashJoin(state), Operator::HashJoin(join)) => match for_left(&join.left) {
                 Some(filter) if !keeps_rights(join.kind) => (state.left(), &join.left, filter),

@@ -28,7 +28,7 @@ use crate::inspect::expression_type;
 use crate::keys::{BorrowedKeys, borrowed_keys, denormalize, hash_all, same};
 use crate::lookahead;
 use crate::memory::{Reservation, out_of_memory, row_bytes};
-use crate::node::{BATCH_ROWS, BatchSize, Input};
+use crate::node::{BATCH_ROWS, BatchSize, Input, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillWriter};
 
 pub struct AggregateState {
@@ -423,6 +423,10 @@ impl AggregateState {
             any_row: false,
             done: false,
         }
+    }
+
+    pub fn input(&mut self) -> &mut Node {
+        &mut self.input.node
     }
 
     pub fn rescan(&mut self, node: &AggregateNode) {

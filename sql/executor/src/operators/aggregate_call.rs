@@ -16,7 +16,7 @@ use types::{Datum, Row, SqlResult};
 
 use super::sort::{Keyed, RowMerge, append_run};
 use crate::context::Context;
-use crate::evaluate::{Scope, evaluate, evaluate_borrowed, holds};
+use crate::evaluate::{Scope, evaluate, holds, let_value};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, SortOrder, hash_values, normalize, same};
 use crate::memory::{datum_bytes, row_bytes};
@@ -91,11 +91,11 @@ impl AggregateCall {
         {
             // Fast path for the common case of a single argument: pass the value to the accumulator
             // without copying it.
-            let value = evaluate_borrowed(argument, row, scope)?;
+            let_value!(value = argument, row, scope);
             if value.is_null() && aggregate.definition.skips_null {
                 return Ok(0);
             }
-            self.accumulator.add(session, std::slice::from_ref(&*value))?;
+            self.accumulator.add(session, std::slice::from_ref(value))?;
             return Ok(self.grown());
         }
         if let ([], None, None) = (aggregate.arguments.as_slice(), &self.distinct, &self.collected)

@@ -2,12 +2,13 @@
 
 use planner::expression::Expr;
 use planner::plan::Plan;
-use types::{Datum, Row, SqlResult};
+use types::{Datum, SqlResult};
 
+use super::distinct_rows::DistinctRows;
 use crate::batch::Batch;
 use crate::context::Context;
-use crate::keys::{HashKey, KeySet, hash_values, key_of, normalize};
-use crate::memory::{Reservation, row_bytes};
+use crate::keys::{HashKey, key_of};
+use crate::memory::Reservation;
 use crate::node::{BatchSize, Input, Node};
 use crate::operators::pushdown::Reduction;
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
@@ -16,7 +17,7 @@ use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile, SpillReader};
 /// to disk by hash, and each partition is processed separately afterwards.
 pub struct DistinctState {
     input: Node,
-    seen: KeySet,
+    seen: DistinctRows,
     reservation: Option<Reservation>,
     overflow: Option<Partitions>,
     work: Vec<(SpillFile, u32)>,
@@ -29,7 +30,7 @@ impl DistinctState {
     pub fn new(input: &Plan) -> DistinctState {
         DistinctState {
             input: Node::new(input),
-            seen: KeySet::default(),
+            seen: DistinctRows::default(),
             reservation: None,
             overflow: None,
             work: Vec::new(),
@@ -97,7 +98,7 @@ impl DistinctState {
             let depth = overflow.depth() + 1;
             self.work.extend(overflow.finish()?.into_iter().flatten().map(|file| (file, depth)));
         }
-        self.seen = KeySet::default();
+        self.seen = DistinctRows::default();
         self.reservation = None;
         Ok(())
     }
@@ -109,34 +110,29 @@ impl DistinctState {
         depth: u32,
         context: &Context,
     ) -> SqlResult<bool> {
-        let values: Row = row
-            .iter()
-            .zip(input.columns.iter())
-            .map(|(value, column)| normalize(value.clone(), column.ty.oid))
-            .collect();
-        let key = HashKey { hash: hash_values(&values), values };
-        if self.seen.contains(&key) {
+        let (hash, known) = self.seen.find(row, input);
+        if known.is_some() {
             return Ok(false);
         }
         let reservation =
             self.reservation.get_or_insert_with(|| Reservation::new(context.memory()));
         if let Some(overflow) = &mut self.overflow {
-            overflow.append(context, key.hash, row)?;
+            overflow.append(context, hash, row)?;
             return Ok(false);
         }
-        let bytes = row_bytes(&key.values) + 32;
+        let bytes = DistinctRows::bytes_of(row);
         if depth >= MAXIMUM_PARTITION_DEPTH {
             reservation.require(bytes)?;
         } else {
             reservation.grow(bytes);
             if reservation.should_spill() {
                 let mut overflow = Partitions::new(depth);
-                overflow.append(context, key.hash, row)?;
+                overflow.append(context, hash, row)?;
                 self.overflow = Some(overflow);
                 return Ok(false);
             }
         }
-        self.seen.insert(key);
+        self.seen.insert(hash, row);
         Ok(true)
     }
 }

@@ -4,19 +4,22 @@
 //! partitioned to disk by key hash, and each pair of partitions is joined separately. A partition
 //! that is still too large is partitioned again by other bits of the hash.
 
+mod table;
+
 use std::collections::VecDeque;
 
-use hashbrown::HashTable;
 use planner::plan::{HashJoin, HashJoinMode, JoinKind};
 use planner::walk::has_subplan;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
+pub use self::table::Table;
+use self::table::{Key, hash_of};
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal};
 use crate::evaluate::{Scope, evaluate_borrowed, is_true};
 use crate::inspect::{is_pure, mark_columns};
-use crate::keys::{BorrowedKeys, borrowed_keys, hash_all, plain_columns, same};
+use crate::keys::{borrowed_keys, hash_all};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
 use crate::operators::key_filter::{JoinFilter, KEYS_MAX, KeyBloomFilter};
@@ -71,175 +74,6 @@ struct PartitionPair {
     left: Option<SpillFile>,
     right: Option<SpillReader>,
     depth: u32,
-}
-
-/// The hash table of the join's right side. Rows with equal keys form a linked list, in input
-/// order.
-pub struct Table {
-    rows: Vec<BuildRow>,
-    /// For each distinct join key, the index in `rows` of the first row with that key.
-    chains: HashTable<u32>,
-    /// The positions of the join keys in a row, if all keys are plain columns. The keys are then
-    /// read from the row instead of being stored separately.
-    key_columns: Option<Vec<usize>>,
-    reservation: Reservation,
-}
-
-struct BuildRow {
-    row: Row,
-    hash: u64,
-    /// The row's join key. Empty if the key consists of plain columns, which are read from the row
-    /// itself.
-    key: Row,
-    /// The index of the next row with the same key, or [`END_OF_CHAIN`]. `last` is the index of the
-    /// last such row, and is valid only in the first row with that key.
-    next: u32,
-    last: u32,
-    matched: bool,
-    /// False if the key contains a NULL.
-    is_findable: bool,
-}
-
-const END_OF_CHAIN: u32 = u32::MAX;
-
-impl Table {
-    fn new(join: &HashJoin, context: &Context) -> Table {
-        Table {
-            rows: Vec::new(),
-            chains: HashTable::new(),
-            key_columns: plain_columns(&join.right_keys),
-            reservation: Reservation::new(context.memory()),
-        }
-    }
-
-    /// Inserts a row. `key` is `None` if it contains a NULL, and such a row matches nothing.
-    fn insert(&mut self, key: Option<(u64, Row)>, row: Row) {
-        let (hash, key, is_findable) = match key {
-            Some((hash, key)) => (hash, key, true),
-            None => (0, Row::new(), false),
-        };
-        self.reservation.grow(row_bytes(&row) + row_bytes(&key) + 48);
-        let number = u32::try_from(self.rows.len()).unwrap_or(END_OF_CHAIN);
-        self.rows.push(BuildRow {
-            row,
-            hash,
-            key,
-            next: END_OF_CHAIN,
-            last: number,
-            matched: false,
-            is_findable,
-        });
-        if !is_findable {
-            return;
-        }
-        let new = &self.rows[number as usize];
-        let chain = self.chains.find(hash, |&first| {
-            let first = &self.rows[first as usize];
-            first.hash == hash && self.key_values(first).same_as(self.key_values(new))
-        });
-        match chain.copied() {
-            Some(first) => {
-                let last = std::mem::replace(&mut self.rows[first as usize].last, number);
-                self.rows[last as usize].next = number;
-            }
-            None => {
-                let rows = &self.rows;
-                self.chains.insert_unique(hash, number, |&first| rows[first as usize].hash);
-            }
-        }
-    }
-
-    fn key_values<'a>(&'a self, entry: &'a BuildRow) -> KeyValues<'a> {
-        match &self.key_columns {
-            Some(columns) => KeyValues::Columns(&entry.row, columns),
-            None => KeyValues::Stored(&entry.key),
-        }
-    }
-
-    /// Returns the position in `rows` of the first row with this join key.
-    fn find(&self, hash: u64, keys: &BorrowedKeys<'_>) -> Option<u32> {
-        let equals = |&first: &u32| {
-            let first = &self.rows[first as usize];
-            first.hash == hash && self.key_values(first).equals(keys)
-        };
-        self.chains.find(hash, equals).copied()
-    }
-
-    /// Marks the rows that have the key of row `first` as matched, unless they already are.
-    fn mark_matched(&mut self, first: u32) {
-        let mut next = first;
-        while let Some(entry) = self.rows.get_mut(next as usize).filter(|entry| !entry.matched) {
-            (entry.matched, next) = (true, entry.next);
-        }
-    }
-
-    /// Returns the first row whose join key, which must have one column, equals `key`.
-    #[inline]
-    pub(super) fn first_match(&self, key: &Datum) -> Option<&[Datum]> {
-        if key.is_null() {
-            return None;
-        }
-        let hash = hash_all([key]);
-        let first = self.chains.find(hash, |&first| {
-            let first = &self.rows[first as usize];
-            first.hash == hash && same(self.key_values(first).get(0), key)
-        })?;
-        Some(self.rows[*first as usize].row.as_slice())
-    }
-
-    /// Whether each row has a join key that no other row has.
-    pub(super) fn has_unique_keys(&self) -> bool {
-        self.chains.len() == self.rows.len()
-    }
-
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().map(|entry| &entry.row)
-    }
-
-    /// Returns the right rows in the hash table whose join keys equal `keys`, the keys of a left
-    /// row. They are returned in input order.
-    pub fn matches<'a>(
-        &'a self,
-        keys: &BorrowedKeys<'_>,
-    ) -> impl Iterator<Item = &'a Row> + use<'a> {
-        let has_null = keys.iter().any(|value| value.is_null());
-        let first = if has_null { None } else { self.find(hash_of(keys), keys) };
-        let first = first.and_then(|first| self.rows.get(first as usize));
-        std::iter::successors(first, move |entry| self.rows.get(entry.next as usize))
-            .map(|entry| &entry.row)
-    }
-}
-
-/// The join key of a row: either the row with the positions of its key columns, or a separate list
-/// of the key values.
-#[derive(Clone, Copy)]
-enum KeyValues<'a> {
-    Columns(&'a [Datum], &'a [usize]),
-    Stored(&'a [Datum]),
-}
-
-impl<'a> KeyValues<'a> {
-    fn len(self) -> usize {
-        match self {
-            KeyValues::Columns(_, columns) => columns.len(),
-            KeyValues::Stored(values) => values.len(),
-        }
-    }
-
-    fn get(self, position: usize) -> &'a Datum {
-        match self {
-            KeyValues::Columns(row, columns) => &row[columns[position]],
-            KeyValues::Stored(values) => &values[position],
-        }
-    }
-
-    fn same_as(self, other: KeyValues<'_>) -> bool {
-        (0..self.len()).all(|position| same(self.get(position), other.get(position)))
-    }
-
-    fn equals(self, keys: &BorrowedKeys<'_>) -> bool {
-        keys.iter().enumerate().all(|(position, value)| same(self.get(position), value))
-    }
 }
 
 impl HashJoinState {
@@ -393,11 +227,11 @@ impl HashJoinState {
         let scope = context.scope();
         let mut table = Table::new(join, context);
         let mut partitions: Option<Partitions> = None;
-        let mut count = 0usize;
-        while let Some(row) = self.right.next_row(&join.right, context)? {
+        let (mut count, mut row) = (0usize, Row::new());
+        while self.right.read_into(&mut row, &join.right, context)? {
             count += 1;
             self.right_is_empty = false;
-            let key = built_key(&table, join, &row, &scope)?;
+            let key = table.key(borrowed_keys(&join.right_keys, &row, &scope)?);
             self.right_has_null |= key.is_none();
             let kept = key.is_some() || matches!(join.kind, JoinKind::Right | JoinKind::Full);
             if !kept {
@@ -407,14 +241,14 @@ impl HashJoinState {
                 partitions.append(context, partition_hash(key.as_ref(), count), &row)?;
                 continue;
             }
-            table.insert(key, row);
+            table.insert(key, &mut row)?;
             if table.reservation.should_spill() {
                 partitions = Some(spill_table(&mut table, 0, context)?);
             }
         }
         let Some(rights) = partitions else {
             // Without right rows, only a join that returns unmatched left rows has a result.
-            if table.rows.is_empty() && drops_unmatched_lefts(join) {
+            if table.entries.is_empty() && drops_unmatched_lefts(join) {
                 self.phase = Phase::Done;
                 return Ok(());
             }
@@ -425,7 +259,7 @@ impl HashJoinState {
             self.phase = Phase::Probe;
             return Ok(());
         };
-        let (mut lefts, mut row) = (Partitions::new(0), Row::new());
+        let mut lefts = Partitions::new(0);
         while self.read_left(&mut row, join, context)? {
             lefts.append(context, left_hash(join, &row, &scope)?, &row)?;
         }
@@ -459,17 +293,17 @@ impl HashJoinState {
         let mut partitions: Option<Partitions> = None;
         let mut reader = work.right;
         let mut count = 0usize;
-        while let Some(row) = reader.as_mut().map_or(Ok(None), SpillReader::next_row)? {
+        while let Some(mut row) = reader.as_mut().map_or(Ok(None), SpillReader::next_row)? {
             count += 1;
             if count.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            let key = built_key(&table, join, &row, &scope)?;
+            let key = table.key(borrowed_keys(&join.right_keys, &row, &scope)?);
             if let Some(partitions) = &mut partitions {
                 partitions.append(context, partition_hash(key.as_ref(), count), &row)?;
                 continue;
             }
-            table.insert(key, row);
+            table.insert(key, &mut row)?;
             if table.reservation.should_spill() {
                 if work.depth + 1 >= MAXIMUM_PARTITION_DEPTH {
                     // The rows have been repartitioned the maximum number of times, and presumably
@@ -552,7 +386,7 @@ impl HashJoinState {
             if !self.right_is_empty {
                 let keys = borrowed_keys(&join.left_keys, &left, &scope)?;
                 null = keys.iter().any(|value| value.is_null());
-                first = if null { None } else { table.find(hash_of(&keys), &keys) };
+                first = table.find(&keys);
             }
             let matched = match first {
                 Some(first) if !matches!(join.mode, HashJoinMode::Plain) => {
@@ -560,7 +394,7 @@ impl HashJoinState {
                     true
                 }
                 Some(first) => {
-                    candidate.join(join, &mut left, first, &mut table.rows, context, &mut output)?
+                    candidate.join(join, &mut left, first, table, context, &mut output)?
                 }
                 None => false,
             };
@@ -591,16 +425,16 @@ impl HashJoinState {
             self.phase = Phase::NextPartition;
             return;
         };
-        let end = (from + BATCH_ROWS.get()).min(table.rows.len());
+        let end = (from + BATCH_ROWS.get()).min(table.entries.len());
         let width = join.left.columns.len();
         let (mut output, nulls) = (Batch::new(), vec![Datum::Null; width]);
-        for entry in &table.rows[from..end] {
-            if entry.matched == matches!(join.mode, HashJoinMode::RightSemi) {
-                output.push_pair(&nulls, &entry.row);
+        for position in from..end {
+            if table.entries[position].is_matched == matches!(join.mode, HashJoinMode::RightSemi) {
+                output.push_pair(&nulls, table.row(position));
             }
         }
         self.phase =
-            if end == table.rows.len() { Phase::NextPartition } else { Phase::Unmatched(end) };
+            if end == table.entries.len() { Phase::NextPartition } else { Phase::Unmatched(end) };
         self.pending = output.into_iter();
     }
 }
@@ -608,13 +442,11 @@ impl HashJoinState {
 /// Moves the rows of the in-memory hash table to spill partitions on disk.
 fn spill_table(table: &mut Table, depth: u32, context: &Context) -> SqlResult<Partitions> {
     let mut partitions = Partitions::new(depth);
-    for (number, entry) in table.rows.drain(..).enumerate() {
+    for (number, entry) in table.entries.iter().enumerate() {
         let hash = if entry.is_findable { entry.hash } else { partition_hash(None, number) };
-        partitions.append(context, hash, &entry.row)?;
+        partitions.append(context, hash, table.row(number))?;
     }
-    table.chains = HashTable::new();
-    table.rows.shrink_to_fit();
-    table.reservation.clear();
+    table.clear();
     Ok(partitions)
 }
 
@@ -626,49 +458,28 @@ fn drops_unmatched_lefts(join: &HashJoin) -> bool {
 /// This is possible only if the join drops unmatched left rows.
 fn key_filter(join: &HashJoin, table: &Table, context: &Context) -> Option<JoinFilter> {
     if !drops_unmatched_lefts(join)
-        || table.rows.len() > KEYS_MAX.get()
+        || table.entries.len() > KEYS_MAX.get()
         || !JoinFilter::allows(&join.left_keys)
     {
         return None;
     }
     // Right rows with a NULL key enter the filter with the hash 0. That is harmless: at worst, a
     // left key with that hash passes as a false positive.
-    let hashes = table.rows.iter().map(|entry| entry.hash);
-    Some(JoinFilter::new(KeyBloomFilter::new(table.rows.len(), hashes), &join.left_keys, context))
-}
-
-fn hash_of(keys: &BorrowedKeys<'_>) -> u64 {
-    hash_all(keys.iter().map(|value| &**value))
+    let hashes = table.entries.iter().map(|entry| entry.hash);
+    Some(JoinFilter::new(
+        KeyBloomFilter::new(table.entries.len(), hashes),
+        &join.left_keys,
+        context,
+    ))
 }
 
 fn left_hash(join: &HashJoin, row: &Row, scope: &Scope<'_>) -> SqlResult<u64> {
     Ok(hash_of(&borrowed_keys(&join.left_keys, row, scope)?))
 }
 
-/// Returns the hash and the join key of a right row; `None` if the key contains a NULL. If the key
-/// consists of plain columns, an empty key is returned, because the values can be read from the row
-/// itself.
-fn built_key(
-    table: &Table,
-    join: &HashJoin,
-    row: &Row,
-    scope: &Scope<'_>,
-) -> SqlResult<Option<(u64, Row)>> {
-    let keys = borrowed_keys(&join.right_keys, row, scope)?;
-    if keys.iter().any(|value| value.is_null()) {
-        return Ok(None);
-    }
-    let hash = hash_of(&keys);
-    let stored = match table.key_columns {
-        Some(_) => Row::new(),
-        None => keys.into_iter().map(std::borrow::Cow::into_owned).collect(),
-    };
-    Ok(Some((hash, stored)))
-}
-
 /// The hash that selects a row's spill partition. A row with a NULL key (`None`) matches nothing,
 /// so such rows are spread over the partitions by their `number`.
-fn partition_hash(key: Option<&(u64, Row)>, number: usize) -> u64 {
+fn partition_hash(key: Option<&Key>, number: usize) -> u64 {
     key.map_or_else(|| hash_all([&Datum::Int8(number as i64)]), |(hash, _)| *hash)
 }
 
@@ -697,7 +508,7 @@ impl Candidate {
 
     /// Evaluates the join condition for `right` and the current left row, whose columns the caller
     /// has already copied into `self.row`.
-    fn holds(&mut self, join: &HashJoin, right: &Row, scope: &Scope<'_>) -> SqlResult<bool> {
+    fn holds(&mut self, join: &HashJoin, right: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
         let Some(condition) = &join.condition else {
             return Ok(true);
         };
@@ -714,14 +525,14 @@ impl Candidate {
     }
 
     /// Joins a left row with the right rows that have the same key, which form a linked list in
-    /// `rows` starting at `first`. Returns whether any row matched. For the last row of the list,
+    /// `table` starting at `first`. Returns whether any row matched. For the last row of the list,
     /// the values of `left` are moved into the output instead of being copied.
     fn join(
         &mut self,
         join: &HashJoin,
         left: &mut Row,
         first: u32,
-        rows: &mut [BuildRow],
+        table: &mut Table,
         context: &Context,
         output: &mut Batch,
     ) -> SqlResult<bool> {
@@ -731,26 +542,27 @@ impl Candidate {
         }
         let yields =
             !matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
-        let (mut matched, mut next, mut count) = (false, first, 0usize);
-        while let Some(entry) = rows.get_mut(next as usize) {
-            next = entry.next;
+        let (mut matched, mut next, mut count) = (false, Some(first), 0usize);
+        while let Some(position) = next {
+            next = table.next(position);
+            let position = position as usize;
             count += 1;
             if count.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            if !self.holds(join, &entry.row, &scope)? {
+            if !self.holds(join, table.row(position), &scope)? {
                 continue;
             }
             matched = true;
-            entry.matched = true;
+            table.entries[position].is_matched = true;
             if !yields {
                 return Ok(true);
             }
-            if next == END_OF_CHAIN {
-                left.extend_from_slice(&entry.row);
+            if next.is_none() {
+                left.extend_from_slice(table.row(position));
                 output.push_drained(left);
             } else {
-                output.push_pair(left, &entry.row);
+                output.push_pair(left, table.row(position));
             }
         }
         Ok(matched)

@@ -15,11 +15,12 @@ use planner::plan::ScanColumn;
 use planner::walk;
 use protocol::threshold::Threshold;
 use smallvec::SmallVec;
-use types::{Datum, SqlResult};
+use types::{Datum, SqlResult, oid};
 
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::inspect::{expression_type, is_pure};
+use crate::integer_columns::IntegerKind;
 use crate::keys::{borrowed_keys, hash_all, plain_columns};
 use crate::node::is_data_error;
 use crate::rows::RowCodec;
@@ -110,6 +111,8 @@ pub struct JoinFilter {
     pub saves_work: bool,
     /// Whether the statement has effects, which must also happen for rows without a match.
     pub has_effects: bool,
+    /// Whether the filter must be applied even if it rejects few rows.
+    is_required: bool,
 }
 
 impl JoinFilter {
@@ -121,7 +124,13 @@ impl JoinFilter {
 
     pub fn new(keys: KeyBloomFilter, values: &[Expr], context: &Context) -> JoinFilter {
         let has_effects = context.statement().effects.is_volatile;
-        JoinFilter { keys: Arc::new(keys), values: values.to_vec(), saves_work: false, has_effects }
+        JoinFilter {
+            keys: Arc::new(keys),
+            values: values.to_vec(),
+            saves_work: false,
+            has_effects,
+            is_required: false,
+        }
     }
 
     /// Returns this filter for an operator's input, where `source` gives the value of each of the
@@ -148,6 +157,26 @@ impl JoinFilter {
         Some(JoinFilter { saves_work: true, ..filter })
     }
 
+    /// Returns this filter for the input of an operator that groups its rows by `keys`, its first output
+    /// columns. It must give the same result for all rows of a group.
+    pub fn for_groups(&self, keys: impl Fn(usize, &Expr) -> Option<Expr>) -> Option<JoinFilter> {
+        // An expression may tell equal values of other types apart, such as 1.0 and 1.00.
+        let is_ambiguous = |part: &Expr| {
+            matches!(part, Expr::Column { ty, .. } if IntegerKind::of_type(ty.oid).is_none()
+                && !matches!(ty.oid, oid::BOOL | oid::UUID | oid::TEXT | oid::VARCHAR))
+        };
+        let is_same_in_group =
+            |value: &Expr| matches!(value, Expr::Column { .. }) || !walk::any(value, &is_ambiguous);
+        let filter = self
+            .through(keys)
+            .filter(|_| !self.has_effects && self.values.iter().all(is_same_in_group))?;
+        Some(JoinFilter { saves_work: true, ..filter })
+    }
+
+    pub fn required(self) -> JoinFilter {
+        JoinFilter { is_required: true, ..self }
+    }
+
     /// The form for a scan, if the keys are plain columns.
     pub fn for_scan(&self) -> Option<KeyFilter> {
         Some(KeyFilter { keys: Arc::clone(&self.keys), columns: plain_columns(&self.values)? })
@@ -155,7 +184,7 @@ impl JoinFilter {
 
     /// Drops the rows whose keys are not in the filter.
     pub fn apply(&self, batch: &mut Batch, context: &Context) -> SqlResult<()> {
-        if !self.keys.is_selective() {
+        if !self.is_required && !self.keys.is_selective() {
             return Ok(());
         }
         let scope = context.scope();
@@ -190,7 +219,9 @@ impl KeyFilter {
         if let [column] = self.columns[..]
             && let Some(ScanColumn::Attribute(attribute)) = columns.get(column)
         {
-            return Ok(self.keys.passes(std::iter::once(&codec.column(view, *attribute)?)));
+            let mut value = Datum::Null;
+            codec.column_into(view, *attribute, &mut value)?;
+            return Ok(self.keys.passes(std::iter::once(&value)));
         }
         let mut values: SmallVec<[Datum; 4]> = SmallVec::new();
         for &column in &self.columns {

@@ -1,14 +1,17 @@
 //! Nested loop joins: the right side runs once per left row.
 
 mod pair_filter;
+mod sorted_operand;
 mod stored;
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use planner::plan::{JoinKind, NestedLoop, Operator};
 use types::{Datum, Row, SqlError, SqlResult};
 
+use self::pair_filter::PairFilter;
 use self::stored::{Found, StoredSearch};
 use super::memo::Memo;
 use crate::batch::{Batch, BatchReader};
@@ -18,6 +21,9 @@ use crate::lookahead;
 use crate::memory::datum_bytes;
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
 use crate::spill::{BufferCursor, RowBuffer};
+
+/// The right side is tried before the first left row only if the left side costs this many times as much.
+const EARLY_RIGHT_FACTOR: f64 = 3.0;
 
 pub struct NestedLoopState {
     left: Input,
@@ -43,6 +49,8 @@ struct RightSide {
     recorded: Vec<Row>,
     /// Set while the rows of a materialized input are searched in place.
     stored: Option<StoredSearch>,
+    /// For a right side with parameters, finds the left rows that cannot match, so that it need not run.
+    left_filter: OnceCell<Option<PairFilter>>,
     /// The memo's rows for the current left row, and how many of them have been read.
     replayed: Option<(Arc<[Row]>, usize)>,
 }
@@ -61,6 +69,10 @@ impl RightSide {
             }
             return stored.start(join, left, context);
         }
+        self.replayed = self.cannot_match(join, left, context)?.then(Default::default);
+        if self.replayed.is_some() {
+            return Ok(());
+        }
         let scope = context.scope();
         for (id, expression) in &join.parameters {
             let value = evaluate(expression, left, &scope)?;
@@ -76,6 +88,24 @@ impl RightSide {
         }
         self.start_input(join);
         Ok(())
+    }
+
+    fn cannot_match(
+        &mut self,
+        join: &NestedLoop,
+        left: &Row,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        self.left_filter.get_or_init(|| {
+            let may_skip = !join.parameters.is_empty()
+                && join.kind != JoinKind::NullAwareAnti
+                && !context.statement().effects.is_volatile;
+            may_skip.then(|| PairFilter::new(join, context)).flatten()
+        });
+        match self.left_filter.get_mut() {
+            Some(Some(filter)) => Ok(!filter.start(left, context)?),
+            Some(None) | None => Ok(false),
+        }
     }
 
     fn start_input(&mut self, join: &NestedLoop) {
@@ -96,8 +126,8 @@ impl RightSide {
             && join.parameters.is_empty()
             && matches!(join.right.operator, Operator::Materialize { .. })
             && !context.statement().effects.is_volatile
-            // Before the first left row, only a right side that is the cheaper one is read.
-            && (!self.is_fresh || join.right.estimate.total_cost < join.left.estimate.total_cost)
+            // Before the first left row, only a right side that is far cheaper is read.
+            && (!self.is_fresh || join.right.estimate.total_cost * EARLY_RIGHT_FACTOR < join.left.estimate.total_cost)
         {
             let is_early = self.is_fresh;
             self.start_input(join);
@@ -221,6 +251,7 @@ impl NestedLoopState {
                 memo: None,
                 recorded: Vec::new(),
                 stored: StoredSearch::new(join),
+                left_filter: OnceCell::new(),
                 replayed: None,
             },
             current: None,
@@ -270,7 +301,7 @@ impl NestedLoopState {
         let budget = join.right.estimate.total_cost;
         if self.right.is_fresh
             && self.right.stored.is_some()
-            && budget < join.left.estimate.total_cost
+            && budget * EARLY_RIGHT_FACTOR < join.left.estimate.total_cost
             && self.left.node.is_known_empty(&join.left, budget, context)?
         {
             return Ok(None);

@@ -33,6 +33,9 @@ use crate::rows::RowCodec;
 /// A parallel scan is split into this many parts per thread, which is enough to balance the load
 /// when parts differ in size.
 const PARTS_PER_THREAD: usize = 16;
+/// Helper threads start once the statement's thread has examined this many rows of the parts. For a
+/// shorter scan, waking them and passing rows between threads costs more than it saves.
+const HELPED_FROM_ROWS: Threshold = Threshold::new(16 << 10, 1..=16);
 /// The maximum total size, in bytes, of the batches that the helper threads of a parallel scan read
 /// ahead.
 const AHEAD_BYTES: Threshold = Threshold::new(8 << 20, 16..=512);
@@ -228,6 +231,8 @@ pub struct ParallelScan {
     shared: Arc<Shared>,
     /// The maximum number of helper threads.
     helpers: usize,
+    /// The number of rows that the statement's thread has examined.
+    own_rows: usize,
     /// The memory reservation for the batches that helper threads read ahead.
     _held: Reservation,
 }
@@ -309,16 +314,15 @@ impl ParallelScan {
             all_taken: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
         });
-        let scan = ParallelScan { shared, helpers, _held: held };
-        scan.start_helpers();
-        Ok(Ok(scan))
+        Ok(Ok(ParallelScan { shared, helpers, own_rows: 0, _held: held }))
     }
 
     /// Starts helper threads if some parts of the scan are unclaimed and the read-ahead buffer is
     /// at most half full.
     fn start_helpers(&self) {
         let shared = &self.shared;
-        if shared.all_taken.load(Ordering::Relaxed)
+        if self.own_rows < HELPED_FROM_ROWS.get()
+            || shared.all_taken.load(Ordering::Relaxed)
             || shared.ahead_bytes.load(Ordering::Relaxed) > AHEAD_BYTES.get() / 2
         {
             return;
@@ -371,6 +375,7 @@ impl ParallelScan {
             drop(state);
             let (batch, Read { looked_at, more, .. }) = shared.reader.read(&mut *cursor)?;
             shared.looked_at.fetch_add(looked_at as u64, Ordering::Relaxed);
+            self.own_rows += looked_at;
             if more {
                 part.lock().cursor = Some(cursor);
             }

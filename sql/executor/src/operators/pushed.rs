@@ -26,7 +26,7 @@ use crate::large_values::needs_loading;
 use crate::operators::integer_filter::IntegerComparison;
 use crate::operators::parallel_scan::boxed;
 use crate::operators::pushdown::is_summary;
-use crate::operators::scan::column_of;
+use crate::operators::scan::decode_into;
 use crate::rows::RowCodec;
 
 /// A compiled pushdown filter, built once per scan node.
@@ -490,7 +490,9 @@ impl PushedFilter {
                 Some(OperandValue::Text(text))
             }
             Operand::Attribute { position, type_oid } => {
-                Some(OperandValue::Own(view.get(*position, *type_oid)?))
+                let mut value = Datum::Null;
+                view.get_into(*position, *type_oid, &mut value)?;
+                Some(OperandValue::Own(value))
             }
         })
     }
@@ -503,12 +505,9 @@ impl PushedFilter {
         key: &[u8],
     ) -> SqlResult<bool> {
         let program = &*self.program;
-        while row.len() < program.columns.len() {
-            row.push(Datum::Null);
-        }
-        let mut fill = |column: usize| -> SqlResult<()> {
-            row[column] = column_of(program.columns[column], &program.codec, view, key)?;
-            Ok(())
+        row.extend((row.len()..program.columns.len()).map(|_| Datum::Null));
+        let mut fill = |column: usize| {
+            decode_into(program.columns[column], &program.codec, view, key, &mut row[column])
         };
         for &column in &step.columns {
             fill(column)?;

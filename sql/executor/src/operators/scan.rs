@@ -22,7 +22,7 @@ use protocol::storage::{RowFilter, ScanCursor};
 use protocol::threshold::Threshold;
 use types::SqlResult;
 
-pub(crate) use self::decode::{Decoder, column_of, decode_columns, stored_row};
+pub(crate) use self::decode::{Decoder, column_of, decode_columns, decode_into, stored_row};
 pub(crate) use self::fetch::{
     BytePool, fetch_rows, read_entries, read_points, remote_columns, row_keys,
 };

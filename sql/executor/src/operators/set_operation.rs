@@ -5,12 +5,12 @@
 //! by hash, each tagged with the input that it came from.
 
 use planner::plan::{Plan, SetKind};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, SqlResult};
 
+use super::distinct_rows::DistinctRows;
 use crate::batch::Batch;
 use crate::context::{Context, internal};
-use crate::keys::{HashKey, KeyMap, normalize};
-use crate::memory::{Reservation, row_bytes};
+use crate::memory::Reservation;
 use crate::node::{BATCH_ROWS, Node};
 use crate::spill::{MAXIMUM_PARTITION_DEPTH, Partitions, SpillFile};
 
@@ -19,15 +19,17 @@ pub struct SetOperationState {
     right: Node,
     left_is_done: bool,
     started: bool,
-    ready: std::vec::IntoIter<(Row, u64)>,
-    current: Option<(Row, u64)>,
+    rows: DistinctRows,
+    /// How many more times each of `rows` is to be returned, and the position of the next one.
+    copies: Vec<u64>,
+    position: usize,
     reservation: Option<Reservation>,
     work: Vec<(SpillFile, u32)>,
 }
 
 struct Table {
-    positions: KeyMap<usize>,
-    rows: Vec<(Row, [u64; 2])>,
+    rows: DistinctRows,
+    counts: Vec<[u64; 2]>,
     reservation: Reservation,
     overflow: Option<Partitions>,
     depth: u32,
@@ -36,33 +38,28 @@ struct Table {
 impl Table {
     fn new(context: &Context, depth: u32) -> Table {
         Table {
-            positions: KeyMap::default(),
-            rows: Vec::new(),
+            rows: DistinctRows::default(),
+            counts: Vec::new(),
             reservation: Reservation::new(context.memory()),
             overflow: None,
             depth,
         }
     }
 
-    fn add(&mut self, plan: &Plan, row: Row, side: usize, context: &Context) -> SqlResult<()> {
-        let values: Row = row
-            .iter()
-            .zip(plan.columns.iter())
-            .map(|(value, column)| normalize(value.clone(), column.ty.oid))
-            .collect();
-        let key = HashKey::new(values);
-        if let Some(&position) = self.positions.get(&key) {
-            self.rows[position].1[side] += 1;
+    fn add(&mut self, plan: &Plan, row: &[Datum], side: usize, context: &Context) -> SqlResult<()> {
+        let (hash, known) = self.rows.find(row, plan);
+        if let Some(position) = known {
+            self.counts[position][side] += 1;
             return Ok(());
         }
         let full = self.overflow.is_some() || self.reservation.should_spill();
         if full && self.depth < MAXIMUM_PARTITION_DEPTH {
             let overflow = self.overflow.get_or_insert_with(|| Partitions::new(self.depth));
-            let mut tagged = row;
+            let mut tagged = row.to_vec();
             tagged.push(Datum::Bool(side == 1));
-            return overflow.append(context, key.hash, &tagged);
+            return overflow.append(context, hash, &tagged);
         }
-        let bytes = row_bytes(&row) + row_bytes(&key.values) + 64;
+        let bytes = DistinctRows::bytes_of(row) + 32;
         if self.depth < MAXIMUM_PARTITION_DEPTH {
             self.reservation.grow(bytes);
         } else {
@@ -70,8 +67,8 @@ impl Table {
         }
         let mut counts = [0; 2];
         counts[side] = 1;
-        self.positions.insert(key, self.rows.len());
-        self.rows.push((row, counts));
+        self.rows.insert(hash, row);
+        self.counts.push(counts);
         Ok(())
     }
 }
@@ -83,8 +80,9 @@ impl SetOperationState {
             right: Node::new(right),
             left_is_done: false,
             started: false,
-            ready: Vec::new().into_iter(),
-            current: None,
+            rows: DistinctRows::default(),
+            copies: Vec::new(),
+            position: 0,
             reservation: None,
             work: Vec::new(),
         }
@@ -109,23 +107,20 @@ impl SetOperationState {
         }
         loop {
             let mut batch = Batch::new();
-            while batch.len() < BATCH_ROWS.get() {
-                match &mut self.current {
-                    Some((row, copies)) if *copies > 1 => {
-                        *copies -= 1;
-                        batch.push_slice(row);
-                    }
-                    Some(_) => batch.extend(self.current.take().map(|(row, _)| row)),
-                    None => match self.ready.next() {
-                        Some(next) => self.current = Some(next),
-                        None => break,
-                    },
+            while batch.len() < BATCH_ROWS.get()
+                && let Some(copies) = self.copies.get_mut(self.position)
+            {
+                if *copies == 0 {
+                    self.position += 1;
+                } else {
+                    *copies -= 1;
+                    batch.push_slice(self.rows.row(self.position, left.columns.len()));
                 }
             }
             if !batch.is_empty() {
                 return Ok(Some(batch));
             }
-            self.reservation = None;
+            (self.rows, self.copies, self.reservation) = Default::default();
             if !self.started {
                 self.started = true;
                 let may_skip = kind != SetKind::Union && !context.statement().effects.is_volatile;
@@ -137,15 +132,15 @@ impl SetOperationState {
                 }
                 let mut table = Table::new(context, 0);
                 while let Some(rows) = self.left.next(left, context)? {
-                    for row in rows {
+                    for row in &rows {
                         table.add(left, row, 0, context)?;
                     }
                 }
-                if may_skip && table.rows.is_empty() && table.overflow.is_none() {
+                if may_skip && table.counts.is_empty() && table.overflow.is_none() {
                     return Ok(None);
                 }
                 while let Some(rows) = self.right.next(right, context)? {
-                    for row in rows {
+                    for row in &rows {
                         table.add(left, row, 1, context)?;
                     }
                 }
@@ -157,7 +152,7 @@ impl SetOperationState {
                     let Some(Datum::Bool(is_right)) = row.pop() else {
                         return Err(internal("a spilled row has no side"));
                     };
-                    table.add(left, row, usize::from(is_right), context)?;
+                    table.add(left, &row, usize::from(is_right), context)?;
                 }
                 self.take_table(table, kind, all)?;
             } else {
@@ -171,13 +166,8 @@ impl SetOperationState {
             let depth = overflow.depth() + 1;
             self.work.extend(overflow.finish()?.into_iter().flatten().map(|file| (file, depth)));
         }
-        let rows: Vec<(Row, u64)> = table
-            .rows
-            .into_iter()
-            .map(|(row, counts)| (row, copies(kind, all, counts)))
-            .filter(|(_, copies)| *copies > 0)
-            .collect();
-        self.ready = rows.into_iter();
+        self.copies = table.counts.into_iter().map(|counts| copies(kind, all, counts)).collect();
+        (self.rows, self.position) = (table.rows, 0);
         self.reservation = Some(table.reservation);
         Ok(())
     }

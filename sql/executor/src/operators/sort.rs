@@ -11,13 +11,16 @@ use types::{Row, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::Context;
-use crate::keys::SortOrder;
+use crate::keys::{Class, SortOrder};
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Input, Node};
 use crate::spill::{SpillFile, SpillReader, SpillWriter};
 
 /// The maximum number of sorted spill files that are merged at once.
 const MERGE_FAN_IN: Threshold = Threshold::new(64, 2..=4);
+
+/// This many rows are first sorted by their [abbreviated keys](SortOrder::abbreviated).
+const ABBREVIATED_FROM_ROWS: Threshold = Threshold::new(64, 1..=4);
 
 /// The evaluated sort keys of a row, and the row. See [`SortOrder::keys`].
 pub(super) type Keyed = (Row, Row);
@@ -176,7 +179,22 @@ pub(super) fn merge_runs(
 }
 
 pub(super) fn sort(rows: &mut [Keyed], order: &SortOrder) {
-    rows.sort_by(|left, right| order.compare_keyed((&left.0, &left.1), (&right.0, &right.1)));
+    let compare =
+        |left: &Keyed, right: &Keyed| order.compare_keyed((&left.0, &left.1), (&right.0, &right.1));
+    let abbreviated = |row: &Keyed| order.abbreviated((&row.0, &row.1));
+    let mut classes =
+        rows.iter().map(|row| abbreviated(row).1).filter(|class| *class != Class::Null);
+    let is_abbreviated = rows.len() >= ABBREVIATED_FROM_ROWS.get()
+        && classes
+            .next()
+            .is_some_and(|first| first != Class::Other && classes.all(|class| class == first));
+    if !is_abbreviated {
+        return rows.sort_by(compare);
+    }
+    rows.sort_by_cached_key(|row| abbreviated(row).0);
+    for tied in rows.chunk_by_mut(|left, right| abbreviated(left).0 == abbreviated(right).0) {
+        tied.sort_by(compare);
+    }
 }
 
 /// Sorts `rows` and moves them to a new file.

@@ -8,8 +8,10 @@ use planner::expression::Expr;
 use planner::optimize::failures::may_compute_early;
 use planner::plan::NestedLoop;
 use planner::walk;
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
+use super::sorted_operand::SortedOperand;
 use crate::context::Context;
 use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{Scope, evaluate, is_true};
@@ -17,6 +19,10 @@ use crate::inspect::is_pure;
 use crate::memory::{Reservation, datum_bytes};
 use crate::node::is_data_error;
 use crate::operators::memo::may_keep;
+
+/// The right rows are sorted for this search of all of them, if there are at least `SORTED_FROM_ROWS`.
+const SORTED_AT_SEARCH: Threshold = Threshold::new(32, 1..=2);
+const SORTED_FROM_ROWS: Threshold = Threshold::new(256, 1..=4);
 
 /// The value of an operand, or `None` if computing it raised an error.
 type Value = Option<Datum>;
@@ -36,6 +42,11 @@ pub(super) struct PairFilter {
     /// The operands of the first `rows` right rows, row after row.
     right_values: Vec<Value>,
     rows: usize,
+    searches: usize,
+    /// The position of a right operand, and the right rows in its order.
+    sorted: Option<(usize, SortedOperand)>,
+    /// If set, only these right rows can match the left row.
+    candidates: Option<Vec<usize>>,
     reservation: Reservation,
 }
 
@@ -104,6 +115,9 @@ impl PairFilter {
             subqueries_hold: false,
             right_values: Vec::new(),
             rows: 0,
+            searches: 0,
+            sorted: None,
+            candidates: None,
             reservation: Reservation::new(context.memory()),
         })
     }
@@ -111,6 +125,7 @@ impl PairFilter {
     /// Begins the search for a left row. Returns `false` if no right row can match it.
     pub fn start(&mut self, left: &[Datum], context: &Context) -> SqlResult<bool> {
         self.left_values.clear();
+        self.candidates = None;
         compute(&self.operands.left, left, &context.scope(), &mut self.left_values)?;
         self.left_verdict = all_hold(&self.left_terms, &self.left_values, &[]);
         self.subqueries_hold = self.subquery_terms.is_empty();
@@ -138,14 +153,47 @@ impl PairFilter {
         Ok(true)
     }
 
+    /// Narrows the search for the left row by a comparison. All right rows must have been added.
+    pub fn narrow(&mut self, context: &Context) {
+        self.searches += 1;
+        if self.searches == SORTED_AT_SEARCH.get() && self.rows >= SORTED_FROM_ROWS.get() {
+            self.sorted = self.sort(context);
+        }
+        let Some((operand, sorted)) = &self.sorted else { return };
+        self.candidates = sorted.candidates(self.terms.iter().filter_map(|part| match part {
+            Part::Comparison(left, test, right) if right == operand => {
+                Some((self.left_values[*left].as_ref()?, *test))
+            }
+            _ => None,
+        }));
+    }
+
+    fn sort(&mut self, context: &Context) -> Option<(usize, SortedOperand)> {
+        let operand = self.terms.iter().find_map(|part| match part {
+            Part::Comparison(_, test, right) if *test != Test::NotEqual => Some(*right),
+            _ => None,
+        })?;
+        self.reservation.grow(self.rows * size_of::<(Datum, usize)>());
+        let values = self.right_values.iter().skip(operand).step_by(self.operands.right.len());
+        let sorted = may_keep(&self.reservation, context)
+            .then(|| SortedOperand::new(values.map(Option::as_ref)));
+        Some((operand, sorted??))
+    }
+
     /// Finds the first right row from position `from` on that may match the left row.
     pub fn find(&self, from: usize) -> Option<(usize, Verdict)> {
         let width = self.operands.right.len();
-        (from..self.rows).find_map(|at| {
+        let test = |at: usize| {
             let right = &self.right_values[at * width..][..width];
             let verdict = all_hold(&self.terms, &self.left_values, right);
             (verdict != Verdict::Fails).then(|| (at, verdict.min(self.left_verdict)))
-        })
+        };
+        match &self.candidates {
+            Some(rows) => {
+                rows[rows.partition_point(|at| *at < from)..].iter().copied().find_map(test)
+            }
+            None => (from..self.rows).find_map(test),
+        }
     }
 
     /// Whether the terms with subqueries hold. Call it once all other terms hold for a pair.
@@ -204,8 +252,10 @@ impl Operands {
             let Expr::Column { index, ty } = part else { return None };
             Some(Expr::Column { index: index - self.left_width, ty: *ty })
         });
-        self.right.push(value);
-        self.right.len() - 1
+        self.right.iter().position(|known| walk::same(known, &value)).unwrap_or_else(|| {
+            self.right.push(value);
+            self.right.len() - 1
+        })
     }
 
     /// Adds two operands that read one side each. Also returns whether the first is the right one.

@@ -57,7 +57,8 @@ impl StoredSearch {
             tested_columns.extend((0..is_read.len()).filter(|at| is_read[*at]));
         }
         is_stored.then(|| StoredSearch {
-            pairs: Some(0),
+            // The first left row alone may be tested against all right rows.
+            pairs: Some(join.right.estimate.rows as usize / 4),
             tested_columns,
             ..StoredSearch::default()
         })
@@ -155,6 +156,12 @@ impl StoredSearch {
             && !filter.add_rows(rows, context)?
         {
             self.filter = None;
+        }
+        if let Some(filter) = &mut self.filter
+            && self.is_complete
+            && self.position == 0
+        {
+            filter.narrow(context);
         }
         while self.position < rows.len() {
             let (at, verdict) = match &self.filter {

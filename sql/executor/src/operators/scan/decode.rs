@@ -70,7 +70,7 @@ impl<'a> Decoder<'a> {
         batch: &mut Batch,
     ) -> SqlResult<bool> {
         let codec = self.codec;
-        self.push(batch, |column| column_of(column, codec, view, key))
+        self.push(batch, |column, slot| decode_into(column, codec, view, key, slot))
     }
 
     pub fn push_row(&mut self, key: &[u8], value: &[u8], batch: &mut Batch) -> SqlResult<bool> {
@@ -129,7 +129,7 @@ impl<'a> Decoder<'a> {
     pub fn push_entry(&mut self, key: &[u8], value: &[u8], batch: &mut Batch) -> SqlResult<bool> {
         let (scan, codec) = (self.scan, self.codec);
         let position = scan.index.ok_or_else(|| internal("index-only scan has no index"))?;
-        self.push(batch, |column| match column {
+        let decode = |column| match column {
             ScanColumn::Attribute(attribute) => codec.entry_column(position, attribute, key, value),
             ScanColumn::RowKey => {
                 Ok(Datum::Bytea(codec.row_key_from_suffix(split_entry(value)?.0)[..].into()))
@@ -138,32 +138,30 @@ impl<'a> Decoder<'a> {
             ScanColumn::Xmin | ScanColumn::Xmax => {
                 Err(internal("an index entry has no row version"))
             }
-        })
+        };
+        self.push(batch, |column, slot| decode(column).map(|value| *slot = value))
     }
 
     #[inline]
     fn push(
         &mut self,
         batch: &mut Batch,
-        decode: impl Fn(ScanColumn) -> SqlResult<Datum>,
+        decode: impl Fn(ScanColumn, &mut Datum) -> SqlResult<()>,
     ) -> SqlResult<bool> {
         let columns = &self.scan.columns;
         if self.conditions.is_empty() {
-            batch.push_with(|values| {
-                columns
-                    .iter()
-                    .try_for_each(|column| decode(*column).map(|value| values.push(value)))
-            })?;
+            batch.push_with(|values| append_decoded(columns, values, decode))?;
             return Ok(true);
         }
         // Values of a rejected row stay behind, but each is replaced before it is read.
-        self.row.resize(columns.len(), Datum::Null);
+        self.row.resize_with(columns.len(), || Datum::Null);
         let (scope, mut undecoded) = (self.context.scope(), self.order.as_slice());
         for position in 0..=self.conditions.len() {
             while let [(first, column), rest @ ..] = undecoded
                 && *first == position
             {
-                (self.row[*column], undecoded) = (decode(columns[*column])?, rest);
+                decode(columns[*column], &mut self.row[*column])?;
+                undecoded = rest;
             }
             if let Some(condition) = self.conditions.get(position)
                 && !is_true(condition, &self.row, &scope)?
@@ -197,10 +195,33 @@ pub(crate) fn decode_columns(
     key: &[u8],
     values: &mut Vec<Datum>,
 ) -> SqlResult<()> {
-    for &column in columns {
-        values.push(column_of(column, codec, view, key)?);
+    append_decoded(columns, values, |column, slot| decode_into(column, codec, view, key, slot))
+}
+
+#[inline]
+fn append_decoded(
+    columns: &[ScanColumn],
+    values: &mut Vec<Datum>,
+    decode: impl Fn(ScanColumn, &mut Datum) -> SqlResult<()>,
+) -> SqlResult<()> {
+    let start = values.len();
+    values.resize_with(start + columns.len(), || Datum::Null);
+    columns.iter().zip(&mut values[start..]).try_for_each(|(column, slot)| decode(*column, slot))
+}
+
+/// As [`column_of`], for a value that is kept in `slot`.
+#[inline]
+pub(crate) fn decode_into(
+    column: ScanColumn,
+    codec: &RowCodec,
+    view: &RowView<'_>,
+    key: &[u8],
+    slot: &mut Datum,
+) -> SqlResult<()> {
+    match column {
+        ScanColumn::Attribute(attribute) => codec.column_into(view, attribute, slot),
+        other => column_of(other, codec, view, key).map(|value| *slot = value),
     }
-    Ok(())
 }
 
 #[inline]
