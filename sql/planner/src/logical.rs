@@ -98,14 +98,14 @@ pub struct Subquery {
     pub columns: Vec<ColumnId>,
     /// Whether only the subquery's first row is needed, as for EXISTS.
     pub first_row_only: bool,
-    /// The placeholder of the EXISTS subquery that stands for this one. All copies of the expression
+    /// The placeholder of the simpler subquery that stands for this one. All copies of the expression
     /// share it, which keeps them from becoming joins with the same column ids.
-    pub existence_test: Option<Arc<Plan>>,
+    pub simplified: Option<Arc<Plan>>,
 }
 
 impl Subquery {
     pub fn new(input: Logical, columns: Vec<ColumnId>, first_row_only: bool) -> Subquery {
-        Subquery { input, columns, first_row_only, existence_test: None }
+        Subquery { input, columns, first_row_only, simplified: None }
     }
 }
 

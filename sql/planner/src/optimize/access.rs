@@ -9,7 +9,7 @@ use super::cost::{self, DISABLED, Settings};
 use super::index_conditions::{holds_text_search, is_known};
 use super::index_search::{IndexSearch, TableIndex, index_searches, picked};
 use super::index_shape::index_shape;
-use super::join_order::lookup_cost;
+use super::join_order::{fetch_cost, lookup_cost};
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
 use super::shared_filters::correlation;
@@ -179,7 +179,8 @@ fn index_access(
     } else if index_only {
         0.0
     } else {
-        read.min(pages.max(read * 0.5)) * settings.random_page * 0.75
+        let by_pages = read.min(pages.max(read * 0.5)) * settings.random_page * 0.75;
+        by_pages.min(read * fetch_cost(planner, table))
             + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
     };
     // A skip scan makes two lookups for each distinct value of the skipped columns: one to find the

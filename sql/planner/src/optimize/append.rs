@@ -3,6 +3,7 @@
 
 use types::SqlResult;
 
+use super::kept_joins;
 use super::nearest::is_distance;
 use super::physical::{Need, Physical, Planner};
 use super::push::renamed;
@@ -16,7 +17,7 @@ use crate::plan::{Estimate, Operator};
 /// its own columns, in the same order.
 pub(super) fn plan_append(
     planner: &mut Planner<'_>,
-    inputs: Vec<(Logical, Vec<ColumnId>)>,
+    mut inputs: Vec<(Logical, Vec<ColumnId>)>,
     columns: Vec<ColumnId>,
     pruning: Option<Box<Pruning>>,
     need: &Need,
@@ -28,10 +29,15 @@ pub(super) fn plan_append(
     });
     let mut planned = Vec::with_capacity(inputs.len());
     let (mut streamed, mut unordered) = (0.0, 0.0);
-    for (input, own) in inputs {
+    // If all inputs are invariant, a parent keeps the whole result.
+    let keeps_inputs = kept_joins::may_keep(planner)
+        && !inputs.iter_mut().all(|input| planner.is_invariant_tree(&mut input.0));
+    for (mut input, own) in inputs {
         let order = mapped(&need.order, |key| renamed(key, &columns, &own));
         let inner = Need { order, limit: need.limit, ..Need::of(&own) };
+        let is_kept = keeps_inputs && planner.is_invariant_input(&mut input, &inner);
         let input = planner.plan(input, &inner)?;
+        let input = if is_kept { kept_joins::kept_if_costly(planner, input)? } else { input };
         match planner.presorted(&input, &inner.order).streams() {
             true => streamed += input.plan.estimate.rows,
             false => unordered += input.plan.estimate.rows,

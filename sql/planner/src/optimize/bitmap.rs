@@ -12,6 +12,7 @@ use super::cost::{self, DISABLED, Settings};
 use super::index_conditions::is_known;
 use super::index_search::{TableIndex, index_searches, parts_of, picked};
 use super::index_shape::index_shape;
+use super::join_order::fetch_cost;
 use super::physical::Planner;
 use super::selectivity::stripped;
 use crate::expression::Expr;
@@ -111,7 +112,7 @@ pub(super) fn bitmap_access(
         }
         sources.push(candidate);
         let index = combined(&sources, whole.read, true);
-        let total = heap_cost(&planner.settings, &index, pages, terms.len());
+        let total = heap_cost(planner, table, &index, pages, terms.len());
         if chosen.is_none_or(|known| total < known.0) {
             chosen = Some((total, index));
             recheck.extend(own);
@@ -301,13 +302,19 @@ fn index_estimate(settings: &Settings, kept: f64, lookups: f64, pages: f64) -> E
 /// The total cost of a bitmap scan: searching the indexes, then fetching the rows in storage order.
 /// As in PostgreSQL, Mackert and Lohman's formula gives the number of pages fetched, and the cost
 /// per page falls as more of the table is read.
-fn heap_cost(settings: &Settings, index: &Estimate, pages: f64, terms: usize) -> f64 {
-    let rows = index.rows;
+fn heap_cost(
+    planner: &Planner<'_>,
+    table: &Table,
+    index: &Estimate,
+    pages: f64,
+    terms: usize,
+) -> f64 {
+    let (settings, rows) = (&planner.settings, index.rows);
     let read = (2.0 * pages * rows / (2.0 * pages + rows)).min(pages).max(1.0);
     let step = settings.random_page - settings.sequential_page;
     let page = settings.random_page - step * (read / pages.max(1.0)).sqrt();
     index.total_cost
-        + read * page
+        + (read * page).min(rows * fetch_cost(planner, table))
         + settings.round_trip * (rows / cost::LOOKUP_BATCH).ceil()
         + rows * (settings.cpu_row + terms as f64 * settings.cpu_operator)
 }

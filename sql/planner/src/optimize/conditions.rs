@@ -7,10 +7,10 @@
 use functions::{FunctionDef, tables};
 use types::Datum;
 
-use super::failures::may_fail_without_overflow;
+use super::failures::{may_fail, may_fail_without_overflow};
 use super::fold::{boolean, equality, is_null, logic, truth};
 use super::selectivity::{Comparison, comparison};
-use crate::expression::{Call, Expr};
+use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
 use crate::walk;
 
@@ -78,6 +78,24 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
             let decides = |item: &Expr| is_itself(operand, item) || is_excluding && is_null(item);
             let is_decided = list.iter().any(decides) && is_plain(equal) && may_drop(test);
             is_decided.then(|| if is_excluding { boolean(Some(false)) } else { not_null(operand) })
+        }
+        // `flag IS TRUE` stays, because the predicate of a partial index may have that form. So does a
+        // test of several conditions, if one may protect another from an error.
+        Expr::BooleanTest { operand, value: Some(true), negated }
+            if *negated == is_negated
+                && !matches!(**operand, Expr::Column { .. })
+                && !(may_fail(operand)
+                    && walk::any(operand, &|part| matches!(part, Expr::And(_) | Expr::Or(_)))) =>
+        {
+            Some((**operand).clone())
+        }
+        Expr::SubPlan(plan) if !is_negated && !plan.may_fail => {
+            let SubPlanKind::Quantified { left, tests, all: false, .. } = &plan.kind else {
+                return None;
+            };
+            let never_holds =
+                left.iter().zip(tests).any(|(value, test)| is_null(value) && test.strict);
+            (never_holds && left.iter().all(may_drop)).then(|| boolean(Some(false)))
         }
         Expr::Call(call) => simpler_comparison(test, call, is_negated),
         // Other conditions stay as they are.

@@ -5,17 +5,23 @@
 //! inner join needs only the first match.
 
 use super::join_methods::has_keys;
+use super::join_order::{joined_rows, size};
+use super::physical::Planner;
 use super::sublinks::uses_outer;
 use crate::expression::Aggregate;
-use crate::logical::{ColumnId, Logical, SetOperation};
+use crate::logical::{ColumnId, Join, Logical, SetOperation};
 use crate::plan::{JoinKind, SetKind};
 use crate::{tree, walk};
 
+/// A join by keys takes only the first match if it would otherwise return this many times the rows of
+/// its inputs.
+const GROWTH_MIN: f64 = 4.0;
+
 /// Simplifies the tree of a statement without effects. The parent reads the columns `used`, and
 /// `is_set` says that it ignores duplicates.
-pub fn simplify(node: &mut Logical, used: &[ColumnId], is_set: bool) {
+pub fn simplify(planner: &Planner<'_>, node: &mut Logical, used: &[ColumnId], is_set: bool) {
     if has_join(node) {
-        simplify_below(node, used.to_vec(), is_set);
+        simplify_below(planner, node, used.to_vec(), is_set);
     }
 }
 
@@ -23,13 +29,18 @@ fn has_join(node: &mut Logical) -> bool {
     matches!(node, Logical::Join(_)) || node.inputs_mut().into_iter().any(has_join)
 }
 
-fn simplify_below(node: &mut Logical, mut used: Vec<ColumnId>, mut is_set: bool) {
+fn simplify_below(
+    planner: &Planner<'_>,
+    node: &mut Logical,
+    mut used: Vec<ColumnId>,
+    mut is_set: bool,
+) {
     match node {
-        Logical::Join(_) => return simplify_join(node, used, is_set),
+        Logical::Join(_) => return simplify_join(planner, node, used, is_set),
         Logical::Project { input, items } => {
             let items: Vec<_> = items.iter().filter(|item| used.contains(&item.0)).collect();
             items.iter().for_each(|item| walk::columns(&item.1, &mut |id| used.push(id)));
-            return simplify_below(input, used, is_set);
+            return simplify_below(planner, input, used, is_set);
         }
         Logical::Aggregate(groups) => {
             let mut inputs = Vec::new();
@@ -42,12 +53,12 @@ fn simplify_below(node: &mut Logical, mut used: Vec<ColumnId>, mut is_set: bool)
                 });
             }
             groups.keys.iter().for_each(|key| walk::columns(&key.1, &mut |id| inputs.push(id)));
-            return simplify_below(&mut groups.input, inputs, is_set);
+            return simplify_below(planner, &mut groups.input, inputs, is_set);
         }
         Logical::SetOperation(operation) => {
             is_set = !operation.all || is_set && operation.kind == SetKind::Union;
             for (input, columns) in &mut operation.inputs {
-                simplify(input, columns, is_set);
+                simplify(planner, input, columns, is_set);
             }
             return;
         }
@@ -66,11 +77,11 @@ fn simplify_below(node: &mut Logical, mut used: Vec<ColumnId>, mut is_set: bool)
     }
     node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| used.push(id)));
     if let Some(input) = node.inputs_mut().pop() {
-        simplify_below(input, used, is_set);
+        simplify_below(planner, input, used, is_set);
     }
 }
 
-fn simplify_join(node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
+fn simplify_join(planner: &Planner<'_>, node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
     let Logical::Join(join) = node else { return };
     let is_unread = |side: &Logical| is_set && !used.iter().any(|id| side.makes(*id));
     let (is_left_unread, is_right_unread) = (is_unread(&join.left), is_unread(&join.right));
@@ -81,7 +92,7 @@ fn simplify_join(node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
     };
     if let Some(side) = sufficient {
         *node = std::mem::replace(side, Logical::one_row());
-        return simplify_below(node, used, is_set);
+        return simplify_below(planner, node, used, is_set);
     }
     // A full join has a row if either side has one.
     if join.kind == JoinKind::Full
@@ -98,12 +109,12 @@ fn simplify_join(node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
             columns: Vec::new(),
             partitions: None,
         }));
-        return simplify_below(node, used, is_set);
+        return simplify_below(planner, node, used, is_set);
     }
-    // A join by keys stays, so that either side can be searched by the rows of the other.
+    // A join by keys normally stays, so that either side can be searched by the rows of the other.
     if join.kind == JoinKind::Inner
         && (is_left_unread || is_right_unread)
-        && !has_keys(&join.on, &join.left, &join.right)
+        && (!has_keys(&join.on, &join.left, &join.right) || multiplies_rows(planner, join))
         && !uses_outer(&mut join.right, &|id| join.left.makes(id))
     {
         if !is_right_unread {
@@ -114,9 +125,15 @@ fn simplify_join(node: &mut Logical, mut used: Vec<ColumnId>, is_set: bool) {
     join.on.iter().for_each(|term| walk::columns(term, &mut |id| used.push(id)));
     let only_filters =
         matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
-    simplify(&mut join.right, &used, is_set || only_filters);
+    simplify(planner, &mut join.right, &used, is_set || only_filters);
     tree::used_columns(&mut join.right, &mut used);
-    simplify_below(&mut join.left, used, is_set);
+    simplify_below(planner, &mut join.left, used, is_set);
+}
+
+fn multiplies_rows(planner: &Planner<'_>, join: &Join) -> bool {
+    let (left, right) = (size(planner, &join.left).0, size(planner, &join.right).0);
+    joined_rows(planner, join.kind, (&join.right, &join.on), (left, right))
+        >= (left + right) * GROWTH_MIN
 }
 
 fn ignores_duplicates(call: &Aggregate) -> bool {

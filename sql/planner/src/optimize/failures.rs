@@ -116,6 +116,14 @@ pub fn never_fails(expr: &Expr) -> bool {
     !walk::any(expr, &|part| !is_total(part) || matches!(part, Expr::SubPlan(_)))
 }
 
+/// As [`never_fails`], but allows subqueries in which only an overflow can occur.
+pub fn never_fails_outside_subqueries(expr: &Expr) -> bool {
+    !walk::any(expr, &|part| match part {
+        Expr::SubPlan(plan) => plan.may_fail,
+        other => !is_total(other),
+    })
+}
+
 /// Whether the expression may be computed for rows that the query excludes, or that row security
 /// hides. Its cost is bounded by the size of the row, and it fails at most with a data error, which
 /// the caller must defer.

@@ -17,7 +17,7 @@ use crate::{tree, walk};
 /// The number of rows for which a subquery is assumed to run, if its clause gives no estimate.
 pub(super) const UNKNOWN_EVALUATIONS: f64 = 100.0;
 /// A plan that costs less than this is as quick to run again as to look up among earlier results.
-const MEMOIZED_FROM_COST: f64 = 2.0;
+const MEMOIZED_FROM_COST: f64 = 0.05;
 
 impl Planner<'_> {
     pub(super) fn is_repeated(&self) -> bool {

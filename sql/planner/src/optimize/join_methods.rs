@@ -217,6 +217,10 @@ impl Pair {
         {
             left = sorted_for_goal(planner, left, &left_need)?;
         }
+        // An inner join keeps its left side as a hash table.
+        if is_left_invariant && !is_right_invariant && kind != JoinKind::Inner {
+            left = kept_joins::kept_if_costly(planner, left)?;
+        }
         let left_goal = left_goal.filter(|goal| {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
         });
@@ -633,8 +637,10 @@ fn nested_loop(
     let settings = planner.settings;
     let (left_estimate, right_estimate) = (left_plan.plan.estimate, right_plan.plan.estimate);
     let (left_rows, right_rows) = (left_estimate.rows, right_estimate.rows);
+    let first_right_row = right_estimate.startup_cost
+        + (right_estimate.total_cost - right_estimate.startup_cost) / right_rows.max(1.0);
     let mut estimate = Estimate {
-        startup_cost: left_estimate.startup_cost,
+        startup_cost: left_estimate.startup_cost + first_right_row,
         total_cost: left_estimate.total_cost + right_estimate.total_cost,
         rows,
         width: 0,
@@ -657,7 +663,14 @@ fn nested_loop(
         };
     }
     estimate.total_cost += if parameters.is_empty() {
-        left_rows * right_rows * settings.cpu_operator
+        // A semi- or anti-join leaves a left row at its first match.
+        let matched = match kind {
+            JoinKind::Semi => rows,
+            JoinKind::Anti | JoinKind::NullAwareAnti => (left_rows - rows).max(0.0),
+            JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => 0.0,
+        };
+        let pairs = (left_rows - matched).max(0.0) * right_rows + matched * right_rows.sqrt();
+        pairs * settings.cpu_operator
     } else {
         (left_rows - 1.0).max(0.0) * right_estimate.total_cost
     };

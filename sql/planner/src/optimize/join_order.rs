@@ -30,7 +30,7 @@ use super::join_keys::cost_by_keys;
 use super::join_methods::SORTED_FROM_GROWTH;
 use super::nearest::is_key_of;
 use super::physical::{Need, Planner};
-use super::row_goal::first_rows_cost;
+use super::row_goal::{first_rows_cost, groups_of};
 use super::searched_join::cheapest_search;
 use super::selectivity::{Comparison, as_column, comparison, stripped};
 use super::shared_filters;
@@ -44,13 +44,13 @@ use crate::{tree, walk};
 /// set of inputs is a 64-bit mask. Any larger group of inputs is joined in the written order.
 const MAXIMUM_INPUTS: usize = 64;
 /// The cost of one index lookup in a join, in units of a sequential page read: `LOOKUP_POINT` for a
-/// lookup by a whole unique key, and `LOOKUP_RANGE` for a range. These lookups took 6 and 25
-/// microseconds on a machine that reads a page in about 12 microseconds.
-const LOOKUP_POINT: f64 = 0.5;
-const LOOKUP_RANGE: f64 = 2.0;
+/// lookup by a whole unique key, and `LOOKUP_RANGE` for a range. These lookups take about 2 and 4
+/// microseconds on a machine that scans a page in about 10 microseconds.
+const LOOKUP_POINT: f64 = 0.25;
+const LOOKUP_RANGE: f64 = 0.5;
 /// The cost of each row that an index lookup finds: `FETCHED_ROW` if the row must be fetched from
 /// the table, and `READ_ROW` if the index entry has the needed columns.
-const FETCHED_ROW: f64 = 0.6;
+const FETCHED_ROW: f64 = 0.15;
 const READ_ROW: f64 = 0.03;
 /// The share of the cache that one table is assumed to have.
 const TABLE_SHARE_OF_CACHE: f64 = 0.5;
@@ -87,6 +87,11 @@ fn page_load_cost<'e>(
     }
     let cached_pages = planner.catalog.cache_bytes() * TABLE_SHARE_OF_CACHE / PAGE_BYTES;
     planner.settings.random_page * (1.0 - cached_pages / table_size(planner, table).1).max(0.0)
+}
+
+/// The cost of fetching one row of `table` by its key, with the page that it may load.
+pub fn fetch_cost(planner: &Planner<'_>, table: &Table) -> f64 {
+    FETCHED_ROW + page_load_cost(planner, table, [])
 }
 
 /// The cost of one lookup by `access` that reads `found` rows, with the pages that it loads.
@@ -281,6 +286,11 @@ pub fn best(
             let mut own = need.clone();
             own.keep_order_while(is_own);
             own.limit.filter(|_| leaf.depends == 0)?;
+            // The later sort keys need all rows that are equal in this input's keys.
+            let fraction = match own.order.len() < need.order.len() {
+                true => (fraction + 1.0 / groups_of(planner, &own.order, leaf.rows)).min(1.0),
+                false => fraction,
+            };
             // An input whose rows the joins multiply is worth sorting first.
             let sorted = || {
                 (all_rows.rows >= leaf.rows * SORTED_FROM_GROWTH && !own.order.is_empty())

@@ -148,11 +148,17 @@ pub(super) fn plan_filter(
     input: Physical,
     terms: Vec<Expr>,
 ) -> SqlResult<Physical> {
-    let rows = input.plan.estimate.rows;
-    let is_own = |id| input.layout.contains(&id);
-    if terms.iter().all(|term| planner.is_invariant(term, &is_own)) {
+    let is_invariant = |term: &Expr| planner.is_invariant(term, &|id| input.layout.contains(&id));
+    if terms.iter().all(is_invariant) {
         return planner.filter(input, terms);
     }
+    // Rows that fail the same condition in every run are not kept.
+    let (early, terms): (Vec<Expr>, Vec<Expr>) = terms
+        .into_iter()
+        .partition(|term| is_invariant(term) && !walk::has_subplan(term) && !may_fail(term));
+    let input = planner.filter(input, early)?;
+    let rows = input.plan.estimate.rows;
+    let is_own = |id| input.layout.contains(&id);
     let mut conditions = split_keys(planner, terms.clone(), &is_own, &never_fails);
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
     if !is_searched && !is_costly(planner, &input) {
@@ -179,7 +185,12 @@ pub(super) fn plan_projected(
         && !items.iter().all(|item| planner.is_invariant(&item.1, &|id| input.makes(id)))
         && planner.is_invariant_input(&mut input, need);
     let input = planner.plan(input, need)?;
-    if !may_be_kept || !is_costly(planner, &input) {
+    if may_be_kept { kept_if_costly(planner, input) } else { Ok(input) }
+}
+
+/// Keeps the rows of an invariant input for later runs, if they are costly to compute.
+pub(super) fn kept_if_costly(planner: &mut Planner<'_>, input: Physical) -> SqlResult<Physical> {
+    if !is_costly(planner, &input) {
         return Ok(input);
     }
     let rows = input.plan.estimate.rows;

@@ -1,11 +1,12 @@
 //! Simplifies a subquery whose result is known without reading all of its rows: one that has no
-//! rows, and one under ANY or ALL that returns the same value in every row.
+//! rows, one under ANY or ALL that returns the same value in every row, and one that the outer values
+//! only switch on or off.
 
 use types::Datum;
 
-use super::failures::{may_fail_without_overflow, never_fails};
+use super::failures::{may_fail_without_overflow, never_fails, never_fails_outside_subqueries};
 use super::fold::{equality, truth};
-use super::push::substituted;
+use super::push::{substituted, take_gates};
 use super::sublinks::uses_any_of;
 use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
 use crate::logical::{Columns, Logical, Subquery};
@@ -25,7 +26,8 @@ pub(super) fn simplify(
         return None;
     }
     if !has_no_rows(&subquery.input) {
-        return as_existence_test(plan, subquery, columns);
+        return as_existence_test(plan, subquery, columns)
+            .or_else(|| without_gates(plan, subquery, columns));
     }
     let value = match plan.kind {
         SubPlanKind::Exists => Datum::Bool(false),
@@ -115,18 +117,16 @@ fn as_existence_test(
     {
         return None;
     }
-    walk::replace(&mut value, &mut |part| {
-        let Expr::ExecParameter { id, .. } = part else { return None };
-        plan.parameters.iter().find(|(slot, _)| slot == id).map(|(_, value)| value.clone())
-    });
+    bind_outer_values(&mut value, plan);
     let is_total = never_fails(&value);
     let comparison = Expr::Call(Box::new(equality(test, left.clone(), value)));
     let mut input = rows.clone();
     let mut exists = SubPlan { kind: SubPlanKind::Exists, ..plan.clone() };
     drop_unread_parameters(&mut exists, &mut input);
+    let gates = take_outer_gates(&mut exists, &mut input);
     let unplanned = || columns.unplanned(Subquery::new(input, Vec::new(), true));
-    exists.plan = subquery.existence_test.get_or_insert_with(unplanned).clone();
-    let exists = Expr::SubPlan(Box::new(exists));
+    exists.plan = subquery.simplified.get_or_insert_with(unplanned).clone();
+    let exists = gated(gates, exists);
     // The operands of AND and OR may be evaluated in any order.
     if !is_total || may_fail_without_overflow(&comparison, &|_| true) {
         let otherwise = Some(Box::new(Expr::Constant { value: Datum::Bool(*all), ty: plan.ty }));
@@ -136,4 +136,70 @@ fn as_existence_test(
         false => Expr::And(vec![exists, comparison]),
         true => Expr::Or(vec![Expr::Not(Box::new(exists)), comparison]),
     })
+}
+
+/// Rewrites `EXISTS (SELECT … WHERE gate)` as `gate IS TRUE AND EXISTS (SELECT …)`, and ANY and ALL
+/// likewise, if only the gate reads outer values. The subquery then runs once.
+fn without_gates(plan: &SubPlan, subquery: &mut Subquery, columns: &mut Columns) -> Option<Expr> {
+    let has_safe_operands = match &plan.kind {
+        SubPlanKind::Exists => true,
+        SubPlanKind::Quantified { left, .. } => !left
+            .iter()
+            .any(|value| walk::has_effects(value) || may_fail_without_overflow(value, &|_| true)),
+        SubPlanKind::Scalar | SubPlanKind::Array { .. } => false,
+    };
+    if !has_safe_operands || plan.parameters.is_empty() || plan.may_fail {
+        return None;
+    }
+    let (mut plan, mut input) = (plan.clone(), subquery.input.clone());
+    let gates = take_outer_gates(&mut plan, &mut input);
+    if gates.is_empty() {
+        return None;
+    }
+    let rest = Subquery::new(input, subquery.columns.clone(), subquery.first_row_only);
+    plan.plan = subquery.simplified.get_or_insert_with(|| columns.unplanned(rest)).clone();
+    Some(gated(gates, plan))
+}
+
+/// Removes from a subquery the conditions that read only outer values, if that leaves it uncorrelated.
+/// Returns them as conditions on the outer row.
+fn take_outer_gates(plan: &mut SubPlan, input: &mut Logical) -> Vec<Expr> {
+    if plan.may_fail
+        || plan.parameters.is_empty()
+        || !plan.parameters.iter().all(|(_, value)| is_plain(value))
+    {
+        return Vec::new();
+    }
+    let is_gate =
+        |term: &Expr| !uses_any_of(term, &|_| true) && never_fails_outside_subqueries(term);
+    let (mut ungated, mut rest, mut gates) = (plan.clone(), input.clone(), Vec::new());
+    take_gates(&mut rest, &is_gate, &mut gates);
+    drop_unread_parameters(&mut ungated, &mut rest);
+    if !ungated.parameters.is_empty() {
+        return Vec::new();
+    }
+    gates.iter_mut().for_each(|gate| bind_outer_values(gate, plan));
+    (*plan, *input) = (ungated, rest);
+    gates
+}
+
+/// The value of an EXISTS, ANY or ALL subquery that has rows only if the `gates` hold.
+fn gated(gates: Vec<Expr>, plan: SubPlan) -> Expr {
+    let is_all = matches!(plan.kind, SubPlanKind::Quantified { all: true, .. });
+    let subquery = Expr::SubPlan(Box::new(plan));
+    if gates.is_empty() {
+        return subquery;
+    }
+    let test =
+        |gate| Expr::BooleanTest { operand: Box::new(gate), value: Some(true), negated: is_all };
+    let terms = gates.into_iter().map(test).chain([subquery]).collect();
+    if is_all { Expr::Or(terms) } else { Expr::And(terms) }
+}
+
+/// Replaces the parameters of the subquery `plan` in `expr` with their values.
+fn bind_outer_values(expr: &mut Expr, plan: &SubPlan) {
+    walk::replace(expr, &mut |part| {
+        let Expr::ExecParameter { id, .. } = part else { return None };
+        plan.parameters.iter().find(|(slot, _)| slot == id).map(|(_, value)| value.clone())
+    });
 }

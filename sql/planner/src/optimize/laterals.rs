@@ -26,6 +26,16 @@ struct Parts {
     lifted: Vec<Items>,
 }
 
+pub fn has_lateral(node: &mut Logical) -> bool {
+    if let Logical::Join(join) = node {
+        let Join { left, right, .. } = &mut **join;
+        if !matches!(right, Logical::Table(_)) && uses_outer(right, &|id| left.makes(id)) {
+            return true;
+        }
+    }
+    node.inputs_mut().into_iter().any(has_lateral)
+}
+
 pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     for input in node.inputs_mut() {
         flatten(input, columns);

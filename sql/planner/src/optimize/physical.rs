@@ -211,6 +211,9 @@ impl<'a> Planner<'a> {
         let context = self.catalog.evaluation();
         simplify::fold_tree(&mut node, &mut self.columns, context);
         outer_joins::reduce(&mut node);
+        if laterals::has_lateral(&mut node) {
+            simplify::propagate_constants(&mut node, self.columns.effects, context);
+        }
         laterals::flatten(&mut node, &mut self.columns);
         postpone::past_limits(&mut node);
         sublinks::flatten(&mut node, &mut self.columns);
@@ -224,7 +227,7 @@ impl<'a> Planner<'a> {
         postpone::projections(&mut node);
         outer_joins::lower_semi_joins(&mut node);
         if !self.columns.effects.is_volatile {
-            duplicates::simplify(&mut node, &need.columns, is_set);
+            duplicates::simplify(self, &mut node, &need.columns, is_set);
             outer_order::reorder(self, &mut node);
         }
         semi_join::drive_by_subqueries(self, &mut node);

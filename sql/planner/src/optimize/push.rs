@@ -122,10 +122,11 @@ fn push_through_projection(
     items: Vec<(ColumnId, Expr)>,
     conditions: Vec<Expr>,
 ) -> Logical {
-    // A copy of an uncorrelated EXISTS runs only once more, and may save reading the input.
+    // A copy of an uncorrelated test runs only once more, and may save reading the input.
     let is_costly = |part: &Expr| {
-        matches!(part, Expr::SubPlan(plan)
-            if !matches!(plan.kind, SubPlanKind::Exists) || !plan.parameters.is_empty() || plan.may_fail)
+        let Expr::SubPlan(plan) = part else { return false };
+        let is_test = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
+        !is_test || !plan.parameters.is_empty() || plan.may_fail || uses_any(part)
     };
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);

@@ -366,6 +366,9 @@ impl Estimator<'_> {
         let of_test = |matching: f64| if negated { 1.0 - matching } else { matching };
         // Without statistics, nothing suggests that most values match.
         let Some(id) = as_column(operand) else {
+            if name.contains("~~") && patterns::is_plain(text) {
+                return of_test(EQUAL);
+            }
             let matches_all = name.contains("~~") && &**text == "%";
             return of_test(if matches_all { 1.0 } else { guess.min(0.5) });
         };

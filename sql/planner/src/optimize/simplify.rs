@@ -4,7 +4,7 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, subquery_may_fail};
+use super::failures::{is_recoverable, subquery_may_fail, tree_may_fail};
 use super::fold::{equality, fold};
 use super::push::substituted;
 use super::sublinks::uses_outer;
@@ -191,8 +191,15 @@ pub fn propagate_constants(
 
 fn propagate_through_join(join: &mut Join, effects: Effects, context: &dyn EvalContext) -> Fixed {
     let Join { kind, left, right, on } = join;
-    let [of_left, mut of_right] =
-        [&mut *left, &mut *right].map(|side| propagate_constants(side, effects, context));
+    let of_left = propagate_constants(left, effects, context);
+    // Without its references, a LATERAL side runs once, and possibly before the left side has a row.
+    if of_left.iter().any(|column| column.1.is_some())
+        && !tree::is_volatile(right)
+        && !tree_may_fail(right)
+    {
+        fill_tree(right, &of_left, context);
+    }
+    let mut of_right = propagate_constants(right, effects, context);
     // A LATERAL side runs for each left row, and only its constants are the same in all runs.
     if of_right.iter().any(|column| column.1.is_none()) && uses_outer(right, &|id| left.makes(id)) {
         of_right.retain(|column| column.1.is_some());
@@ -222,6 +229,14 @@ fn propagate_through_join(join: &mut Join, effects: Effects, context: &dyn EvalC
         kept.extend(other);
     }
     kept
+}
+
+/// Replaces the constant columns that a LATERAL input reads with their values.
+fn fill_tree(node: &mut Logical, fixed: &Fixed, context: &dyn EvalContext) {
+    node.expressions_mut(&mut |expr| {
+        fill(expr, fixed, context);
+    });
+    node.inputs_mut().into_iter().for_each(|input| fill_tree(input, fixed, context));
 }
 
 /// Replaces the constant columns in `expr` with their values. Returns whether there was one.
@@ -270,11 +285,11 @@ fn value_of(expr: &Expr, fixed: &Fixed, input: &Logical) -> Option<Option<Datum>
 }
 
 /// Of the `values` that are no longer needed as keys, keeps those computed that may come from a
-/// subquery, so that its errors are still raised.
+/// subquery that can fail, so that its errors are still raised.
 fn keep_computing(values: Vec<Expr>, input: &mut Logical) {
     fn has_subquery(value: &Expr, node: &Logical) -> bool {
         limits::check();
-        walk::has_subplan(value)
+        walk::any(value, &|part| matches!(part, Expr::SubPlan(plan) if plan.may_fail))
             || matches!(node, Logical::Project { input, items }
                 if has_subquery(&substituted(value.clone(), items), input))
     }

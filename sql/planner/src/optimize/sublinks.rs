@@ -5,14 +5,11 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{
-    may_fail, may_fail_for, may_fail_without_overflow, never_fails, tree_may_fail,
-};
+use super::failures::{may_fail, may_fail_for, may_fail_without_overflow};
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
-use super::push::take_gates;
 use super::selectivity::{Comparison, as_column, comparison};
-use super::{decorrelate, postpone};
+use super::{decorrelate, outer_joins, postpone};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
@@ -157,17 +154,13 @@ fn as_join(
         if is_exists {
             input = any_rows(input);
         }
-        let may_extract = is_plain(&input);
-        // Even if no row passes the gates, an anti-join computes its right side, and a semi-join may.
-        let may_gate = is_exists && !negated && !tree_may_fail(&mut input);
-        if !may_extract && !may_gate || tree::is_volatile(&mut input) {
+        if !is_plain(&input) || tree::is_volatile(&mut input) {
             return None;
         }
         substitute(&mut input, plan);
+        outer_joins::reduce(&mut input);
         let is_outer = |id: ColumnId| outer.makes(id);
-        if !may_extract {
-            take_gates(&mut input, &|term| is_gate(term, outer), &mut on);
-        } else if is_exists {
+        if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
             let fails = |term: &Expr| may_fail_without_overflow(term, &|id| !is_outer(id));
             if is_protected && on.iter().any(fails) {
@@ -194,11 +187,6 @@ fn as_join(
         return None;
     }
     Some((if negated { JoinKind::Anti } else { JoinKind::Semi }, input, on))
-}
-
-/// Whether the condition reads only the `outer` row, so that it can leave any subquery.
-fn is_gate(term: &Expr, outer: &Logical) -> bool {
-    walk::all_columns(term, &|id| outer.makes(id)) && never_fails(term)
 }
 
 /// Strips DISTINCT, ORDER BY and a LIMIT of at least one row from an EXISTS subquery. None of them

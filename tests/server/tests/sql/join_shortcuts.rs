@@ -80,6 +80,44 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s join a on a.v = s.id join b on b.k + 1 = a.v and b.k + 1 = s.id join s t on t.v + 1 = s.id and t.id = b.k + 1", "0", None),
     ("select count(*), count(t.id) from s join a on a.v = s.id left join s t on t.id = a.k join b on b.k * 2 = s.id and b.v + 0 = a.v", "0|0", None),
     ("select count(*), count(*) filter (where v is not distinct from 7) from a where not (v is distinct from 7) or v is not distinct from null", "6|3", None),
+    // Conditions of a subquery that are the same for all outer rows, or that reject the NULLs of an outer join.
+    ("select count(*) from a, lateral (select * from (select id, count(*) n from b group by id) g where g.n between a.v and 0) x", "0", Some(3_000)),
+    ("select count(*) from s where not exists (select from a left join b on a.k = b.k where b.v = s.v)", "0", None),
+    ("select count(*) from s where exists (select from a left join b on a.k = b.k where b.v is not distinct from nullif(s.v, 1) and a.k = s.id)", "2", None),
+    ("select count(*) from (select a.id, 10 = all (select v from s) e from a) x join b on b.id = x.id where x.e", "0", Some(10)),
+    // The keys of a hash join filter the input of a grouping.
+    ("select count(*), sum(g.n) from (select id, count(*) n from a group by id) g join s on s.id = g.id", "4|4", Some(120)),
+    ("select count(*), sum(g.n) from (select v, count(*) n from a group by v having 1 / (count(*) - 1) >= 0) g join (select id * 7 v from s) x on x.v + 0 = g.v", "3|9", None),
+    ("select count(*) from (select (id % 2 || '.' || repeat('0', id % 3 + 1))::numeric n, count(*) c from a group by 1) g join (values ('1.00'), ('0.000'), ('1.0'), ('1.000')) x (t) on g.n::text = x.t and g.c = 150 where g.n = 1", "1", None),
+    ("select count(*), sum(g.n) from (select k, v, count(*) n from a group by rollup (k, v)) g join s on s.id = g.k", "84|480", None),
+    ("select count(*) from (select distinct id, t from a) g join s on s.id = g.id", "4", Some(120)),
+    // Joins by a narrow range.
+    ("select count(*), sum(a.id * b.id) from a join b on b.v between a.v - 1 and a.v + 1", "2628|59853870", None),
+    ("select count(*), count(b.id), sum(b.id) from a left join b on b.v > a.v + 95 and a.id <> b.id", "378|90|10620", None),
+    ("select count(*), sum(a.id) from a where not exists (select from b where b.t < a.t and b.t >= 't1')", "15|2248", None),
+    ("select count(*), sum(b.id) from a join b on a.id / 3.0 >= b.id * 10 and not (a.id / 3.0 < b.v)", "990|3680", None),
+    // A LATERAL side does not run for a left row that cannot match, and reads constants directly.
+    ("select count(*), count(x.v) from a left join lateral (select distinct b.v + a.id v from b) x on a.id < 0", "300|0", Some(1_000)),
+    ("select count(*), count(x.v) from a left join lateral (select b.v from b where b.id > a.id order by 1 limit 1) x on x.v = nullif(a.k, a.k)", "300|0", Some(1_000)),
+    ("select count(*) from (select id, 0 z from a offset 0) l, lateral (select k, count(*) from b where b.id < l.z group by k) x", "0", None),
+    // Outer values that only switch a subquery on or off.
+    ("select count(*) from a where exists (select from b where a.v < 5 group by k)", "15", Some(700)),
+    ("select count(*) from a where not exists (select from b where a.f group by k)", "200", None),
+    ("select count(*) filter (where p), count(*) filter (where not p), count(*) filter (where q), count(*) filter (where not q) from (select a.id in (select v from b where a.f) p, a.id > all (select v from b where a.v > 50 and v > 0) q from a) x", "32|200|251|49", None),
+    ("select count(*) from a where (exists (select from b where a.f group by k))::int between 1 and a.k", "80", None),
+    ("select count(*) from a where null::int <> any (select v from b where b.id < (select max(id) from s where s.v = b.k))", "0", Some(2)),
+    // Inputs that are the same in every run, beside others.
+    ("select count(*) from a where a.id in (select count(*)::int from b group by k union all select s.id from s where s.v < a.id)", "3", None),
+    ("select count(*) from a where exists (select from (select k, count(*) n from b group by k) g where exists (select from s where s.id + g.k > a.id))", "6", None),
+    // A join that multiplies rows which are then ignored.
+    ("select count(distinct a.id) from a join b on a.k = b.k", "240", Some(1_500)),
+    // DISTINCT and set operations with padded and long strings.
+    ("select count(*) from (select distinct (t || repeat(' ', id % 3))::bpchar, repeat(k::text, 300) from a) x", "40", None),
+    ("select count(*) from (select t::bpchar, repeat('x', 300) from a intersect all select (t || ' ')::bpchar, repeat('x', 300) from b) x", "222", None),
+    // Sort keys that are equal in their first bytes, or exceed 64 bits.
+    ("select md5(string_agg(id::text, ',')) from (select id from a order by nullif('prefix--' || t, 'prefix--t1') desc nulls last, id) x", "25b1e7c74ed7adac47b7d693dd11bd8f", None),
+    ("select md5(string_agg(id::text, ',')) from (select id from a order by (v - 50) * 1e18 nulls first, id desc) x", "7bfb9e6eddd9645cdafaf075638fc92a", None),
+    ("select md5(string_agg(id::text, ',')) from (select id from a order by round(v / 7.0, k) desc, id) x", "618ed970b32a1f948648cb0753105a49", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -149,4 +187,40 @@ async fn early_work_of_joins_reveals_no_hidden_row_and_hides_no_error() {
     rows(&client, "set role reader").await;
     let probe = "select count(*) from t join (values (1), (2)) k (x) on k.x = numnode(to_tsquery('simple', q))";
     check_cases(&client, &[(probe, "299")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_conditions_and_constants_add_no_error_and_skip_no_effect() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table k as select generate_series(1, 2) x; create table empty (a int); create table log (i int);
+        create table a as select * from (values (1, '1', 1), (2, 'bad', 2000000000)) a (id, s, v);
+        create table b as select * from (values (1, true), (2, false)) b (id, ok);
+        create function logged(i int) returns int language sql as 'insert into log values (i) returning i'";
+    client.batch_execute(setup).await.expect("the setup");
+    #[rustfmt::skip]
+    check_cases(&client, &[
+        ("select count(distinct r) from (select distinct x, 1 z from k) l, lateral (select random() + z r) q", "2"),
+        ("select sum(r) from (select 1 z from generate_series(1, 3) limit 3) l, lateral logged(z) r", "3"),
+        ("select count(*) from log", "3"),
+        ("select count(*) from (select a, 0 z from empty limit 1000) l join lateral (select x / z q from k limit 5) r on r.q = l.a", "0"),
+        ("select count(*) from a join b using (id) where (ok and s::int > 0) is true", "1"),
+        ("select count(*) from a join b using (id) where ok and b.id in (select x from k where v * 2 > 0 limit 9)", "1"),
+        ("select sum((select count(*) from (values (1), (2000000000)) v (i) where i < k.x and i * 2 > 0)) from k", "1"),
+    ]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cached_table_is_searched_by_index_for_a_few_percent_of_its_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table t as select g id, g * 7919 % 10000 k, 'T' || g c from generate_series(1, 10000) g;
+        create index on t (k); create index on t (lower(c)); analyze t";
+    client.batch_execute(setup).await.expect("the setup");
+    for (condition, scan) in
+        [("k < 400", "Index Scan"), ("k < 5000", "Seq Scan"), ("lower(c) like 't'", "Index Scan")]
+    {
+        let plan = rows(&client, &format!("explain select * from t where {condition}")).await;
+        assert!(plan[0].starts_with(scan), "{plan:?}");
+    }
 }

@@ -1,5 +1,8 @@
 //! Finds the values that the conditions of a group of inner joins make equal to each other.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
 use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
@@ -18,6 +21,8 @@ pub struct Classes {
     /// The computed values that are members of a set. Each stands there for a column whose id is
     /// `ColumnId::MAX` minus its position here.
     values: Vec<Expr>,
+    /// The position of the join input that produces each column of `sets`.
+    inputs: HashMap<ColumnId, usize>,
 }
 
 impl Classes {
@@ -72,7 +77,9 @@ impl Classes {
                 }
             }
         }
-        let mut classes = Classes { sets, ..Classes::default() };
+        let input_of = |id: &ColumnId| Some((*id, leaves.iter().position(|leaf| leaf.makes(*id))?));
+        let inputs = sets.iter().flatten().filter_map(input_of).collect();
+        let mut classes = Classes { sets, inputs, ..Classes::default() };
         for place in 0..terms.len() {
             let implied = classes.add_value(planner, leaves, &terms[place]);
             terms.extend(implied.into_iter().flatten());
@@ -137,10 +144,27 @@ impl Classes {
     /// equality is added between columns of different types. So the class alone does not prove that
     /// an equality is redundant.
     pub fn without_repetition(&mut self, mut on: Vec<Expr>) -> Vec<Expr> {
-        on.retain(|term| match (self.place(term), self.members(term)) {
-            (Some(_), Some((a, b))) => unite(&mut self.joined, a, b),
-            _ => true,
+        let members: Vec<_> =
+            on.iter().map(|term| self.place(term).and(self.members(term))).collect();
+        let inputs = |members: &Option<(ColumnId, ColumnId)>| {
+            let (a, b) =
+                (self.inputs.get(&members.as_ref()?.0)?, self.inputs.get(&members.as_ref()?.1)?);
+            Some((*a.min(b), *a.max(b)))
+        };
+        let inputs: Vec<_> = members.iter().map(inputs).collect();
+        // The equalities of a composite key stay together, so that the estimates recognize the key.
+        let mut order: Vec<usize> = (0..on.len()).collect();
+        order.sort_by_cached_key(|at| {
+            Reverse(
+                inputs.iter().filter(|pair| pair.is_some() && **pair == inputs[*at]).count().max(1),
+            )
         });
+        let mut is_needed = vec![true; on.len()];
+        for at in order {
+            is_needed[at] = members[at].is_none_or(|(a, b)| unite(&mut self.joined, a, b));
+        }
+        let mut is_needed = is_needed.into_iter();
+        on.retain(|_| is_needed.next() == Some(true));
         on
     }
 }
