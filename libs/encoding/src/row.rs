@@ -236,39 +236,33 @@ impl<'a> RowView<'a> {
         type_oid: Oid,
         slot: &mut Datum,
     ) -> Result<(), EncodingError> {
-        if !slot.is_null() {
-            *slot = Datum::Null;
-        }
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "calling the NULL's destructor would force a move"
-        )]
-        let mut put = |value| std::mem::forget(std::mem::replace(slot, value));
-        let is_decoded = match (self.raw(column), type_oid) {
-            (Ok(None), _) => Some(()),
-            (Ok(Some(bytes)), oid::INT4) => int4(bytes).map(|value| put(Datum::Int4(value))),
-            (Ok(Some(bytes)), oid::DATE) => int4(bytes).map(|value| put(Datum::Date(value))),
-            (Ok(Some(bytes)), oid::INT8) => int8(bytes).map(|value| put(Datum::Int8(value))),
-            (Ok(Some(bytes)), oid::TIMESTAMP) => {
-                int8(bytes).map(|value| put(Datum::Timestamp(value)))
+        match (self.raw(column), type_oid) {
+            (Ok(None), _) => *slot = Datum::Null,
+            (Ok(Some(bytes)), oid::INT4) if let Some(value) = int4(bytes) => {
+                *slot = Datum::Int4(value)
             }
-            (Ok(Some(bytes)), oid::TIMESTAMPTZ) => {
-                int8(bytes).map(|value| put(Datum::TimestampTz(value)))
+            (Ok(Some(bytes)), oid::DATE) if let Some(value) = int4(bytes) => {
+                *slot = Datum::Date(value)
             }
-            (Ok(Some(&[byte])), oid::BOOL) => {
-                put(Datum::Bool(byte != 0));
-                Some(())
+            (Ok(Some(bytes)), oid::INT8) if let Some(value) = int8(bytes) => {
+                *slot = Datum::Int8(value)
             }
-            (Ok(Some(bytes)), oid::NUMERIC) => {
-                Numeric::from_stored(bytes).map(|value| put(Datum::Numeric(value)))
+            (Ok(Some(bytes)), oid::TIMESTAMP) if let Some(value) = int8(bytes) => {
+                *slot = Datum::Timestamp(value)
             }
-            (Ok(Some(bytes)), oid::TEXT | oid::VARCHAR | oid::BPCHAR) => {
-                str::from_utf8(bytes).ok().map(|value| put(Datum::Text(value.into())))
+            (Ok(Some(bytes)), oid::TIMESTAMPTZ) if let Some(value) = int8(bytes) => {
+                *slot = Datum::TimestampTz(value)
             }
-            _ => None,
-        };
-        if is_decoded.is_none() {
-            *slot = self.get(column, type_oid)?;
+            (Ok(Some(&[byte])), oid::BOOL) => *slot = Datum::Bool(byte != 0),
+            (Ok(Some(bytes)), oid::NUMERIC) if let Some(value) = Numeric::from_stored(bytes) => {
+                *slot = Datum::Numeric(value)
+            }
+            (Ok(Some(bytes)), oid::TEXT | oid::VARCHAR | oid::BPCHAR)
+                if let Ok(value) = str::from_utf8(bytes) =>
+            {
+                *slot = Datum::Text(value.into())
+            }
+            _ => *slot = self.get(column, type_oid)?,
         }
         Ok(())
     }
