@@ -18,6 +18,10 @@ use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, IndexRange, JoinKind, Nearest};
 
+/// A range that an outer value bounds on one side is priced as at most this share of its table. At worst
+/// the search costs a few scans, whereas a scan in each run may cost thousands of searches.
+const OPEN_RANGE_SHARE: f64 = 0.08;
+
 /// An access path for a table.
 #[derive(Clone)]
 pub struct Access {
@@ -171,7 +175,18 @@ fn index_access(
         .zip(&search.guaranteed)
         .filter(|(term, is_guaranteed)| !**is_guaranteed && !shape.guarantees(planner, term));
     let rest = open.map(|(term, _)| (*term).clone()).collect();
-    let read = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
+    let estimated = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
+    let is_own = |id| (table.first..table.end()).contains(&id);
+    let is_outer_bound = |term: &Expr| {
+        comparison(term).is_some_and(|parts| parts.1 != Comparison::Equal)
+            && !planner.is_invariant(term, &is_own)
+    };
+    let is_open =
+        planner.is_repeated() && fraction > OPEN_RANGE_SHARE && consumed.iter().any(is_outer_bound);
+    let (read, fraction) = match is_open {
+        true => (cost::whole_rows(rows * OPEN_RANGE_SHARE), OPEN_RANGE_SHARE),
+        false => (estimated, fraction),
+    };
     let settings = &planner.settings;
     let index_pages = (read / 200.0).ceil().max(1.0).min(pages);
     let fetch = if index.primary {
@@ -207,13 +222,13 @@ fn index_access(
         estimate: Estimate {
             startup_cost: startup,
             total_cost: total,
-            rows: if unique { 1.0 } else { whole.rows.min(read) },
+            rows: if unique { 1.0 } else { whole.rows.min(estimated) },
             width: whole.width,
         },
         consumed,
         equal_columns,
         unique,
-        read,
+        read: estimated,
         bitmap: None,
         nearest: None,
     }

@@ -76,6 +76,9 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
         Expr::InList { operand, list, equal, negated } if list.len() <= COMPARED_MAX => {
             let is_excluding = *negated != is_negated;
             let decides = |item: &Expr| is_itself(operand, item) || is_excluding && is_null(item);
+            if !list.is_empty() && list.iter().all(is_null) && is_plain(equal) && may_drop(test) {
+                return constant(false);
+            }
             let is_decided = list.iter().any(decides) && is_plain(equal) && may_drop(test);
             is_decided.then(|| if is_excluding { boolean(Some(false)) } else { not_null(operand) })
         }

@@ -7,7 +7,7 @@
 //! call volatile functions.
 
 use protocol::threshold::Threshold;
-use types::SqlResult;
+use types::{SqlResult, oid};
 
 use super::access::Access;
 use super::failures::{is_recoverable, may_fail, never_fails};
@@ -120,7 +120,7 @@ fn split_keys(
         let fits = uses_any_of(inner, is_own)
             && planner.is_invariant(inner, is_own)
             && !walk::has_subplan(inner)
-            && (is_only_term || !may_fail(inner))
+            && (is_only_term || !may_fail(inner) || is_narrowed_count(inner))
             && !uses_any_of(outer, is_own)
             && !planner.is_invariant(outer, is_own)
             && !walk::has_effects(outer)
@@ -139,6 +139,13 @@ fn split_keys(
         }
     }
     conditions
+}
+
+/// Whether the value is a `bigint` column cast to `integer`, as views often do with counts. A hash join
+/// would also compute it for all rows.
+fn is_narrowed_count(value: &Expr) -> bool {
+    matches!(value, Expr::Cast(cast) if cast.ty.oid == oid::INT4
+        && matches!(cast.operand, Expr::Column { ty, .. } if ty.oid == oid::INT8))
 }
 
 /// Plans a filter over an invariant input. The input is kept if the filter searches it by an outer

@@ -12,7 +12,7 @@ use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::{may_fail, ordered_conjunction};
+use super::failures::{may_fail, ordered_conjunction, tree_may_fail};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -41,6 +41,8 @@ use crate::walk;
 /// The row count that is assumed for a WITH query, or for the working table of a recursive query,
 /// while the planner has no estimate for it yet.
 const UNPLANNED_ROWS: f64 = 100.0;
+/// A condition without columns is tested before its input, unless it costs this many times as much.
+const DEFERRED_FROM_FACTOR: f64 = 4.0;
 
 /// A plan with the ids of its columns and the order of its rows.
 pub struct Physical {
@@ -133,6 +135,8 @@ pub struct Planner<'a> {
     pub(super) evaluations: f64,
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
+    /// Whether no expression of the tree that is being planned needs a condition to protect it from errors.
+    is_infallible: bool,
     pub(super) unread: super::unread::Unread,
     pub(super) enclosing_limit: Option<EnclosingLimit>,
     /// The estimated rows of each WITH query.
@@ -156,6 +160,7 @@ impl<'a> Planner<'a> {
             runs: 1.0,
             evaluations: UNKNOWN_EVALUATIONS,
             settings_may_change: true,
+            is_infallible: false,
             unread: None,
             enclosing_limit: None,
             cte_rows: Vec::new(),
@@ -231,7 +236,13 @@ impl<'a> Planner<'a> {
             outer_order::reorder(self, &mut node);
         }
         semi_join::drive_by_subqueries(self, &mut node);
-        self.plan(node, need)
+        let is_infallible = !self.columns.subqueries.is_empty()
+            && !self.columns.effects.is_volatile
+            && !tree_may_fail(&mut node);
+        let outer = std::mem::replace(&mut self.is_infallible, is_infallible);
+        let planned = self.plan(node, need);
+        self.is_infallible = outer;
+        planned
     }
 
     pub fn plan(&mut self, node: Logical, need: &Need) -> SqlResult<Physical> {
@@ -569,14 +580,19 @@ impl<'a> Planner<'a> {
                 if one_time { 1.0 } else { rows },
             )?;
             let mut estimate = current.plan.estimate;
-            estimate.total_cost += estimate.rows * self.settings.cpu_operator
-                + subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
+            let subqueries = subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
+            // A subquery that costs far more than the input waits for the input's first row.
+            let is_deferred = self.is_infallible
+                && !walk::has_correlated_subplan(&condition)
+                && subqueries > estimate.total_cost * DEFERRED_FROM_FACTOR;
+            estimate.total_cost += estimate.rows * self.settings.cpu_operator + subqueries;
             if !one_time {
                 estimate.rows *= selectivity;
             } else if super::fold::truth(&condition) == Some(Some(false)) {
                 estimate = Estimate { width: estimate.width, ..Estimate::default() };
             }
             let (layout, order) = (current.layout, current.order);
+            let one_time = one_time && !is_deferred;
             let operator = Operator::Filter { input: Box::new(current.plan), condition, one_time };
             current = self.physical(operator, layout, estimate, order);
         }

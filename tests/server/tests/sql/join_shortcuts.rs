@@ -118,6 +118,11 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select md5(string_agg(id::text, ',')) from (select id from a order by nullif('prefix--' || t, 'prefix--t1') desc nulls last, id) x", "25b1e7c74ed7adac47b7d693dd11bd8f", None),
     ("select md5(string_agg(id::text, ',')) from (select id from a order by (v - 50) * 1e18 nulls first, id desc) x", "7bfb9e6eddd9645cdafaf075638fc92a", None),
     ("select md5(string_agg(id::text, ',')) from (select id from a order by round(v / 7.0, k) desc, id) x", "618ed970b32a1f948648cb0753105a49", None),
+    // A costly condition without columns waits for the first row of a cheap input.
+    ("select count(*) from s where s.v > 5 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "0", Some(2)),
+    ("select count(*) from s where s.v > 0 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "3", None),
+    ("select count(*) from a where v in (null, null) or v not in (null, null)", "0", Some(2)),
+    ("select count(*) from a, lateral (select from (select v, count(*)::int n, sum(id) d from b group by v) g where g.n = a.k and g.d > a.id limit 1) x", "60", Some(3_000)),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -223,4 +228,6 @@ async fn cached_table_is_searched_by_index_for_a_few_percent_of_its_rows() {
         let plan = rows(&client, &format!("explain select * from t where {condition}")).await;
         assert!(plan[0].starts_with(scan), "{plan:?}");
     }
+    let plan = rows(&client, "explain select (select max(c) from t where k < o.id) from t o").await;
+    assert!(plan.concat().contains("Index Scan"), "{plan:?}");
 }
