@@ -37,7 +37,7 @@ pub(super) fn plan_append(
         let inner = Need { order, limit: need.limit, ..Need::of(&own) };
         let is_kept = keeps_inputs && planner.is_invariant_input(&mut input, &inner);
         let input = planner.plan(input, &inner)?;
-        let input = if is_kept { kept_joins::kept_if_costly(planner, input)? } else { input };
+        let input = if is_kept { kept_joins::kept_if_blocking(planner, input)? } else { input };
         match planner.presorted(&input, &inner.order).streams() {
             true => streamed += input.plan.estimate.rows,
             false => unordered += input.plan.estimate.rows,

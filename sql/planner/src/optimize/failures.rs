@@ -96,6 +96,16 @@ pub fn tree_may_fail(node: &mut Logical) -> bool {
     fails || node.inputs_mut().into_iter().any(tree_may_fail)
 }
 
+/// As the negation of [`tree_may_fail`], but an overflow counts unless it is in a subquery.
+pub fn tree_never_fails(node: &mut Logical) -> bool {
+    fn may_overflow(node: &mut Logical) -> bool {
+        let mut found = false;
+        node.expressions_mut(&mut |expr| found = found || !never_fails_outside_subqueries(expr));
+        found || node.inputs_mut().into_iter().any(may_overflow)
+    }
+    !tree_may_fail(node) && !may_overflow(node)
+}
+
 /// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
 /// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
 pub fn may_fail_to_accumulate(call: &Aggregate) -> bool {

@@ -219,7 +219,7 @@ impl Pair {
         }
         // An inner join keeps its left side as a hash table.
         if is_left_invariant && !is_right_invariant && kind != JoinKind::Inner {
-            left = kept_joins::kept_if_costly(planner, left)?;
+            left = kept_joins::kept_if_blocking(planner, left)?;
         }
         let left_goal = left_goal.filter(|goal| {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()

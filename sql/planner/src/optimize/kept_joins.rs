@@ -7,7 +7,7 @@
 //! call volatile functions.
 
 use protocol::threshold::Threshold;
-use types::{SqlResult, oid};
+use types::SqlResult;
 
 use super::access::Access;
 use super::failures::{is_recoverable, may_fail, never_fails};
@@ -120,7 +120,7 @@ fn split_keys(
         let fits = uses_any_of(inner, is_own)
             && planner.is_invariant(inner, is_own)
             && !walk::has_subplan(inner)
-            && (is_only_term || !may_fail(inner) || is_narrowed_count(inner))
+            && (is_only_term || !may_fail(inner))
             && !uses_any_of(outer, is_own)
             && !planner.is_invariant(outer, is_own)
             && !walk::has_effects(outer)
@@ -139,13 +139,6 @@ fn split_keys(
         }
     }
     conditions
-}
-
-/// Whether the value is a `bigint` column cast to `integer`, as views often do with counts. A hash join
-/// would also compute it for all rows.
-fn is_narrowed_count(value: &Expr) -> bool {
-    matches!(value, Expr::Cast(cast) if cast.ty.oid == oid::INT4
-        && matches!(cast.operand, Expr::Column { ty, .. } if ty.oid == oid::INT8))
 }
 
 /// Plans a filter over an invariant input. The input is kept if the filter searches it by an outer
@@ -192,14 +185,18 @@ pub(super) fn plan_projected(
         && !items.iter().all(|item| planner.is_invariant(&item.1, &|id| input.makes(id)))
         && planner.is_invariant_input(&mut input, need);
     let input = planner.plan(input, need)?;
-    if may_be_kept { kept_if_costly(planner, input) } else { Ok(input) }
+    if may_be_kept && is_costly(planner, &input) { kept(planner, input) } else { Ok(input) }
 }
 
-/// Keeps the rows of an invariant input for later runs, if they are costly to compute.
-pub(super) fn kept_if_costly(planner: &mut Planner<'_>, input: Physical) -> SqlResult<Physical> {
-    if !is_costly(planner, &input) {
-        return Ok(input);
-    }
+/// Keeps the rows of an invariant input for later runs, if it does most of its work before the first
+/// row. Keeping any other input could read far more of it than a run needs.
+pub(super) fn kept_if_blocking(planner: &mut Planner<'_>, input: Physical) -> SqlResult<Physical> {
+    let Estimate { startup_cost, total_cost, .. } = input.plan.estimate;
+    let is_blocking = startup_cost * 2.0 >= total_cost && is_costly(planner, &input);
+    if is_blocking { kept(planner, input) } else { Ok(input) }
+}
+
+fn kept(planner: &mut Planner<'_>, input: Physical) -> SqlResult<Physical> {
     let rows = input.plan.estimate.rows;
     search(planner, input, Conditions::default(), rows, None)
 }

@@ -12,7 +12,7 @@ use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::{may_fail, ordered_conjunction, tree_may_fail};
+use super::failures::{may_fail, ordered_conjunction, tree_never_fails};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -238,7 +238,7 @@ impl<'a> Planner<'a> {
         semi_join::drive_by_subqueries(self, &mut node);
         let is_infallible = !self.columns.subqueries.is_empty()
             && !self.columns.effects.is_volatile
-            && !tree_may_fail(&mut node);
+            && tree_never_fails(&mut node);
         let outer = std::mem::replace(&mut self.is_infallible, is_infallible);
         let planned = self.plan(node, need);
         self.is_infallible = outer;

@@ -122,7 +122,6 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s where s.v > 5 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "0", Some(2)),
     ("select count(*) from s where s.v > 0 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "3", None),
     ("select count(*) from a where v in (null, null) or v not in (null, null)", "0", Some(2)),
-    ("select count(*) from a, lateral (select from (select v, count(*)::int n, sum(id) d from b group by v) g where g.n = a.k and g.d > a.id limit 1) x", "60", Some(3_000)),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -201,6 +200,7 @@ async fn moved_conditions_and_constants_add_no_error_and_skip_no_effect() {
     let setup = "create table k as select generate_series(1, 2) x; create table empty (a int); create table log (i int);
         create table a as select * from (values (1, '1', 1), (2, 'bad', 2000000000)) a (id, s, v);
         create table b as select * from (values (1, true), (2, false)) b (id, ok);
+        create table many as select generate_series(1, 3000) i; analyze many, a;
         create function logged(i int) returns int language sql as 'insert into log values (i) returning i'";
     client.batch_execute(setup).await.expect("the setup");
     #[rustfmt::skip]
@@ -212,6 +212,9 @@ async fn moved_conditions_and_constants_add_no_error_and_skip_no_effect() {
         ("select count(*) from a join b using (id) where (ok and s::int > 0) is true", "1"),
         ("select count(*) from a join b using (id) where ok and b.id in (select x from k where v * 2 > 0 limit 9)", "1"),
         ("select sum((select count(*) from (values (1), (2000000000)) v (i) where i < k.x and i * 2 > 0)) from k", "1"),
+        ("select count(*) from a where v * 2 > 0 and (select count(*) from many where i + 0 = -1) > 0", "0"),
+        ("select sum((select i from many where i % 50 = 0 and 10 / (i - 3000) <= 0 union all select x limit 1)) from k", "100"),
+        ("select sum((select t.i from many t, many u, many w where t.i + u.i + w.i = 3 union all select x limit 1)) from k", "2"),
     ]).await;
 }
 
