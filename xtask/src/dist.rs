@@ -97,10 +97,10 @@ impl Package<'_> {
         let folder = format!("quorate-{}-linux-{}", self.version, std::env::consts::ARCH);
         let prefix = self.staging.join(&folder);
         self.install(&prefix)?;
-        write(
-            &prefix.join(UNIT),
-            &source("quorate.service")?.replace("/usr/bin/", "/usr/local/bin/"),
-        )?;
+        let sample = "share/doc/quorate/deploy/package/quorate.toml";
+        for (path, name) in [(UNIT, "quorate.service"), (sample, "quorate.toml")] {
+            write(&prefix.join(path), &source(name)?.replace("/usr/bin/", "/usr/local/bin/"))?;
+        }
         let name = format!("{folder}.tar.gz");
         let mut tar = Command::new("tar");
         tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
