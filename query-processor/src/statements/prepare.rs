@@ -129,7 +129,8 @@ pub(super) async fn bind_execute(
     }
     let environment = statement_environment(session).await?;
     let types = prepared.parameters.clone();
-    let arguments = execute.arguments.clone();
+    let (arguments, transaction) =
+        (execute.arguments.clone(), Arc::clone(&environment.transaction));
     let parameters = guarded(move || {
         arguments
             .iter()
@@ -140,6 +141,10 @@ pub(super) async fn bind_execute(
             })
             .collect::<SqlResult<Vec<_>>>()
     })?;
+    // The statement sees what the functions in its arguments have written.
+    if transaction.has_run_nested_statement() {
+        transaction.finish_statement();
+    }
     Ok((prepared, parameters))
 }
 

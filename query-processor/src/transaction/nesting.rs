@@ -110,6 +110,11 @@ impl Transaction {
             && inner.written_since_start(&*self.storage, key, |depth| depth > own)
     }
 
+    pub fn has_run_nested_statement(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.step > inner.frames.start()
+    }
+
     pub fn note_target(&self, table: Oid) {
         let targets = &mut self.inner.lock().frames.running.targets;
         if !targets.contains(&table) {

@@ -157,7 +157,7 @@ pub trait Environment: EvalContext {
     /// CONFLICT DO UPDATE of the same row.
     fn written_by_statement(&self, key: &[u8]) -> bool;
 
-    /// Whether a trigger or function that this statement called may have written `key`.
+    /// Whether a trigger or function that this statement called has written `key`.
     fn written_by_nested_statement(&self, key: &[u8]) -> bool;
 
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only

@@ -19,7 +19,6 @@ pub mod writer;
 
 use bytes::Bytes;
 use catalog::RelationKind;
-use catalog::publications::RowChange;
 use planner::expression::Expr;
 use planner::plan::{
     Check, CheckedRow, ConflictAction, Delete, Insert, LockWait, Merge, MergeKind, MergeMatch,
@@ -189,7 +188,10 @@ impl<'a> Modification<'a> {
 
     fn writers(&self, target: &'a Target) -> SqlResult<Writers<'a>> {
         let context = self.context;
-        Writers::new(context.env(), move || context.scope(), target, &context.events)
+        let scope = move || context.scope();
+        let mut writers = Writers::new(context.env(), scope, target, &context.events)?;
+        writers.reads_snapshot = true;
+        Ok(writers)
     }
 
     fn group_count(&self) -> usize {
@@ -430,7 +432,7 @@ impl<'a> Modification<'a> {
             if self.context.env().written_by_statement(&key) {
                 return Ok(());
             }
-            if !delete_row(&writers, &key, &row[..width])? {
+            if !writers.delete(&key, &row[..width])? {
                 return Ok(());
             }
             self.affected += 1;
@@ -582,7 +584,7 @@ impl<'a> Modification<'a> {
             }
             (MergeKind::Delete, Some(key)) => {
                 allowed(CheckedRow::MergeDeleted, &row[..width])?;
-                let deleted = delete_row(writers, key, &row[..width])?;
+                let deleted = writers.delete(key, &row[..width])?;
                 Ok(deleted.then(|| (row[..width].to_vec(), key.clone(), "DELETE")))
             }
             (_, None) => Err(internal("MERGE changes a row that did not match")),
@@ -606,19 +608,6 @@ fn merge_events(merge: &Merge) -> Vec<(Event, Vec<i16>)> {
         }
     }
     [insert, update, delete].into_iter().flatten().collect()
-}
-
-/// Deletes a row. Returns `false` if a BEFORE trigger skipped the deletion.
-fn delete_row(writers: &Writers<'_>, key: &Bytes, old: &[Datum]) -> SqlResult<bool> {
-    let destination = writers.of_key(key)?;
-    destination.writer().check_replica_identity(RowChange::Delete)?;
-    let own = destination.as_leaf_row(old);
-    if !destination.writer().before_delete(&own)? {
-        return Ok(false);
-    }
-    destination.writer().delete(key, &own)?;
-    writers.changed_in(&destination, Event::Delete, Some(old), None)?;
-    Ok(true)
 }
 
 fn key_at(row: &Row, position: usize) -> SqlResult<Option<Bytes>> {

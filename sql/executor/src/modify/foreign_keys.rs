@@ -311,7 +311,7 @@ fn change_children(
         let destination = writers.of_key(&row_key)?;
         let old = destination.to_table_row(old);
         if deletes {
-            super::delete_row(&writers, &row_key, &old)?;
+            writers.delete(&row_key, &old)?;
             continue;
         }
         let mut new = old.clone();

@@ -300,6 +300,9 @@ pub struct Writers<'a> {
     pub table: TableWriter<'a>,
     partitions: Option<PartitionWriters<'a>>,
     children: Option<ChildWriters<'a>>,
+    /// Whether the rows to change were read as of the statement's start. Foreign key actions and
+    /// subscriptions read their latest versions instead.
+    pub reads_snapshot: bool,
 }
 
 /// The table, partition or inheritance child that stores a row.
@@ -323,7 +326,45 @@ impl<'a> Writers<'a> {
             true => (PartitionWriters::new(env, scope, target, events), None),
             false => (None, Some(ChildWriters::new(env, scope, target, events))),
         };
-        Ok(Writers { table, partitions, children })
+        Ok(Writers { table, partitions, children, reads_snapshot: false })
+    }
+
+    /// Deletes a row. Returns `false` if a BEFORE trigger skipped the deletion.
+    pub fn delete(&self, key: &Bytes, old: &[Datum]) -> SqlResult<bool> {
+        let destination = self.of_key(key)?;
+        let (writer, own) = (destination.writer(), destination.as_leaf_row(old));
+        writer.check_replica_identity(RowChange::Delete)?;
+        self.check_before_triggers(writer, key, Event::Delete)?;
+        if !writer.before_delete(&own)? {
+            return Ok(false);
+        }
+        self.check_not_rewritten(writer, key, "deleted")?;
+        writer.delete(key, &own)?;
+        self.changed_in(&destination, Event::Delete, Some(old), None)?;
+        Ok(true)
+    }
+
+    /// As in PostgreSQL, a row that an earlier trigger has written fails before its own triggers fire.
+    fn check_before_triggers(
+        &self,
+        writer: &TableWriter<'a>,
+        key: &[u8],
+        event: Event,
+    ) -> SqlResult<()> {
+        match writer.has_before_row_trigger(event) {
+            true => self.check_not_rewritten(writer, key, "updated"),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if a trigger or function has written the row, even with the values that it had.
+    fn check_not_rewritten(
+        &self,
+        writer: &TableWriter<'a>,
+        key: &[u8],
+        verb: &str,
+    ) -> SqlResult<()> {
+        if self.reads_snapshot { writer.check_not_rewritten(key, verb) } else { Ok(()) }
     }
 
     /// Returns the table or partition into which a new row must be inserted.
@@ -362,6 +403,7 @@ impl<'a> Writers<'a> {
             destination.writer().check_replica_identity(RowChange::Update)?;
             destination.writer().inherit_assigned_columns(&self.table);
         }
+        self.check_before_triggers(destination.writer(), key, Event::Update)?;
         let own_old = destination.as_leaf_row(old);
         let Some(mut new) =
             destination.writer().before_update(&own_old, destination.to_leaf_row(new))?
@@ -374,6 +416,7 @@ impl<'a> Writers<'a> {
             if !leaf.writer.before_delete(&own_old)? {
                 return Ok(None);
             }
+            self.check_not_rewritten(&leaf.writer, key, "deleted")?;
             let rows = (&own_old[..], destination.to_table_row(new));
             let moved = partitions.move_row(leaf, key, rows, allowed)?;
             self.changed(Event::Update, Some(old), moved.as_ref().map(|moved| &moved.0))?;
@@ -387,6 +430,7 @@ impl<'a> Writers<'a> {
             }
             return Err(error);
         }
+        self.check_not_rewritten(writer, key, "updated")?;
         let key = if is_named && writer.add(key, &own_old, &new, additions)? {
             key.clone()
         } else {

@@ -200,6 +200,18 @@ impl<'a> TableWriter<'a> {
         }
     }
 
+    pub fn has_before_row_trigger(&self, event: Event) -> bool {
+        self.target.relation.triggers.iter().any(|trigger| trigger.is_for(event.bit(), true, true))
+    }
+
+    /// Fails if a trigger or function that this statement called has written the row.
+    pub fn check_not_rewritten(&self, key: &[u8], verb: &str) -> SqlResult<()> {
+        match self.env.written_by_nested_statement(key) {
+            true => Err(triggers::already_modified(verb)),
+            false => Ok(()),
+        }
+    }
+
     /// Fails if a trigger or function has changed the row since this statement read it as `old`.
     /// Overwriting the row would lose that change, and leave the changed row's index entries
     /// behind.

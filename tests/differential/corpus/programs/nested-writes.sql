@@ -54,3 +54,22 @@ alter table part disable trigger all;
 insert into part values (404);
 alter table part enable trigger all;
 insert into part values (405);
+-- A row that a trigger has written counts as modified, even if its values are the same.
+create or replace trigger meddle before update or delete on stock for each row execute function meddle('update stock set n = n where id = 3');
+update stock set n = n + 1 where id = 3;
+update stock set n = n + 1000 where id = 2;
+delete from stock where id = 3;
+delete from stock;
+insert into stock values (3, 0) on conflict (id) do update set n = -3;
+merge into stock using (values (3)) v(k) on id = k when matched then delete;
+drop trigger meddle on stock;
+create function touch(k int) returns int language sql as 'update stock set n = n where id = k returning n';
+update stock set n = touch(id) where id = 2;
+prepare raise_stock (int) as update stock set n = n + 5000 where id = $1;
+execute raise_stock (touch(2) * 0 + 2);
+deallocate raise_stock;
+-- The action of a foreign key may change a row that a trigger has written.
+insert into part values (2);
+create trigger meddle before delete on stock for each row execute function meddle('update part set stock = stock where stock = 2');
+delete from stock where id = 2;
+select count(*) from part where stock = 2;
