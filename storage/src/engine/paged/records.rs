@@ -75,9 +75,10 @@ impl<'a> RecordWriter<'a> {
         if page.len() > COMPRESSED_PAGE_BYTES_MAX {
             return self.put_plain(key, page);
         }
-        let room = lz4_flex::block::get_maximum_output_size(page.len());
+        let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
         self.compressed.resize(room.max(self.compressed.len()), 0);
-        let size = lz4_flex::compress_into(page, &mut self.compressed).expect("there is room");
+        let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
+            .expect("there is room");
         if size > page.len() - page.len() / BYTES_PER_SAVED_BYTE {
             return self.put_plain(key, page);
         }
@@ -90,8 +91,8 @@ impl<'a> RecordWriter<'a> {
 fn decompress(stored: &[u8]) -> Option<Bytes> {
     let (length, block) = stored.split_first_chunk()?;
     let length = u32::from_le_bytes(*length) as usize;
-    let page =
-        (length <= COMPRESSED_PAGE_BYTES_MAX).then(|| lz4_flex::decompress(block, length))?;
+    let page = (length <= COMPRESSED_PAGE_BYTES_MAX)
+        .then(|| lz4::block::decompress(block, Some(length as i32)))?;
     page.ok().filter(|page| page.len() == length).map(Bytes::from)
 }
 
