@@ -15,6 +15,10 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 /// progress.
 pub const MINIMUM_OPERATOR_BYTES: usize = 16 * 1024;
 
+/// An operator that cannot spill may use the share `1 / GUARANTEED_DIVISOR` of the budget in any case,
+/// because a hash table or a sort fills the rest before it spills.
+const GUARANTEED_DIVISOR: usize = 4;
+
 /// While the server is short of memory, an operator spills to disk as soon as it uses more than
 /// this many bytes.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
@@ -78,10 +82,12 @@ impl Reservation {
     }
 
     /// Reserves more memory. Fails with SQLSTATE 53200 (out of memory) if that exceeds the
-    /// statement's budget.
+    /// statement's budget, and this operator's guaranteed share of it.
     pub fn require(&mut self, bytes: usize) -> SqlResult<()> {
         self.grow(bytes);
-        if self.is_over_budget() { Err(out_of_memory(self.account.budget)) } else { Ok(()) }
+        let budget = self.account.budget;
+        let fails = self.is_over_budget() && self.bytes > budget / GUARANTEED_DIVISOR;
+        if fails { Err(out_of_memory(budget)) } else { Ok(()) }
     }
 
     pub fn bytes(&self) -> usize {

@@ -22,7 +22,7 @@ use crate::ranges::{KeyRange, Point, point_of, scan_ranges};
 use crate::rows::RowCodec;
 
 /// The index join works in rounds, each of which looks up one batch of left rows. A round ends
-/// early once its lookups have returned this many index entries.
+/// early once its lookups have returned this many index entries, or memory is short.
 const MAXIMUM_ROUND_ENTRIES: Threshold = Threshold::new(4096, 1..=16);
 /// A semi- or anti-join with a join condition needs only one match per left row. So it first reads
 /// only this many index entries for the row, and tests them before it reads more.
@@ -61,6 +61,8 @@ struct Round {
     found: Vec<Found>,
     pool: BytePool,
     reservation: Reservation,
+    /// Whether the statement lacks the memory for more entries.
+    is_full: bool,
 }
 
 /// A row or index entry of the join's right side, found by the lookup for the left row at position
@@ -119,6 +121,7 @@ impl IndexJoinState {
             found: Vec::new(),
             pool: BytePool::default(),
             reservation: Reservation::new(context.memory()),
+            is_full: false,
         };
         let size = self.size.take();
         let resumed = usize::from(self.unfinished.is_some());
@@ -185,7 +188,7 @@ impl IndexJoinState {
     ) -> SqlResult<()> {
         let (scope, mut row) = (context.scope(), Row::new());
         let entries = if size < BATCH_ROWS.get() { size } else { MAXIMUM_ROUND_ENTRIES.get() };
-        while round.lefts.len() < size && round.found.len() < entries {
+        while round.lefts.len() < size && round.found.len() < entries && !round.is_full {
             let mut probe = match self.unfinished.take() {
                 Some(mut probe) => {
                     row = std::mem::take(&mut probe.row);
@@ -369,7 +372,7 @@ impl Probe {
                 }
                 continue;
             };
-            if room == 0 {
+            if room == 0 || round.is_full {
                 return Ok(false);
             }
             let (before, mut bytes) = (round.found.len(), 0);
@@ -383,7 +386,8 @@ impl Probe {
                 self.cursor = None;
             }
             context.check_interrupts()?;
-            round.reservation.require(bytes)?;
+            round.reservation.grow(bytes);
+            round.is_full = round.reservation.should_spill();
             self.read += round.found.len() - before;
             room = room.saturating_sub(round.found.len() - before);
             if is_any_enough && self.read > 0 {
