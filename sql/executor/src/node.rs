@@ -224,9 +224,10 @@ impl Node {
                 State::VirtualScan(state),
                 Operator::VirtualScan { relation, columns, equals, filter },
             ) => state.next(relation, columns, equals, filter.as_ref(), context),
-            (State::Filter(state), Operator::Filter { input, condition, one_time }) => {
-                state.next(input, condition, *one_time, context)
-            }
+            (
+                State::Filter(state),
+                Operator::Filter { input, condition, one_time, peek_budget },
+            ) => state.next(input, condition, one_time.then_some(*peek_budget), context),
             (State::Project(node), Operator::Project { input, expressions }) => {
                 simple::project(node, input, expressions, context)
             }

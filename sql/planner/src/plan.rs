@@ -60,6 +60,8 @@ pub enum Operator {
         input: Box<Plan>,
         condition: Expr,
         one_time: bool,
+        /// The cost that may be spent before such a test on finding out that the input is empty.
+        peek_budget: f64,
     },
     Project {
         input: Box<Plan>,
@@ -346,6 +348,8 @@ pub struct Bitmap {
     /// fields are expressions over the scan's columns, and are kept for EXPLAIN.
     pub recheck: Expr,
     pub rest: Option<Expr>,
+    /// If the searches find more index entries than this, the whole table is read instead.
+    pub entries_max: Option<usize>,
 }
 
 #[derive(Clone)]

@@ -217,6 +217,24 @@ fn slot_of(subplan: &SubPlan) -> usize {
     Arc::as_ptr(&subplan.plan) as usize ^ kind_number(&subplan.kind)
 }
 
+/// Whether the condition is known to hold for no row, because it needs a match in an uncorrelated
+/// subquery that has turned out to be empty.
+pub(crate) fn rejects_all_rows(condition: &Expr, context: &Context) -> bool {
+    let terms =
+        if let Expr::And(terms) = condition { terms } else { std::slice::from_ref(condition) };
+    let is_empty = |state: &SubPlanState| {
+        matches!(state.extremes, Some(Extremes { rest: None, range: None, .. }))
+            || matches!(&state.result, Some(CachedResult::Set(set)) if set.is_empty)
+    };
+    terms.iter().any(|term| {
+        matches!(term, Expr::SubPlan(subplan)
+            if matches!(subplan.kind, SubPlanKind::Quantified { all: false, .. })
+                && subplan.parameters.is_empty()
+                && may_pause(subplan, context)
+                && context.subplans.borrow().get(&slot_of(subplan)).is_some_and(|state| is_empty(state)))
+    })
+}
+
 /// Notes that a batch of outer `rows` has arrived. Returns whether the subquery will probably run
 /// for many of them, judging by the last batch.
 pub(crate) fn begin_batch(subplan: &SubPlan, rows: usize, context: &Context) -> bool {

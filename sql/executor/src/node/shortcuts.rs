@@ -16,6 +16,26 @@ use crate::operators::key_filter::JoinFilter;
 /// cannot be part of a pipeline.
 const PEEKED_ROWS_MAX: f64 = 10_000.0;
 
+/// The estimated cost of finding out that a plan has no rows. A LIMIT then saves nothing.
+fn cost_without_rows(mut plan: &Plan) -> f64 {
+    let mut cost = 0.0f64;
+    loop {
+        cost = cost.max(plan.estimate.total_cost);
+        plan = match &plan.operator {
+            Operator::Limit { input, .. }
+            | Operator::TopN { input, .. }
+            | Operator::Sort { input, .. }
+            | Operator::Filter { input, one_time: false, .. }
+            | Operator::Project { input, .. }
+            | Operator::Materialize { input } => input,
+            Operator::NestedLoop(join) => &join.left,
+            Operator::HashJoin(join) => &join.left,
+            // A LIMIT below another operator only makes this estimate too low.
+            _ => return cost,
+        };
+    }
+}
+
 /// The filter for the left side of an inner join, if the join's condition equates the filtered right
 /// columns with left ones.
 fn by_equal_columns(join: &NestedLoop, filter: &JoinFilter) -> Option<JoinFilter> {
@@ -91,7 +111,7 @@ impl Node {
     ) -> SqlResult<bool> {
         limits::check();
         if self.peeked.is_some()
-            || plan.estimate.total_cost < budget && plan.estimate.rows < PEEKED_ROWS_MAX
+            || plan.estimate.rows < PEEKED_ROWS_MAX && cost_without_rows(plan) < budget
         {
             return self.is_empty(plan, context);
         }
@@ -101,7 +121,9 @@ impl Node {
         let drives = |kind| !matches!(kind, JoinKind::Right | JoinKind::Full);
         let (node, input) = match (&mut self.state, &plan.operator) {
             // A condition that is tested once may protect its input from errors.
-            (State::Filter(state), Operator::Filter { input, one_time: false, .. }) => {
+            (State::Filter(state), Operator::Filter { input, one_time, peek_budget, .. })
+                if !one_time || *peek_budget > 0.0 =>
+            {
                 (state.input(), &**input)
             }
             (State::Project(rows), Operator::Project { input, .. }) => (&mut rows.node, &**input),
@@ -167,7 +189,7 @@ impl Node {
                 state.add_key_filter(filter.for_scan()?);
                 return Some(());
             }
-            (State::Filter(state), Operator::Filter { input, condition, one_time }) => {
+            (State::Filter(state), Operator::Filter { input, condition, one_time, .. }) => {
                 let mut filter = filter.clone();
                 filter.saves_work |= !one_time && has_subplan(condition);
                 (state.input(), &**input, filter)

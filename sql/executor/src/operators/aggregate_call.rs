@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use types::text_search::sort_key;
 use types::{Datum, Row, SqlResult};
 
-use super::sort::{Keyed, RowMerge, append_run};
+use super::sort::{Keyed, RowMerge, append_run, sort_keyed};
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, holds, let_value};
 use crate::inspect::expression_type;
@@ -238,7 +238,7 @@ impl AggregateCall {
                 collected.chunks_exact(collected_width(aggregate)).collect();
             if rows.len() > 1 {
                 let order = SortOrder::over_keys(&aggregate.order_by);
-                rows.sort_by(|left, right| order.compare(left, right));
+                sort_keyed(&mut rows, &order, |row| (row, row));
             }
             rows.iter().try_for_each(|row| add(&row[aggregate.order_by.len()..]))?;
             return self.accumulator.result(context.env());

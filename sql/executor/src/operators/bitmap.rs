@@ -6,12 +6,12 @@
 //! full.
 //!
 //! Candidate rows are held as their row keys without the table prefix. If these keys exceed the
-//! memory budget, the whole table is scanned instead. That is correct because the scan's condition
-//! is rechecked on each row.
+//! memory budget or the plan's limit, the whole table is scanned instead. That is correct because
+//! the scan's condition is rechecked on each row.
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
-use planner::plan::{BitmapSource, IndexRange, Scan};
+use planner::plan::{Bitmap, BitmapSource, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::Direction;
 use types::SqlResult;
@@ -39,10 +39,11 @@ type Rows = Option<Vec<Bytes>>;
 /// if the whole table must be scanned.
 pub(crate) fn bitmap_ranges(
     scan: &Scan,
-    source: &BitmapSource,
+    bitmap: &Bitmap,
     codec: &RowCodec,
     context: &Context,
 ) -> SqlResult<(Vec<KeyRange>, Reservation)> {
+    let source = &bitmap.source;
     if context.env().reads_other_nodes() {
         let mut searches = Searches::new(codec, context.env());
         searches.add(source, &context.scope());
@@ -53,6 +54,7 @@ pub(crate) fn bitmap_ranges(
         codec,
         context,
         memory: Reservation::new(context.memory()),
+        entries_left: bitmap.entries_max.unwrap_or(usize::MAX),
         has_overflowed: false,
         pool: BytePool::default(),
     };
@@ -75,8 +77,9 @@ struct Reader<'a> {
     codec: &'a RowCodec,
     context: &'a Context,
     memory: Reservation,
-    /// Whether the keys of the candidate rows exceeded the memory budget. If so, every row of the
-    /// table counts as a candidate.
+    entries_left: usize,
+    /// Whether the keys of the candidate rows exceeded the memory budget or the plan's limit. If so,
+    /// every row of the table counts as a candidate.
     has_overflowed: bool,
     pool: BytePool,
 }
@@ -297,18 +300,19 @@ impl Reader<'_> {
         let mut rows = Vec::new();
         loop {
             self.context.check_interrupts()?;
-            let mut bytes = 0;
+            let (mut bytes, before) = (0, rows.len());
+            let count = self.entries_left.clamp(1, BATCH_ROWS.get());
             let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
                 let suffix = if are_rows { suffix_of(key)? } else { split_entry(value)?.0 };
                 bytes += suffix.len() + SUFFIX_OVERHEAD_BYTES;
                 rows.push(self.pool.concat(&[suffix]));
                 Ok(())
             };
-            let visited =
-                cursor.visit(BATCH_ROWS.get(), &mut |key, value| add(key, value).map_err(boxed));
+            let visited = cursor.visit(count, &mut |key, value| add(key, value).map_err(boxed));
             let more = visited.map_err(read_error)?.more;
             self.memory.grow(bytes);
-            if self.memory.should_spill() {
+            self.entries_left = self.entries_left.saturating_sub(rows.len() - before);
+            if self.memory.should_spill() || more && self.entries_left == 0 {
                 self.has_overflowed = true;
                 self.memory.clear();
                 return Ok(Posting { rows: Vec::new(), complete: false });

@@ -4,6 +4,7 @@
 //! partitioned to disk by key hash, and each pair of partitions is joined separately. A partition
 //! that is still too large is partitioned again by other bits of the hash.
 
+mod matching;
 mod table;
 
 use std::collections::VecDeque;
@@ -13,12 +14,13 @@ use planner::walk::has_subplan;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
+use self::matching::{Matching, is_worth_remembering};
 pub use self::table::Table;
 use self::table::{Key, hash_of};
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, internal};
-use crate::evaluate::{Scope, evaluate_borrowed, is_true};
-use crate::inspect::{is_pure, mark_columns};
+use crate::evaluate::Scope;
+use crate::inspect::is_pure;
 use crate::keys::{borrowed_keys, hash_all};
 use crate::memory::{Reservation, out_of_memory, row_bytes};
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
@@ -42,6 +44,7 @@ pub struct HashJoinState {
     buffered: VecDeque<Row>,
     right: Input,
     table: Option<Table>,
+    matching: Matching,
     phase: Phase,
     probe: Probe,
     work: Vec<PartitionPair>,
@@ -83,6 +86,7 @@ impl HashJoinState {
             buffered: VecDeque::new(),
             right: Input::new(&join.right),
             table: None,
+            matching: Matching::new(join),
             phase: Phase::Build,
             probe: Probe::Input,
             work: Vec::new(),
@@ -108,8 +112,8 @@ impl HashJoinState {
 
     /// Builds the hash table, and converts this join to a stage of a `Pipeline`. Returns the
     /// pipeline for the left input, and the step that probes the table. Returns `None` if this join
-    /// or one below it has spilled or has already buffered left rows. The caller then continues
-    /// with [`HashJoinState::next`].
+    /// or one below it has spilled, has already buffered left rows or remembers its matches. The caller
+    /// then continues with [`HashJoinState::next`].
     pub(crate) fn open_pipeline(
         &mut self,
         join: &HashJoin,
@@ -120,7 +124,8 @@ impl HashJoinState {
             return Ok(None);
         };
         self.build(join, context)?;
-        if self.phase != Phase::Probe || !self.buffered.is_empty() {
+        let remembers = self.table.as_ref().is_some_and(|table| is_worth_remembering(join, table));
+        if self.phase != Phase::Probe || !self.buffered.is_empty() || remembers {
             return Ok(None);
         }
         let Some(below) = self.left.node.open_pipeline(&join.left, held, context)? else {
@@ -283,7 +288,7 @@ impl HashJoinState {
     }
 
     fn next_partition(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
-        self.table = None;
+        (self.table, self.matching) = (None, Matching::new(join));
         let Some(work) = self.work.pop() else {
             self.phase = Phase::Done;
             return Ok(());
@@ -349,7 +354,6 @@ impl HashJoinState {
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
         let (mut output, mut left) = (Batch::new(), Row::new());
-        let mut candidate = Candidate::new(join);
         let (mut probed, size) = (0usize, self.size.take());
         while output.len() < size {
             probed += 1;
@@ -394,7 +398,7 @@ impl HashJoinState {
                     true
                 }
                 Some(first) => {
-                    candidate.join(join, &mut left, first, table, context, &mut output)?
+                    self.matching.join(join, &mut left, first, table, context, &mut output)?
                 }
                 None => false,
             };
@@ -481,90 +485,4 @@ fn left_hash(join: &HashJoin, row: &Row, scope: &Scope<'_>) -> SqlResult<u64> {
 /// so such rows are spread over the partitions by their `number`.
 fn partition_hash(key: Option<&Key>, number: usize) -> u64 {
     key.map_or_else(|| hash_all([&Datum::Int8(number as i64)]), |(hash, _)| *hash)
-}
-
-/// A reusable row for evaluating the residual join condition on a pair of rows.
-struct Candidate {
-    /// A scratch row for evaluating the join condition: the left columns, then the right columns.
-    /// Only the columns that the condition reads are filled in.
-    row: Row,
-    from_left: Vec<usize>,
-    from_right: Vec<usize>,
-}
-
-impl Candidate {
-    fn new(join: &HashJoin) -> Candidate {
-        let Some(condition) = &join.condition else {
-            return Candidate { row: Row::new(), from_left: Vec::new(), from_right: Vec::new() };
-        };
-        let width = join.left.columns.len();
-        let mut used = vec![false; width + join.right.columns.len()];
-        mark_columns(condition, &mut used);
-        let row = vec![Datum::Null; used.len()];
-        let used = (0..used.len()).filter(|&column| used[column]);
-        let (from_left, from_right) = used.partition(|&column| column < width);
-        Candidate { row, from_left, from_right }
-    }
-
-    /// Evaluates the join condition for `right` and the current left row, whose columns the caller
-    /// has already copied into `self.row`.
-    fn holds(&mut self, join: &HashJoin, right: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
-        let Some(condition) = &join.condition else {
-            return Ok(true);
-        };
-        let width = join.left.columns.len();
-        for &column in &self.from_right {
-            self.row[column] = right[column - width].clone();
-        }
-        if join.kind == JoinKind::NullAwareAnti {
-            // For NOT IN, a condition that evaluates to NULL counts as a match.
-            let value = evaluate_borrowed(condition, &self.row, scope)?;
-            return Ok(!matches!(*value, Datum::Bool(false)));
-        }
-        is_true(condition, &self.row, scope)
-    }
-
-    /// Joins a left row with the right rows that have the same key, which form a linked list in
-    /// `table` starting at `first`. Returns whether any row matched. For the last row of the list,
-    /// the values of `left` are moved into the output instead of being copied.
-    fn join(
-        &mut self,
-        join: &HashJoin,
-        left: &mut Row,
-        first: u32,
-        table: &mut Table,
-        context: &Context,
-        output: &mut Batch,
-    ) -> SqlResult<bool> {
-        let scope = context.scope();
-        for &column in &self.from_left {
-            self.row[column] = left[column].clone();
-        }
-        let yields =
-            !matches!(join.kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
-        let (mut matched, mut next, mut count) = (false, Some(first), 0usize);
-        while let Some(position) = next {
-            next = table.next(position);
-            let position = position as usize;
-            count += 1;
-            if count.is_multiple_of(1024) {
-                context.check_interrupts()?;
-            }
-            if !self.holds(join, table.row(position), &scope)? {
-                continue;
-            }
-            matched = true;
-            table.entries[position].is_matched = true;
-            if !yields {
-                return Ok(true);
-            }
-            if next.is_none() {
-                left.extend_from_slice(table.row(position));
-                output.push_drained(left);
-            } else {
-                output.push_pair(left, table.row(position));
-            }
-        }
-        Ok(matched)
-    }
 }

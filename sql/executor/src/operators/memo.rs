@@ -20,7 +20,7 @@ const BYTES_MAX: Threshold = Threshold::new(16 << 20, 256..=4_096);
 const BUDGET_DIVISOR: usize = 8;
 /// The first runs are not recorded, as long as they cost less than `UNRECORDED_COST` together.
 const UNRECORDED_RUNS: Threshold = Threshold::new(64, 1..=2);
-const UNRECORDED_COST: f64 = 50.0;
+const UNRECORDED_COST: f64 = 20.0;
 /// A full memo pauses if it has this many entries for each hit, for as many runs for each entry.
 const ENTRIES_PER_HIT: usize = 16;
 

@@ -22,8 +22,13 @@ use crate::memory::datum_bytes;
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
 use crate::spill::{BufferCursor, RowBuffer};
 
-/// The right side is tried before the first left row only if the left side costs this many times as much.
 const EARLY_RIGHT_FACTOR: f64 = 3.0;
+
+/// Whether the right side costs less than the first left row, or far less than all left rows.
+fn is_right_tried_first(join: &NestedLoop) -> bool {
+    let left = join.left.estimate;
+    join.right.estimate.total_cost < left.startup_cost.max(left.total_cost / EARLY_RIGHT_FACTOR)
+}
 
 pub struct NestedLoopState {
     left: Input,
@@ -126,8 +131,8 @@ impl RightSide {
             && join.parameters.is_empty()
             && matches!(join.right.operator, Operator::Materialize { .. })
             && !context.statement().effects.is_volatile
-            // Before the first left row, only a right side that is far cheaper is read.
-            && (!self.is_fresh || join.right.estimate.total_cost * EARLY_RIGHT_FACTOR < join.left.estimate.total_cost)
+            // Before the first left row, only a right side that is cheaper is read.
+            && (!self.is_fresh || is_right_tried_first(join))
         {
             let is_early = self.is_fresh;
             self.start_input(join);
@@ -301,7 +306,7 @@ impl NestedLoopState {
         let budget = join.right.estimate.total_cost;
         if self.right.is_fresh
             && self.right.stored.is_some()
-            && budget * EARLY_RIGHT_FACTOR < join.left.estimate.total_cost
+            && is_right_tried_first(join)
             && self.left.node.is_known_empty(&join.left, budget, context)?
         {
             return Ok(None);

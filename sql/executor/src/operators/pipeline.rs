@@ -106,7 +106,9 @@ pub fn scan_below<'a>(plan: &'a Plan, context: &Context) -> Option<&'a Plan> {
             return is_usable.then_some(below);
         }
         below = match &below.operator {
-            Operator::Filter { input, condition, one_time: false } if is_infallible(condition) => {
+            Operator::Filter { input, condition, one_time: false, .. }
+                if is_infallible(condition) =>
+            {
                 input
             }
             Operator::Project { input, expressions } if expressions.iter().all(is_infallible) => {

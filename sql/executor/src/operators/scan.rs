@@ -205,8 +205,7 @@ impl ScanState {
             let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
             prepared.reader.top_bound = self.top_bound.take().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {
-                let (ranges, held) =
-                    bitmap_ranges(scan, &bitmap.source, &prepared.reader.codec, context)?;
+                let (ranges, held) = bitmap_ranges(scan, bitmap, &prepared.reader.codec, context)?;
                 self.ranges = ranges.into();
                 self.held = Some(held);
             } else if let Some(nearest) = &scan.nearest {

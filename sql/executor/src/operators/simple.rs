@@ -56,7 +56,7 @@ impl ValuesState {
 
 pub struct FilterState {
     input: Input,
-    /// The cached result of a condition that does not depend on the row and is evaluated only once.
+    /// The result of the condition, once it is known to be the same for all rows.
     passes: Option<bool>,
 }
 
@@ -78,23 +78,29 @@ impl FilterState {
         self.input.rescan(input, changed);
     }
 
+    /// `one_time` is set for a condition that is tested once, and holds its `peek_budget`.
     pub fn next(
         &mut self,
         input: &Plan,
         condition: &Expr,
-        one_time: bool,
+        one_time: Option<f64>,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let scope = context.scope();
-        if one_time {
+        if let Some(budget) = one_time {
             let passes = match self.passes {
                 Some(passes) => passes,
-                None => *self.passes.insert(is_true(condition, &[], &scope)?),
+                None => {
+                    let is_empty =
+                        budget > 0.0 && self.input.node.is_known_empty(input, budget, context)?;
+                    *self.passes.insert(!is_empty && is_true(condition, &[], &scope)?)
+                }
             };
             return if passes { self.input.node.next(input, context) } else { Ok(None) };
         }
-        while let Some(mut batch) =
-            self.input.next_for(std::slice::from_ref(condition), input, context)?
+        while self.passes.is_none()
+            && let Some(mut batch) =
+                self.input.next_for(std::slice::from_ref(condition), input, context)?
         {
             let looked_at = batch.len();
             if let Err(error) = batch.retain(|row| is_true(condition, row, &scope)) {
@@ -103,6 +109,9 @@ impl FilterState {
             context.count_removed(looked_at - batch.len());
             if !batch.is_empty() {
                 return Ok(Some(batch));
+            }
+            if crate::evaluate::subplan::rejects_all_rows(condition, context) {
+                self.passes = Some(false);
             }
         }
         Ok(None)

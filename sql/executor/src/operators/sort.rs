@@ -7,7 +7,7 @@ use planner::expression::SortKey;
 use planner::plan::Plan;
 use protocol::threshold::Threshold;
 use spill::{Cursor, Merge, reduce_runs};
-use types::{Row, SqlResult};
+use types::{Datum, Row, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::Context;
@@ -179,9 +179,17 @@ pub(super) fn merge_runs(
 }
 
 pub(super) fn sort(rows: &mut [Keyed], order: &SortOrder) {
-    let compare =
-        |left: &Keyed, right: &Keyed| order.compare_keyed((&left.0, &left.1), (&right.0, &right.1));
-    let abbreviated = |row: &Keyed| order.abbreviated((&row.0, &row.1));
+    sort_keyed(rows, order, |row| (&row.0, &row.1));
+}
+
+/// Sorts stably. `parts` returns a row's sort keys and columns, as [`SortOrder::compare_keyed`] takes them.
+pub(super) fn sort_keyed<T>(
+    rows: &mut [T],
+    order: &SortOrder,
+    parts: impl Fn(&T) -> (&[Datum], &[Datum]),
+) {
+    let compare = |left: &T, right: &T| order.compare_keyed(parts(left), parts(right));
+    let abbreviated = |row: &T| order.abbreviated(parts(row));
     let mut classes =
         rows.iter().map(|row| abbreviated(row).1).filter(|class| *class != Class::Null);
     let is_abbreviated = rows.len() >= ABBREVIATED_FROM_ROWS.get()

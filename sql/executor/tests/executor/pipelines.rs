@@ -181,7 +181,10 @@ fn parallel_operator_pipeline_matches_serial_execution() {
         numbers.assert_same(&format!("{keys:?}"), |source| {
             let input = Box::new(join(source, 1, &dimension(), JoinKind::Left, None));
             let condition = call(less(), column(4), constant(25));
-            let input = Box::new(plan(Operator::Filter { input, condition, one_time: false }, 5));
+            let input = Box::new(plan(
+                Operator::Filter { input, condition, one_time: false, peek_budget: 0.0 },
+                5,
+            ));
             let expressions = vec![column(0), column(4), column(2)];
             let projected = plan(Operator::Project { input, expressions }, 3);
             sums(join(projected, 2, &dimension(), JoinKind::Left, None), keys)
@@ -296,7 +299,8 @@ fn integer_comparison_in_storage_matches_filter_operator() {
             scan.filter = Some(condition.clone());
         }
         let input = Box::new(values(&numbers.rows));
-        let filter = plan(Operator::Filter { input, condition, one_time: false }, 3);
+        let filter =
+            plan(Operator::Filter { input, condition, one_time: false, peek_budget: 0.0 }, 3);
         assert!(shown(&numbers.run(filtered).0) == shown(&numbers.run(filter).0), "{number}");
     }
 }

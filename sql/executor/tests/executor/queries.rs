@@ -140,8 +140,12 @@ fn long_in_list_is_hashed() {
         equal: (&EQUAL).into(),
         negated: false,
     };
-    let filter =
-        Operator::Filter { input: Box::new(series_plan(1, 1000)), condition, one_time: false };
+    let filter = Operator::Filter {
+        input: Box::new(series_plan(1, 1000)),
+        condition,
+        one_time: false,
+        peek_budget: 0.0,
+    };
     assert_eq!(query(plan(filter, 1), &small()).expect("valid").len(), 99);
 }
 
@@ -154,6 +158,7 @@ fn recursive_cte_ends_after_empty_iteration() {
                     input: Box::new(plan(Operator::WorkingTable { id: 4 }, 1)),
                     condition: call(&LESS, column(0), constant(10)),
                     one_time: false,
+                    peek_budget: 0.0,
                 },
                 1,
             ),

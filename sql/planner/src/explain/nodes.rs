@@ -180,6 +180,11 @@ impl Writer {
             Operator::HashJoin(join) => {
                 exprs.extend(join.left_keys.iter().chain(&join.right_keys).chain(&join.condition));
             }
+            Operator::Aggregate(node) => {
+                let calls = node.aggregates.iter();
+                let inputs = calls.flat_map(|call| call.arguments.iter().chain(&call.filter));
+                exprs.extend(node.keys.iter().chain(inputs));
+            }
             Operator::Update(update) => exprs.extend(update.assignments.iter().map(|pair| &pair.1)),
             _ => {}
         }
@@ -197,7 +202,7 @@ impl Writer {
             Operator::VirtualScan { relation, columns, filter, .. } => {
                 self.virtual_scan(relation, columns, filter.as_ref(), estimate)
             }
-            Operator::Filter { input, condition, one_time } => {
+            Operator::Filter { input, condition, one_time, .. } => {
                 self.filter(plan, input, condition, *one_time)
             }
             Operator::Project { input, expressions } => {

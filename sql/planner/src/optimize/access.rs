@@ -4,12 +4,12 @@ use catalog::IndexState;
 use protocol::storage::Direction;
 use types::SqlType;
 
-use super::bitmap::{BitmapAccess, bitmap_access};
+use super::bitmap::{BitmapAccess, bitmap_access, open_range_access};
 use super::cost::{self, DISABLED, Settings};
 use super::index_conditions::{holds_text_search, is_known};
 use super::index_search::{IndexSearch, TableIndex, index_searches, picked};
 use super::index_shape::index_shape;
-use super::join_order::{fetch_cost, lookup_cost};
+use super::join_order::{fetch_cost, lookup_cost, repeated_search_cost};
 use super::physical::Planner;
 use super::selectivity::{Comparison, comparison, stripped};
 use super::shared_filters::correlation;
@@ -17,10 +17,6 @@ use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, IndexRange, JoinKind, Nearest};
-
-/// A range that an outer value bounds on one side is priced as at most this share of its table. At worst
-/// the search costs a few scans, whereas a scan in each run may cost thousands of searches.
-const OPEN_RANGE_SHARE: f64 = 0.08;
 
 /// An access path for a table.
 #[derive(Clone)]
@@ -152,7 +148,8 @@ pub fn access_paths(
         }
     }
     if extra.is_empty() {
-        found.extend(bitmap_access(planner, table, &terms, &found, pages));
+        let combined = bitmap_access(planner, table, &terms, &found, pages);
+        found.extend(open_range_access(planner, table, &found, pages).into_iter().chain(combined));
     }
     found
 }
@@ -175,22 +172,16 @@ fn index_access(
         .zip(&search.guaranteed)
         .filter(|(term, is_guaranteed)| !**is_guaranteed && !shape.guarantees(planner, term));
     let rest = open.map(|(term, _)| (*term).clone()).collect();
-    let estimated = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
-    let is_own = |id| (table.first..table.end()).contains(&id);
-    let is_outer_bound = |term: &Expr| {
-        comparison(term).is_some_and(|parts| parts.1 != Comparison::Equal)
-            && !planner.is_invariant(term, &is_own)
-    };
-    let is_open =
-        planner.is_repeated() && fraction > OPEN_RANGE_SHARE && consumed.iter().any(is_outer_bound);
-    let (read, fraction) = match is_open {
-        true => (cost::whole_rows(rows * OPEN_RANGE_SHARE), OPEN_RANGE_SHARE),
-        false => (estimated, fraction),
-    };
+    let read = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
     let settings = &planner.settings;
     let index_pages = (read / 200.0).ceil().max(1.0).min(pages);
+    // A search that runs repeatedly finds its first pages in the cache, if the table fits there.
+    let (first_page, read_pages) = match planner.is_repeated() {
+        true => (repeated_search_cost(planner, table, unique), fraction * pages),
+        false => (settings.random_page, (fraction * pages).ceil()),
+    };
     let fetch = if index.primary {
-        (fraction * pages).ceil() * settings.sequential_page
+        read_pages * settings.sequential_page
     } else if index_only {
         0.0
     } else {
@@ -202,9 +193,9 @@ fn index_access(
     // value, and one to seek to the wanted range among the entries with that value.
     let startup = 0.15 + search.skips * 2.0 * lookup_cost(false, true, 0.0);
     let mut total = startup
-        + settings.random_page * 0.5
+        + first_page
         + (lookups.clamp(1.0, 1_000.0) - 1.0) * settings.round_trip
-        + index_pages * settings.random_page * 0.5
+        + (index_pages - 1.0) * settings.random_page * 0.5
         + fetch
         + read * (settings.cpu_index_row + settings.cpu_row)
         + read * terms.len() as f64 * settings.cpu_operator;
@@ -222,13 +213,13 @@ fn index_access(
         estimate: Estimate {
             startup_cost: startup,
             total_cost: total,
-            rows: if unique { 1.0 } else { whole.rows.min(estimated) },
+            rows: if unique { 1.0 } else { whole.rows.min(read) },
             width: whole.width,
         },
         consumed,
         equal_columns,
         unique,
-        read: estimated,
+        read,
         bitmap: None,
         nearest: None,
     }

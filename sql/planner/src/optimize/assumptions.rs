@@ -13,6 +13,7 @@ use types::{Datum, SqlResult, SqlType, oid};
 use super::fold::fold;
 use super::index_shape::index_shape;
 use super::physical::Planner;
+use super::sample_rows::Samples;
 use super::selectivity::{Comparison, Estimator, comparison};
 use crate::catalog_view::CatalogView;
 use crate::explain::deparse::operator_name;
@@ -222,7 +223,8 @@ fn selectivity(
     parameters: &[Datum],
     catalog: &dyn CatalogView,
 ) -> f64 {
-    let mut estimator = Estimator { facts, catalog, parameters, rows: UNKNOWN_ROWS };
+    let samples = &Samples::default();
+    let mut estimator = Estimator { facts, catalog, parameters, samples, rows: UNKNOWN_ROWS };
     let column = terms.first().and_then(first_column);
     estimator.rows = column.and_then(|id| estimator.table_rows(id)).unwrap_or(UNKNOWN_ROWS);
     let few_rows = (estimator.rows * FEW_SHARE).clamp(1.0, FEW_ROWS);

@@ -1,5 +1,5 @@
 //! Bitmap scans. A bitmap scan searches an inverted index, or combines several index searches by
-//! intersection (AND) or union (OR).
+//! intersection (AND) or union (OR). It also searches a range whose width is only known at run time.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +14,18 @@ use super::index_search::{TableIndex, index_searches, parts_of, picked};
 use super::index_shape::index_shape;
 use super::join_order::fetch_cost;
 use super::physical::Planner;
-use super::selectivity::stripped;
+use super::selectivity::{Comparison, comparison, stripped};
 use crate::expression::Expr;
 use crate::logical::Table;
 use crate::plan::{BitmapSource, Estimate, IndexRange};
 use crate::walk;
 use protocol::storage::Direction;
+use protocol::threshold::Threshold;
+
+/// An open range is not worth searching in a table whose scan costs less than this many of its rows.
+const OPEN_RANGE_ROWS_MIN: Threshold = Threshold::new(16, 1..=2);
+/// The assumed cost of searching an open range, relative to that of a scan.
+const OPEN_RANGE_COST: f64 = 0.9;
 
 /// The index searches of a candidate bitmap scan. Its conditions still refer to columns by id, not
 /// by position in a row.
@@ -29,6 +35,8 @@ pub struct BitmapAccess {
     /// The conditions that the indexes use. `rest` holds the others.
     pub recheck: Vec<Expr>,
     pub rest: Vec<Expr>,
+    /// See [`crate::plan::Bitmap::entries_max`].
+    pub entries_max: Option<usize>,
 }
 
 /// A column of an inverted index, to be matched with conditions.
@@ -148,8 +156,57 @@ pub(super) fn bitmap_access(
         equal_columns: 0,
         unique: false,
         read: index.rows,
-        bitmap: Some(BitmapAccess { source, recheck, rest }),
+        bitmap: Some(BitmapAccess { source, recheck, rest, entries_max: None }),
         nearest: None,
+    })
+}
+
+/// The access path for an *open range*: one that an outer value bounds, and that is estimated to be too
+/// wide for an index scan. Each run searches the index, and reads the table if the range is that wide.
+pub(super) fn open_range_access(
+    planner: &Planner<'_>,
+    table: &Table,
+    plain: &[Access],
+    pages: f64,
+) -> Option<Access> {
+    let (whole, settings) = (&plain[0], &planner.settings);
+    let scan_cost = whole.estimate.total_cost;
+    let is_own = |id| (table.first..table.end()).contains(&id);
+    let is_outer_bound = |term: &Expr| {
+        comparison(term).is_some_and(|parts| parts.1 != Comparison::Equal)
+            && !planner.is_invariant(term, &is_own)
+    };
+    if !planner.is_repeated() || !settings.bitmap_scan || scan_cost >= DISABLED {
+        return None;
+    }
+    let search = (plain.iter().filter(|access| access.consumed.iter().any(is_outer_bound)))
+        .min_by(|a, b| a.estimate.total_cost.total_cmp(&b.estimate.total_cost))
+        .filter(|access| (scan_cost..DISABLED).contains(&access.estimate.total_cost))?;
+    let entries_max = (search.read * scan_cost / search.estimate.total_cost) as usize;
+    if entries_max < OPEN_RANGE_ROWS_MIN.get() {
+        return None;
+    }
+    let estimate = ranges_estimate(settings, entries_max as f64, 1.0, pages);
+    let source = BitmapSource::Ranges {
+        index: search.index?,
+        ranges: search.ranges.clone(),
+        condition: walk::conjunction(search.consumed.clone())?,
+        estimate,
+    };
+    let recheck = search.consumed.clone();
+    let mut rest = whole.rest.clone();
+    rest.retain(|term| !recheck.iter().any(|known| walk::same(known, term)));
+    let total_cost = scan_cost * OPEN_RANGE_COST;
+    Some(Access {
+        estimate: Estimate {
+            startup_cost: estimate.total_cost.min(total_cost),
+            total_cost,
+            ..whole.estimate
+        },
+        consumed: recheck.clone(),
+        read: search.read,
+        bitmap: Some(BitmapAccess { source, recheck, rest, entries_max: Some(entries_max) }),
+        ..whole.clone()
     })
 }
 

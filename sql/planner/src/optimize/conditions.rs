@@ -9,6 +9,7 @@ use types::Datum;
 
 use super::failures::{may_fail, may_fail_without_overflow};
 use super::fold::{boolean, equality, is_null, logic, truth};
+use super::outer_joins::rejects_nulls;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
@@ -130,7 +131,14 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
     if !(2..=COMPARED_MAX).contains(&terms.len()) {
         return false;
     }
-    let is_contradicted = |term: &Expr| matches!(term, Expr::Not(test) if terms.iter().any(|other| is_itself(test, other)));
+    let is_contradicted = |term: &Expr| match term {
+        Expr::Not(test) => terms.iter().any(|other| is_itself(test, other)),
+        // A composite value whose fields are NULL also passes this test.
+        Expr::IsNull { operand, negated: false } => matches!(**operand, Expr::Column { index, ty }
+            if Family::of(ty.oid).is_plainly_ordered()
+                && terms.iter().any(|other| may_drop(other) && rejects_nulls(other, &|id| id == index))),
+        _ => false,
+    };
     if terms.iter().any(is_contradicted) || has_two_values(terms) {
         *terms = vec![boolean(Some(false))];
         return true;

@@ -2,13 +2,17 @@
 //! operation without ALL, or aggregates such as `min` and `count(DISTINCT x)`.
 //!
 //! If no column of one side is read there, an outer join with that nullable side is omitted, and an
-//! inner join needs only the first match.
+//! inner join needs only the first match. So does an outer join of which only the rows without a match
+//! are kept.
+
+use types::Datum;
 
 use super::join_methods::has_keys;
 use super::join_order::{joined_rows, size};
+use super::outer_joins::to_anti_join;
 use super::physical::Planner;
 use super::sublinks::uses_outer;
-use crate::expression::Aggregate;
+use crate::expression::{Aggregate, Expr};
 use crate::logical::{ColumnId, Join, Logical, SetOperation};
 use crate::plan::{JoinKind, SetKind};
 use crate::{tree, walk};
@@ -25,6 +29,16 @@ pub fn simplify(planner: &Planner<'_>, node: &mut Logical, used: &[ColumnId], is
     }
 }
 
+/// Makes a UNION at the top of a tree a UNION ALL, which returns its first rows sooner.
+pub fn keep_in_union(mut node: &mut Logical) {
+    while let Logical::Project { input, .. } = node {
+        node = input;
+    }
+    if let Logical::SetOperation(operation) = node {
+        operation.all |= operation.kind == SetKind::Union;
+    }
+}
+
 fn has_join(node: &mut Logical) -> bool {
     matches!(node, Logical::Join(_)) || node.inputs_mut().into_iter().any(has_join)
 }
@@ -35,6 +49,23 @@ fn simplify_below(
     mut used: Vec<ColumnId>,
     mut is_set: bool,
 ) {
+    if let Logical::Filter { input, conditions } = node
+        && let Logical::Join(join) = &mut **input
+        && to_anti_join(join, conditions)
+    {
+        let mut read = used.clone();
+        conditions.iter().for_each(|term| walk::columns(term, &mut |id| read.push(id)));
+        read.retain(|id| join.right.makes(*id));
+        read.sort_unstable();
+        read.dedup();
+        let null = |id: ColumnId| {
+            (id, Expr::Constant { value: Datum::Null, ty: planner.columns.facts[id].ty })
+        };
+        let joined = std::mem::replace(&mut **input, Logical::one_row());
+        *node = joined
+            .projected(read.into_iter().map(null).collect())
+            .filtered(std::mem::take(conditions));
+    }
     match node {
         Logical::Join(_) => return simplify_join(planner, node, used, is_set),
         Logical::Project { input, items } => {

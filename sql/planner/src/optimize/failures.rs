@@ -96,16 +96,6 @@ pub fn tree_may_fail(node: &mut Logical) -> bool {
     fails || node.inputs_mut().into_iter().any(tree_may_fail)
 }
 
-/// As the negation of [`tree_may_fail`], but an overflow counts unless it is in a subquery.
-pub fn tree_never_fails(node: &mut Logical) -> bool {
-    fn may_overflow(node: &mut Logical) -> bool {
-        let mut found = false;
-        node.expressions_mut(&mut |expr| found = found || !never_fails_outside_subqueries(expr));
-        found || node.inputs_mut().into_iter().any(may_overflow)
-    }
-    !tree_may_fail(node) && !may_overflow(node)
-}
-
 /// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
 /// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
 pub fn may_fail_to_accumulate(call: &Aggregate) -> bool {
@@ -143,14 +133,8 @@ pub fn may_compute_early(expr: &Expr) -> bool {
         let types = [oid::RECORD, oid::ANYARRAY, oid::ANYRANGE, oid::ANYMULTIRANGE];
         function.arguments.iter().any(|ty| types.contains(ty))
     };
-    let divides = |function: &FunctionDef| {
-        is_builtin(function)
-            && matches!(operator_name(function.oid), Some("/" | "%"))
-            && function.arguments.iter().all(is_exact)
-    };
     !walk::any(expr, &|part| match part {
         Expr::SubPlan(_) => true,
-        Expr::Call(call) if divides(&call.function) => false,
         Expr::Call(call) if takes_parts(&call.function) => true,
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }
@@ -160,8 +144,16 @@ pub fn may_compute_early(expr: &Expr) -> bool {
         {
             true
         }
-        other => !is_total(other) && !only_overflows(other),
+        other => !has_bounded_cost(other),
     })
+}
+
+/// Whether this expression node is known to take no more time than the size of its operands implies.
+pub fn has_bounded_cost(part: &Expr) -> bool {
+    let divides = matches!(part, Expr::Call(call) if is_builtin(&call.function)
+        && matches!(operator_name(call.function.oid), Some("/" | "%"))
+        && call.function.arguments.iter().all(is_exact));
+    divides || is_total(part) || only_overflows(part)
 }
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions

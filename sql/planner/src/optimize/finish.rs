@@ -184,6 +184,14 @@ impl Planner<'_> {
         let evaluations = std::mem::replace(&mut self.evaluations, UNKNOWN_EVALUATIONS);
         let runs = self.runs;
         let is_set = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
+        if is_set
+            && is_correlated
+            && !plan.may_fail
+            && !plan.is_volatile
+            && !self.settings.is_reference
+        {
+            super::duplicates::keep_in_union(&mut input);
+        }
         let planned = if is_correlated {
             let times = if is_same_for_rows { 1.0 } else { evaluations };
             self.repeating(times, |planner| planner.plan_rows(input, &need, is_set))?

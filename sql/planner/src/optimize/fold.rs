@@ -87,6 +87,11 @@ pub fn fold(expr: &mut Expr, context: &dyn EvalContext) {
         Expr::NullIf { left, ty, .. } if is_null(left) => {
             Some(Expr::Constant { value: Datum::Null, ty: *ty })
         }
+        Expr::NullIf { left, right, equal, ty }
+            if is_null(right) && equal.strict && type_of(left) == *ty =>
+        {
+            Some((**left).clone())
+        }
         Expr::NullIf { left, right, equal, ty } => match fold_equality(left, right, equal, context)
         {
             Some(Some(true)) => Some(Expr::Constant { value: Datum::Null, ty: *ty }),

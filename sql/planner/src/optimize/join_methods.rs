@@ -42,6 +42,11 @@ const LAZY_RIGHT_ROWS_MAX: f64 = 100_000.0;
 const COMPARED_PAIR_COST: f64 = 0.003;
 const COMPARED_ROWS_MAX: f64 = 50_000.0;
 
+/// The side with more repeated values probes a hash table if each key has `REPEATED_KEY_ROWS` rows, and
+/// the join then does less work by the factor `REPEATS_GAIN`.
+const REPEATED_KEY_ROWS: f64 = 64.0;
+const REPEATS_GAIN: f64 = 4.0;
+
 /// A join whose left input has been planned, but whose algorithm has not been chosen yet.
 struct Pair {
     kind: JoinKind,
@@ -267,16 +272,18 @@ impl Pair {
         let cost_of = |read| search_cost(planner, table, access, read);
         let by_index = left.total_cost + settings.round_trip + left.rows * cost_of(read);
         let (scan_rows, scan_cost) = scan_size(planner, table, &|id| self.right_need.has(id));
-        let starts_sooner = self.left_goal.is_some_and(|goal| {
+        let is_by_equality = access.consumed.iter().any(|term| {
+            matches!(comparison(term), Some((_, Comparison::Equal, _)))
+                && self.on.iter().any(|joining| walk::same(joining, term))
+        });
+        // A search by a range alone may read most of the table for each row that has no match.
+        let is_safe = is_by_equality || self.keys.is_empty();
+        let starts_sooner = self.left_goal.filter(|_| is_safe).is_some_and(|goal| {
             let per_right_row =
                 if self.keeps_order { goal.max(1.0) * PAIR_COST } else { 1.5 * settings.cpu_row };
             goal.max(1.0) * cost_of(read * goal.min(1.0)) < scan_cost + scan_rows * per_right_row
         });
         let is_cheaper = if self.keys.is_empty() {
-            let is_by_equality = access.consumed.iter().any(|term| {
-                matches!(comparison(term), Some((_, Comparison::Equal, _)))
-                    && self.on.iter().any(|joining| walk::same(joining, term))
-            });
             is_by_equality
                 || by_index < left.total_cost + scan_cost + self.loop_cost(left.rows, scan_rows)
         } else {
@@ -368,8 +375,11 @@ impl Pair {
                     self.is_sooner_in_order(planner, right, rows, 2.0 * planner.settings.cpu_row)
                 }
                 false => {
-                    let rows = SWAPPED_FROM_ROWS.get() as f64..=LAZY_RIGHT_ROWS_MAX;
-                    rows.contains(&right.plan.estimate.rows) && self.swapped(right).is_none()
+                    let Estimate { rows, total_cost, .. } = right.plan.estimate;
+                    let work = rows.max(total_cost / (2.0 * planner.settings.cpu_row));
+                    work >= SWAPPED_FROM_ROWS.get() as f64
+                        && rows <= LAZY_RIGHT_ROWS_MAX
+                        && self.swapped(right).is_none()
                 }
             }
     }
@@ -432,6 +442,28 @@ impl Pair {
         is_better.then_some((kind, mode))
     }
 
+    /// An inner hash join tests its further conditions once for probing rows that are alike in them.
+    /// Returns whether the right side should probe, if that decides the cost of the join.
+    fn probes_with_repeats(&self, planner: &Planner<'_>, right: &Physical) -> Option<bool> {
+        if self.kind != JoinKind::Inner || self.residual.is_empty() || self.left_goal.is_some() {
+            return None;
+        }
+        let rows = [&self.left, right].map(|side| side.plan.estimate.rows);
+        let estimator = planner.estimator(rows[0].max(rows[1]));
+        let keys = estimator.groups(self.keys.iter().map(|key| &key.0));
+        let keys = keys.max(estimator.groups(self.keys.iter().map(|key| &key.1)));
+        let used = Need::default().with(&self.on).columns;
+        let tested = |side: &Physical, other_rows: f64| {
+            let own = used.iter().filter(|id| side.layout.contains(id));
+            let own: Vec<Expr> = own.map(|id| planner.columns.column(*id)).collect();
+            planner.estimator(side.plan.estimate.rows).groups(own.iter()) * other_rows / keys
+        };
+        let (by_left, by_right) = (tested(&self.left, rows[1]), tested(right, rows[0]));
+        let is_decisive = rows[0].min(rows[1]) >= keys * REPEATED_KEY_ROWS
+            && by_left.max(by_right) > (by_left.min(by_right) + rows[0] + rows[1]) * REPEATS_GAIN;
+        is_decisive.then_some(by_right < by_left)
+    }
+
     /// The estimated rows of the join.
     fn rows(&self, planner: &Planner<'_>, right: &Physical) -> f64 {
         let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
@@ -476,7 +508,10 @@ impl Pair {
         right: Physical,
         rows: f64,
     ) -> SqlResult<Physical> {
-        let swapped = self.swapped(&right);
+        let swapped = match self.probes_with_repeats(planner, &right) {
+            Some(is_right) => is_right.then_some((JoinKind::Inner, HashJoinMode::Plain)),
+            None => self.swapped(&right),
+        };
         let Pair { kind, left, mut keys, residual, .. } = self;
         let (probe, build, cpu_row) =
             (left.plan.estimate, right.plan.estimate, planner.settings.cpu_row);

@@ -54,8 +54,6 @@ const FETCHED_ROW: f64 = 0.15;
 const READ_ROW: f64 = 0.03;
 /// The share of the cache that one table is assumed to have.
 const TABLE_SHARE_OF_CACHE: f64 = 0.5;
-/// The assumed chance that joins have fewer rows than a LIMIT wants, so that they run to their end.
-const CHANCE_OF_TOO_FEW_ROWS: f64 = 0.01;
 /// The cost of a nested loop for each pair of rows.
 pub const PAIR_COST: f64 = 0.0125;
 
@@ -92,6 +90,11 @@ fn page_load_cost<'e>(
 /// The cost of fetching one row of `table` by its key, with the page that it may load.
 pub fn fetch_cost(planner: &Planner<'_>, table: &Table) -> f64 {
     FETCHED_ROW + page_load_cost(planner, table, [])
+}
+
+/// The cost of reaching the first entry of a search that runs many times.
+pub fn repeated_search_cost(planner: &Planner<'_>, table: &Table, unique: bool) -> f64 {
+    lookup_cost(unique, true, 0.0) + page_load_cost(planner, table, [])
 }
 
 /// The cost of one lookup by `access` that reads `found` rows, with the pages that it loads.
@@ -134,7 +137,8 @@ impl Lookup {
     fn cost(&self, set: u64, all_rows: f64, correlation: f64) -> Option<f64> {
         let (mut kept, mut joins, mut known) = (1.0, 0, 0);
         for column in &self.columns {
-            let term = column.joined.iter().find(|(about, _)| about & !set == 0);
+            let term = column.joined.iter().filter(|(about, _)| about & !set == 0);
+            let term = term.max_by(|a, b| a.1.total_cmp(&b.1));
             match (column.own, term) {
                 (Some(own), _) => kept *= own,
                 (None, Some((_, selectivity))) => {
@@ -299,18 +303,13 @@ pub fn best(
             let cost = first_rows_cost(planner, node, &own.order, fraction).or_else(sorted)?;
             Some((leaf.rows * fraction, cost))
         };
-        let starts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
-        search.keeps_order = !need.order.is_empty();
-        if search.keeps_order {
+        let firsts: Vec<Start> = nodes.iter().zip(&search.leaves).map(start).collect();
+        if !need.order.is_empty() {
             all_rows.cost += planner.settings.sort_cost(all_rows.rows);
         }
-        let first_rows = search.left_deep(&starts);
-        search.keeps_order = false;
-        let risk = |order| search.whole_cost(order).unwrap_or(0.0) * CHANCE_OF_TOO_FEW_ROWS;
-        if first_rows.as_ref().is_some_and(|one| one.cost + risk(&one.order) <= all_rows.cost)
-            && let Some(first_rows) = first_rows
-        {
-            return JoinOrder { order: first_rows.order, stops_early: true };
+        let first_rows = search.first_rows(&firsts, &starts, !need.order.is_empty());
+        if let Some((order, _)) = first_rows.filter(|(_, cost)| *cost <= all_rows.cost) {
+            return JoinOrder { order, stops_early: true };
         }
     }
     JoinOrder { order: all_rows.order, stops_early: false }

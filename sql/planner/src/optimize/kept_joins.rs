@@ -10,7 +10,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use super::access::Access;
-use super::failures::{is_recoverable, may_fail, never_fails};
+use super::failures::{is_recoverable, may_fail, may_fail_without_overflow, never_fails};
 use super::join_methods::{finish_condition, finish_keys, output_layout};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{Comparison, comparison};
@@ -103,7 +103,7 @@ fn split_filter(
     let (own, others): (Vec<Expr>, Vec<Expr>) = (access.rest.iter().cloned())
         .partition(|term| is_invariant(term) && !may_fail(term) && !walk::has_subplan(term));
     // If an outer value raises an error, the executor runs the direct plan, which may not reach it.
-    let conditions = split_keys(planner, others, &is_own, &is_recoverable);
+    let conditions = split_keys(planner, others, &is_own, (&is_recoverable, &may_fail));
     (!conditions.keys.is_empty()).then_some((own, conditions))
 }
 
@@ -113,14 +113,14 @@ fn split_keys(
     planner: &Planner<'_>,
     terms: Vec<Expr>,
     is_own: &dyn Fn(ColumnId) -> bool,
-    allows_outer: &dyn Fn(&Expr) -> bool,
+    (allows_outer, fails): (&dyn Fn(&Expr) -> bool, &dyn Fn(&Expr) -> bool),
 ) -> Conditions {
     let is_only_term = terms.len() == 1;
     let as_key = |(outer, inner): (&Expr, &Expr)| {
         let fits = uses_any_of(inner, is_own)
             && planner.is_invariant(inner, is_own)
             && !walk::has_subplan(inner)
-            && (is_only_term || !may_fail(inner))
+            && (is_only_term || !fails(inner))
             && !uses_any_of(outer, is_own)
             && !planner.is_invariant(outer, is_own)
             && !walk::has_effects(outer)
@@ -159,7 +159,9 @@ pub(super) fn plan_filter(
     let input = planner.filter(input, early)?;
     let rows = input.plan.estimate.rows;
     let is_own = |id| input.layout.contains(&id);
-    let mut conditions = split_keys(planner, terms.clone(), &is_own, &never_fails);
+    // As in the keys of a join, an overflow need not wait for the other conditions.
+    let fails = |key: &Expr| may_fail_without_overflow(key, &|_| true);
+    let mut conditions = split_keys(planner, terms.clone(), &is_own, (&never_fails, &fails));
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
     if !is_searched && !is_costly(planner, &input) {
         return planner.filter(input, terms);

@@ -134,12 +134,15 @@ fn as_existence_test(
     }
     Some(match all {
         false => Expr::And(vec![exists, comparison]),
+        true if !plan.may_fail && never_fails(&comparison) => {
+            Expr::Or(vec![comparison, Expr::Not(Box::new(exists))])
+        }
         true => Expr::Or(vec![Expr::Not(Box::new(exists)), comparison]),
     })
 }
 
 /// Rewrites `EXISTS (SELECT … WHERE gate)` as `gate IS TRUE AND EXISTS (SELECT …)`, and ANY and ALL
-/// likewise, if only the gate reads outer values. The subquery then runs once.
+/// likewise. The subquery then runs once if only the gate reads outer values.
 fn without_gates(plan: &SubPlan, subquery: &mut Subquery, columns: &mut Columns) -> Option<Expr> {
     let has_safe_operands = match &plan.kind {
         SubPlanKind::Exists => true,
@@ -148,7 +151,7 @@ fn without_gates(plan: &SubPlan, subquery: &mut Subquery, columns: &mut Columns)
             .any(|value| walk::has_effects(value) || may_fail_without_overflow(value, &|_| true)),
         SubPlanKind::Scalar | SubPlanKind::Array { .. } => false,
     };
-    if !has_safe_operands || plan.parameters.is_empty() || plan.may_fail {
+    if !has_safe_operands || plan.may_fail {
         return None;
     }
     let (mut plan, mut input) = (plan.clone(), subquery.input.clone());
@@ -161,11 +164,11 @@ fn without_gates(plan: &SubPlan, subquery: &mut Subquery, columns: &mut Columns)
     Some(gated(gates, plan))
 }
 
-/// Removes from a subquery the conditions that read only outer values, if that leaves it uncorrelated.
-/// Returns them as conditions on the outer row.
+/// Removes from a subquery the conditions that read only outer values; from EXISTS only if that leaves
+/// it uncorrelated. Returns them as conditions on the outer row.
 fn take_outer_gates(plan: &mut SubPlan, input: &mut Logical) -> Vec<Expr> {
     if plan.may_fail
-        || plan.parameters.is_empty()
+        || plan.parameters.is_empty() && matches!(plan.kind, SubPlanKind::Exists)
         || !plan.parameters.iter().all(|(_, value)| is_plain(value))
     {
         return Vec::new();
@@ -175,7 +178,8 @@ fn take_outer_gates(plan: &mut SubPlan, input: &mut Logical) -> Vec<Expr> {
     let (mut ungated, mut rest, mut gates) = (plan.clone(), input.clone(), Vec::new());
     take_gates(&mut rest, &is_gate, &mut gates);
     drop_unread_parameters(&mut ungated, &mut rest);
-    if !ungated.parameters.is_empty() {
+    // A correlated NOT EXISTS must keep its form to become an anti-join.
+    if !ungated.parameters.is_empty() && matches!(plan.kind, SubPlanKind::Exists) {
         return Vec::new();
     }
     gates.iter_mut().for_each(|gate| bind_outer_values(gate, plan));

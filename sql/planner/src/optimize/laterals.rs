@@ -6,9 +6,10 @@ use types::{Datum, SqlType, oid};
 
 use super::failures::{may_fail_without_overflow, never_fails};
 use super::join_keys::key_of;
-use super::join_methods::equal_sides;
+use super::join_methods::{equal_sides, has_keys};
+use super::join_order::free_columns;
 use super::postpone::{self, Items};
-use super::push::take_gates;
+use super::push::{substituted, take_gates};
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::{extract, has_new_failures, may_fail_within, uses_any_of, uses_outer};
 use super::{booleans, conditions};
@@ -41,7 +42,10 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
         flatten(input, columns);
     }
     let Logical::Join(join) = node else { return };
-    let Some(Parts { mut plain, on, mut lifted }) = divide(join) else { return pass_keys(join) };
+    let Some(Parts { mut plain, on, mut lifted }) = divide(join) else {
+        inline_left_values(join);
+        return pass_keys(join);
+    };
     if join.kind == JoinKind::Left && !lifted.is_empty() {
         // The subquery's columns must be NULL for a left row without a match.
         let ty = SqlType::new(oid::BOOL);
@@ -58,6 +62,26 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     }
 }
 
+/// Rewrites the join conditions that read only values which a LATERAL subquery computes from the left
+/// row. They can then be tested before the subquery runs.
+fn inline_left_values(join: &mut Join) {
+    let Join { kind: JoinKind::Inner | JoinKind::Left, left, right, on } = join else { return };
+    let is_left = |id| left.makes(id);
+    if !uses_outer(right, &is_left) || tree::is_volatile(right) {
+        return;
+    }
+    for term in on {
+        let (mut inlined, mut node) = (term.clone(), &*right);
+        while let Logical::Project { input, items } = node {
+            (inlined, node) = (substituted(inlined, items), input);
+        }
+        if walk::all_columns(&inlined, &is_left) && !walk::has_subplan(&inlined) && !fails(&inlined)
+        {
+            *term = inlined;
+        }
+    }
+}
+
 /// Moves the equalities of a join into a LATERAL subquery that groups a table's rows, so that each
 /// run computes only the matching groups.
 fn pass_keys(join: &mut Join) {
@@ -66,8 +90,21 @@ fn pass_keys(join: &mut Join) {
     if only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
         return;
     }
+    // A key from an unrelated input would make the subquery run for each row of a cross join.
+    let (mut read, mut source) = (Vec::new(), &*left);
+    free_columns(right, &mut read);
+    read.retain(|id| is_left(*id));
+    while let Logical::Join(pair) = source
+        && pair.kind == JoinKind::Inner
+        && !has_keys(&pair.on, &pair.left, &pair.right)
+        && let Some(side) =
+            [&pair.left, &pair.right].into_iter().find(|side| read.iter().all(|id| side.makes(*id)))
+    {
+        source = side;
+    }
     let is_key = |term: &mut Expr| {
         never_fails(term)
+            && walk::all_columns(term, &|id| !is_left(id) || source.makes(id))
             && key_of(term, right).is_some_and(|(column, _)| reaches_table(right, column, &is_left))
     };
     let keys: Vec<Expr> = on.extract_if(.., is_key).collect();

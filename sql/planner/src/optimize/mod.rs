@@ -49,6 +49,7 @@ mod postpone;
 pub mod push;
 pub(crate) mod quantified;
 mod row_goal;
+mod sample_rows;
 mod searched_join;
 pub mod selectivity;
 mod semi_join;

@@ -1,5 +1,5 @@
 //! Turns an outer join into an inner join if a condition above it rejects the rows in which one
-//! side is NULL-extended, and moves semi-joins below the outer joins that remain.
+//! side is NULL-extended, and into an anti-join if it keeps only those. Also moves semi-joins below the outer joins that remain.
 
 use functions::FunctionKind;
 
@@ -8,6 +8,7 @@ use super::fold::truth;
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
 use crate::expression::{Expr, SubPlanKind};
+use crate::families::Family;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
@@ -133,6 +134,35 @@ pub(super) fn reduce_by_join(side: &mut Logical, on: &[Expr]) {
     }
 }
 
+/// If one of the `conditions` above an outer join keeps only its rows without a match, removes that
+/// condition and makes the join an anti-join. Returns whether it did.
+pub(super) fn to_anti_join(join: &mut Join, conditions: &mut Vec<Expr>) -> bool {
+    let nullable = match join.kind {
+        JoinKind::Left => &join.right,
+        JoinKind::Right => &join.left,
+        _ => return false,
+    };
+    let own_filter = if let Logical::Table(table) = nullable { &table.filter[..] } else { &[] };
+    let is_unmatched = |term: &Expr| {
+        let Expr::IsNull { operand, negated: false } = term else { return false };
+        let Expr::Column { index, ty } = **operand else { return false };
+        let is_declared = matches!(nullable, Logical::Table(table)
+            if index.checked_sub(table.first).and_then(|at| table.relation.columns.get(at)).is_some_and(|own| own.not_null));
+        // A composite value whose fields are NULL also passes the test.
+        Family::of(ty.oid).is_plainly_ordered()
+            && nullable.makes(index)
+            && (is_declared
+                || join.on.iter().chain(own_filter).any(|on| rejects_nulls(on, &|id| id == index)))
+    };
+    let Some(place) = conditions.iter().position(is_unmatched) else { return false };
+    conditions.remove(place);
+    if join.kind == JoinKind::Right {
+        std::mem::swap(&mut join.left, &mut join.right);
+    }
+    join.kind = JoinKind::Anti;
+    true
+}
+
 /// Moves each semi- or anti-join below the outer joins whose nullable side it does not read, so
 /// that they join fewer rows.
 pub fn lower_semi_joins(node: &mut Logical) {
@@ -187,7 +217,10 @@ pub(super) fn rejects_nulls(term: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool 
         Expr::Or(terms) => terms.iter().all(|term| rejects_nulls(term, of)),
         Expr::IsNull { operand, negated: true } => becomes_null(operand, of),
         Expr::Not(test) => match &**test {
-            Expr::IsNull { operand, negated: false } => becomes_null(operand, of),
+            Expr::IsNull { operand, negated: false }
+            | Expr::BooleanTest { operand, value: Some(_), negated: true } => {
+                becomes_null(operand, of)
+            }
             other => becomes_null(other, of),
         },
         Expr::BooleanTest { operand, value: Some(_), negated: false } => becomes_null(operand, of),

@@ -22,7 +22,7 @@ use crate::walk;
 
 /// Joins are reordered if they cost at least `COST_MIN`, and `COST_FACTOR` times as much as their inputs.
 const COST_MIN: f64 = 200.0;
-const COST_FACTOR: f64 = 3.0;
+const COST_FACTOR: f64 = 2.0;
 
 /// Reorders the joins of a tree without effects.
 pub fn reorder(planner: &mut Planner<'_>, node: &mut Logical) {

@@ -126,7 +126,12 @@ fn empty_result(planner: &mut Planner<'_>, columns: Vec<ColumnId>) -> SqlResult<
     let row = Operator::Values { rows: vec![nulls.collect()] };
     let row = planner.physical(row, columns, estimate, Vec::new());
     let never = Expr::Constant { value: Datum::Bool(false), ty: SqlType::new(oid::BOOL) };
-    let operator = Operator::Filter { input: Box::new(row.plan), condition: never, one_time: true };
+    let operator = Operator::Filter {
+        input: Box::new(row.plan),
+        condition: never,
+        one_time: true,
+        peek_budget: 0.0,
+    };
     Ok(planner.physical(operator, row.layout, estimate, Vec::new()))
 }
 

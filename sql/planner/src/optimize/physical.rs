@@ -12,7 +12,7 @@ use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::{may_fail, ordered_conjunction, tree_never_fails};
+use super::failures::{may_fail, ordered_conjunction, tree_may_fail};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -21,6 +21,7 @@ use super::limiting::{plan_limit, plan_set_operation};
 use super::nearest::{EnclosingLimit, nearest_accesses};
 use super::order::{Presorted, has_one_value, never_null, provided};
 use super::row_goal::{first_rows_of_access, groups_of, keep_narrowest, sort_in_groups};
+use super::sample_rows::Samples;
 use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
 use super::shared_filters::{self, FilteredTable};
@@ -41,8 +42,8 @@ use crate::walk;
 /// The row count that is assumed for a WITH query, or for the working table of a recursive query,
 /// while the planner has no estimate for it yet.
 const UNPLANNED_ROWS: f64 = 100.0;
-/// A condition without columns is tested before its input, unless it costs this many times as much.
-const DEFERRED_FROM_FACTOR: f64 = 4.0;
+/// Before a condition without columns is tested, this share of its cost may go to a look at its input.
+const PEEKED_SHARE: f64 = 0.5;
 
 /// A plan with the ids of its columns and the order of its rows.
 pub struct Physical {
@@ -128,6 +129,7 @@ pub struct Planner<'a> {
     pub(super) outer_references: OuterReferences,
     pub(super) init_plans: InitPlans,
     pub(super) shapes: ShapeCache,
+    samples: Samples,
     /// The estimated number of runs of the tree that is being planned. Above one for any tree that
     /// may run repeatedly.
     pub(super) runs: f64,
@@ -135,7 +137,7 @@ pub struct Planner<'a> {
     pub(super) evaluations: f64,
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
-    /// Whether no expression of the tree that is being planned needs a condition to protect it from errors.
+    /// Whether the tree that is being planned can fail only by an overflow.
     is_infallible: bool,
     pub(super) unread: super::unread::Unread,
     pub(super) enclosing_limit: Option<EnclosingLimit>,
@@ -157,6 +159,7 @@ impl<'a> Planner<'a> {
             outer_references: OuterReferences::default(),
             init_plans: InitPlans::default(),
             shapes: ShapeCache::default(),
+            samples: Samples::default(),
             runs: 1.0,
             evaluations: UNKNOWN_EVALUATIONS,
             settings_may_change: true,
@@ -191,6 +194,7 @@ impl<'a> Planner<'a> {
             facts: &self.columns.facts,
             catalog: self.catalog,
             parameters: self.parameters,
+            samples: &self.samples,
             rows,
         }
     }
@@ -213,6 +217,7 @@ impl<'a> Planner<'a> {
             // where they are written, so no partitions are pruned either.
             return self.plan(node, need);
         }
+        self.samples.note_hidden_rows(&mut node, false);
         let context = self.catalog.evaluation();
         simplify::fold_tree(&mut node, &mut self.columns, context);
         outer_joins::reduce(&mut node);
@@ -238,7 +243,7 @@ impl<'a> Planner<'a> {
         semi_join::drive_by_subqueries(self, &mut node);
         let is_infallible = !self.columns.subqueries.is_empty()
             && !self.columns.effects.is_volatile
-            && tree_never_fails(&mut node);
+            && !tree_may_fail(&mut node);
         let outer = std::mem::replace(&mut self.is_infallible, is_infallible);
         let planned = self.plan(node, need);
         self.is_infallible = outer;
@@ -559,10 +564,16 @@ impl<'a> Planner<'a> {
         if let Some(rest) = &mut rest {
             self.finish(rest, layout)?;
         }
-        Ok(Bitmap { source, recheck, rest })
+        Ok(Bitmap { source, recheck, rest, entries_max: found.entries_max })
     }
 
     pub fn filter(&mut self, input: Physical, mut conditions: Vec<Expr>) -> SqlResult<Physical> {
+        let never_holds = |term: &Expr| super::fold::truth(term) == Some(Some(false));
+        if !self.settings.is_reference
+            && let Some(never) = conditions.iter().position(never_holds)
+        {
+            conditions = vec![conditions.swap_remove(never)];
+        }
         let rows = input.plan.estimate.rows;
         let selectivity = self.estimator(rows).all(&conditions);
         key_lists::hash_lists(self, &mut conditions);
@@ -581,19 +592,17 @@ impl<'a> Planner<'a> {
             )?;
             let mut estimate = current.plan.estimate;
             let subqueries = subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
-            // A subquery that costs far more than the input waits for the input's first row.
-            let is_deferred = self.is_infallible
-                && !walk::has_correlated_subplan(&condition)
-                && subqueries > estimate.total_cost * DEFERRED_FROM_FACTOR;
+            let may_peek = one_time && self.is_infallible && !self.is_repeated();
+            let peek_budget = if may_peek { subqueries * PEEKED_SHARE } else { 0.0 };
             estimate.total_cost += estimate.rows * self.settings.cpu_operator + subqueries;
             if !one_time {
                 estimate.rows *= selectivity;
-            } else if super::fold::truth(&condition) == Some(Some(false)) {
+            } else if never_holds(&condition) {
                 estimate = Estimate { width: estimate.width, ..Estimate::default() };
             }
             let (layout, order) = (current.layout, current.order);
-            let one_time = one_time && !is_deferred;
-            let operator = Operator::Filter { input: Box::new(current.plan), condition, one_time };
+            let input = Box::new(current.plan);
+            let operator = Operator::Filter { input, condition, one_time, peek_budget };
             current = self.physical(operator, layout, estimate, order);
         }
         Ok(current)

@@ -1,6 +1,6 @@
 //! Predicate pushdown.
 
-use super::failures::{may_fail_for, may_fail_without_overflow};
+use super::failures::{may_fail, may_fail_for, may_fail_without_overflow, tree_may_fail};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -39,6 +39,14 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             let (through, above) = split(conditions, |term| uses_only_keys(term, &partition));
             let input = Box::new(push(*input, through));
             Logical::Window { input, partition, order, calls }.filtered(above)
+        }
+        grouped @ Logical::Aggregate(_)
+            if conditions.iter().any(tests_each_group)
+                && !conditions.iter().any(may_fail)
+                && !tree_may_fail(&mut grouped.clone()) =>
+        {
+            let (above, through) = conditions.into_iter().partition(tests_each_group);
+            push(grouped, through).filtered(above)
         }
         Logical::Aggregate(aggregation) => push_through_aggregation(aggregation, conditions),
         Logical::Distinct { input, columns } => {
@@ -96,7 +104,9 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 /// the scan if it follows one that uses a column and an uncorrelated subquery. It is then not
 /// evaluated for rows that the earlier condition rejects. This rule does not apply if the table has
 /// a partial, inverted or expression index (see `may_fail_without_index`).
-fn push_into_table(mut table: Box<Table>, conditions: Vec<Expr>) -> Logical {
+fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical {
+    // Conditions from different clauses may contradict each other.
+    super::conditions::simplify(&mut conditions);
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
         let is_protected = follows_subquery && may_fail_without_index(term, &table);
@@ -126,7 +136,8 @@ fn push_through_projection(
     let is_costly = |part: &Expr| {
         let Expr::SubPlan(plan) = part else { return false };
         let is_test = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
-        !is_test || !plan.parameters.is_empty() || plan.may_fail || uses_any(part)
+        let is_hashed = matches!(plan.kind, SubPlanKind::Quantified { hashable: true, .. });
+        !is_test || !plan.parameters.is_empty() || plan.may_fail || uses_any(part) && !is_hashed
     };
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);
@@ -139,6 +150,21 @@ fn push_through_projection(
     booleans::normalize_terms(&mut through);
     super::conditions::simplify(&mut through);
     Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
+}
+
+/// Whether the condition reads an outer value, and no index or hash table can search by it. It stays
+/// above a grouping, which can then be computed once for all runs.
+fn tests_each_group(term: &Expr) -> bool {
+    let is_unsearchable = |term: &Expr| {
+        !uses_any(term)
+            || matches!(term, Expr::Not(_) | Expr::Distinct { .. })
+            || matches!(term, Expr::InList { operand, negated, .. } if *negated || !uses_any(operand))
+            || matches!(comparison(term), Some((_, Comparison::NotEqual, _)))
+    };
+    let sides = if let Expr::Or(sides) = term { sides } else { std::slice::from_ref(term) };
+    uses_any(term)
+        && sides.iter().any(is_unsearchable)
+        && walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }))
 }
 
 fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<Expr>) -> Logical {

@@ -8,12 +8,13 @@ use functions::collations::KeyFormat;
 use functions::{FunctionBody, FunctionDef};
 use types::Datum;
 
+use super::sample_rows::Samples;
 use super::{patterns, stable_values};
 use crate::catalog_view::{CatalogView, ColumnStatistics};
 use crate::expression::{Call, Expr, RowOperator};
 use crate::logical::{ColumnFacts, ColumnId};
 use crate::sort_keys;
-use crate::walk::same_datum;
+use crate::walk::{self, same_datum};
 
 pub const EQUAL: f64 = 0.005;
 pub const RANGE: f64 = 0.333_333;
@@ -118,7 +119,7 @@ pub fn comparison(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
 }
 
 /// As [`comparison`], and also matches `NOT (a < b)` as `a >= b`.
-fn comparison_or_negation(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
+pub(super) fn comparison_or_negation(expr: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
     let Expr::Not(operand) = expr else { return comparison(expr) };
     comparison(operand).map(|(left, kind, right)| (left, kind.negated(), right))
 }
@@ -139,11 +140,16 @@ pub struct Estimator<'a> {
     pub catalog: &'a dyn CatalogView,
     /// The values of the statement's parameters, if they are known.
     pub parameters: &'a [Datum],
+    pub samples: &'a Samples,
     pub rows: f64,
 }
 
 impl Estimator<'_> {
-    fn column<T>(&self, id: ColumnId, read: impl FnOnce(&ColumnStatistics) -> T) -> Option<T> {
+    pub(super) fn column<T>(
+        &self,
+        id: ColumnId,
+        read: impl FnOnce(&ColumnStatistics) -> T,
+    ) -> Option<T> {
         let facts = self.facts.get(id)?;
         if facts.table == 0 {
             return None;
@@ -498,7 +504,7 @@ impl Estimator<'_> {
             },
             _ => 0.5,
         };
-        selectivity.clamp(0.0, 1.0)
+        self.checked_by_sample(condition, selectivity.clamp(0.0, 1.0))
     }
 
     /// The selectivity of `operand op ANY (array)`, or of `ALL`.
@@ -573,12 +579,17 @@ impl Estimator<'_> {
         let mut product = 1.0;
         // For each column, the selectivities of its lower bound and of its upper bound.
         let mut bounds: Vec<(ColumnId, Option<f64>, Option<f64>)> = Vec::new();
+        // The columns that another column bounds. The two ends of such a range are rarely independent.
+        let mut joined = Vec::new();
         for term in terms {
             let this = self.of(term);
             let Some((id, lower)) = bound_of(self, term) else {
                 product *= this;
                 continue;
             };
+            if !walk::all_columns(term, &|other| other == id) {
+                joined.push(id);
+            }
             let place = match bounds.iter().position(|known| known.0 == id) {
                 Some(place) => place,
                 None => {
@@ -592,7 +603,8 @@ impl Estimator<'_> {
         for (id, low, high) in bounds {
             product *= match (low, high) {
                 (Some(low), Some(high))
-                    if (low - RANGE).abs() < 1e-9 || (high - RANGE).abs() < 1e-9 =>
+                    if joined.contains(&id)
+                        || [low, high].iter().any(|end| (end - RANGE).abs() < 1e-9) =>
                 {
                     BETWEEN
                 }

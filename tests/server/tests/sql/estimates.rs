@@ -370,3 +370,37 @@ async fn transition_table_is_estimated_by_its_size_and_a_unique_key_is_preferred
     let probe = "select exists (select from seen where post = p and person = 1) from (values (7), (7)) v (p)";
     assert!(rows_read(&client, probe).await <= 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_on_computed_values_are_estimated_from_the_statistics_of_their_columns() {
+    let server = start();
+    let client = connect(&server).await;
+    run(&client, TASKS).await;
+    for condition in [
+        "id + owner < 0",
+        "id * 2 > 1000",
+        "upper(state) = 'DONE'",
+        "coalesce(owner, 7) <> 0",
+        "nullif(owner, 0) is null",
+        "state in (name, 'done')",
+        "at + interval '1 hour' < '2020-01-01 01:10'",
+        "owner < id",
+    ] {
+        let query = format!("select * from task where {condition}");
+        let actual = number(&client, &format!("select count(*) from ({query}) q")).await;
+        let estimated = estimate(&client, &query).await;
+        assert!(estimated.abs_diff(actual) <= 500, "{condition}: {estimated}, not {actual}");
+    }
+    let huge = "select from task where (id + 1e60000) * (owner + 1e60000) > 0";
+    assert_eq!(estimate(&client, huge).await, 1_667);
+    // The sample is too small for a rare equality, and an error in it is not reported.
+    let joined = estimate(&client, "select from task a join task b on a.id + 0 = b.id").await;
+    assert_eq!(joined, 5_000);
+    assert_eq!(estimate(&client, "select from task where 1 / owner > 0").await, 1_667);
+    // Nor does it show the rows that a policy hides.
+    let hide = "create role reader; grant select on task to reader; alter table task enable row level security;
+        create policy p on task using (id < 2500); set role reader";
+    run(&client, hide).await;
+    let done = estimate(&client, "select from task where upper(state) = 'DONE'").await;
+    assert_eq!(done, estimate(&client, "select from task where upper(state) = 'GONE'").await);
+}

@@ -122,6 +122,36 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s where s.v > 5 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "0", Some(2)),
     ("select count(*) from s where s.v > 0 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "3", None),
     ("select count(*) from a where v in (null, null) or v not in (null, null)", "0", Some(2)),
+    // A hash join reuses the matches of an earlier row.
+    ("select count(*), sum(b.v) from a join b on a.k % 2 = b.k % 2 and b.v between a.k * 10 and a.k * 10 + 5", "2520|56520", None),
+    ("select count(*), count(a.id), count(b.id) from a full join b on a.k % 3 = b.k % 2 and b.v < a.k * 9 and a.f", "2547|2340|2307", None),
+    ("select count(*) from a where not exists (select from b where b.k % 2 = a.k % 2 and b.v > 95 + a.k)", "60", None),
+    ("select count(*) from a join b on a.k % 2 = b.k % 2 and 10 / (b.id - 299 + a.k) > 1", "540", None),
+    // A condition on values that a LATERAL subquery only passes on.
+    ("select count(*) from a join lateral (select abs(a.id) x, n from (select k, count(*) n from b group by k) g where g.n > a.k) l on l.x = a.v", "4", Some(1_000)),
+    ("select count(*), count(l.n) from a left join lateral (select a.k + 1 x, n from (select k, count(*) n from b group by k) g where g.n > a.v) l on l.x = 2", "435|180", None),
+    // A grouped view is searched by a converted value.
+    ("select count(*) from a left join lateral (select coalesce(g.id, a.k) x, a.v > g.m y from (select id, sum(k)::int n, max(v) m from b group by id) g where g.n = a.k) l on l.x = a.id where l.y", "27", None),
+    // The join order for the first rows is also good for all rows.
+    ("select count(*) from (select from a, b, a c where a.id + 0 = c.id * 150 and a.v is distinct from b.v limit 5) x", "5", Some(2_000)),
+    ("select count(*), count(nullif(v, null)) from a", "300|297", None),
+    // An outer join that keeps only its rows without a match is an anti-join.
+    ("select count(*), count(b.v), max(b.t) from a left join b on a.k = b.k where b.k is null", "60|0|", Some(700)),
+    ("select a.id, b, coalesce(b.v, -1) from b right join a on a.k = b.k and b.v > 0 where b.k is null and a.id < 10 order by b.id, 1", "4||-1 ; 9||-1", Some(700)),
+    ("select count(*) from a left join b on a.k = b.k where b.v is null", "240", None),
+    ("select count(*) from (select row(v, v) r from a) x left join (select row(v, v) r from b) y on x.r = y.r where y.r is null", "12", None),
+    ("select count(*) from a join b on a.id = b.id and a.f where a.f is null or not a.f", "0", None),
+    ("select count(*) from a join b on a.k = b.k and a.v > 3 where a.v is null", "0", Some(2)),
+    ("select count(*) from a left join b on b.v <> b.id where b.v is null", "0", Some(700)),
+    // Three columns are equal, and one has far more values than the others.
+    ("select count(*) from a join b on a.k = b.id join b c on c.k = b.id join s on s.id = a.id", "225", Some(2_000)),
+    // A grouping is computed once if no search can use the outer value.
+    ("select count(*) from a where exists (select from (select k, count(*) from b group by k) g where a.v in (g.k, a.id))", "13", Some(4_000)),
+    ("select sum((select sum(q) from (select k, sum(1 / k) q from b group by k) g where g.k <> s.id - s.id)) from s", "300", None),
+    // Outer values switch a subquery off.
+    ("select count(*) from a where a.k <> all (select b.v - a.k from b where a.id < 3)", "298", Some(2_000)),
+    ("select count(*) from a where (a.v in (select b.v + a.k from b where a.f)) is null", "4", None),
+    ("select count(*) from a where a.id in (select v + a.k from b union select id from s)", "99", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -209,6 +239,10 @@ async fn moved_conditions_and_constants_add_no_error_and_skip_no_effect() {
         ("select sum(r) from (select 1 z from generate_series(1, 3) limit 3) l, lateral logged(z) r", "3"),
         ("select count(*) from log", "3"),
         ("select count(*) from (select a, 0 z from empty limit 1000) l join lateral (select x / z q from k limit 5) r on r.q = l.a", "0"),
+        ("select count(*) from a where v * v > all (select 1 from k where x < 0)", "2"),
+        ("select count(*) from a join k on id = x where v < x + (select max(i) from many) and v * 2 > x", "1"),
+        ("select sum((select count(*) from (select i from many where i < 9 group by i having i <> x and 6 / (i - x) > 1) g)) from k", "6"),
+        ("select count(*) from (select row(null, null, null, null)::pg_am c offset 0) r where c is null and c::text <> ''", "1"),
         ("select count(*) from a join b using (id) where (ok and s::int > 0) is true", "1"),
         ("select count(*) from a join b using (id) where ok and b.id in (select x from k where v * 2 > 0 limit 9)", "1"),
         ("select sum((select count(*) from (values (1), (2000000000)) v (i) where i < k.x and i * 2 > 0)) from k", "1"),
@@ -231,6 +265,37 @@ async fn cached_table_is_searched_by_index_for_a_few_percent_of_its_rows() {
         let plan = rows(&client, &format!("explain select * from t where {condition}")).await;
         assert!(plan[0].starts_with(scan), "{plan:?}");
     }
-    let plan = rows(&client, "explain select (select max(c) from t where k < o.id) from t o").await;
-    assert!(plan.concat().contains("Index Scan"), "{plan:?}");
+    // Each run of a subquery reads its range by index if it is narrow, and otherwise the table.
+    let fetched = |bound: &str| {
+        format!(
+            "select sum((select max(length(c)) from t where k < o.id {bound})) from t o where o.id <= 20"
+        )
+    };
+    for (bound, range) in [("", 10_000..11_000), ("* 100 + 8000", 210_000..240_000)] {
+        assert_eq!(rows(&client, &fetched(bound)).await, ["120"]);
+        let plan = rows(&client, &format!("explain analyze {}", fetched(bound))).await.join("\n");
+        assert!(plan.contains("Bitmap Index Scan"), "{plan}");
+        let read = plan.split_once("Total Rows Read: ").and_then(|(_, rest)| rest.lines().next());
+        assert!(
+            read.and_then(|read| read.parse().ok()).is_some_and(|read| range.contains(&read)),
+            "{plan}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn index_join_runs_below_a_hash_table_that_fills_the_memory() {
+    let server = Server::start(Options::default().with(&["--query-memory", "4MiB"]));
+    let client = connect(&server).await;
+    let setup = "create table t as select g id, g % 200 k, repeat('x', 200) pad from generate_series(1, 20000) g;
+        create index on t (k); create table keys as select g % 10 k from generate_series(1, 1500) g; analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    let query = "select count(*), max(length(s.pad)) from t
+        join (select t.id, pad from keys join t using (k) where keys.k * 0 = 0 and t.id % 7 + keys.k * 0 = 0 offset 0) s on s.id = t.id";
+    let plan = rows(&client, &format!("explain {query}")).await.join("\n");
+    assert!(
+        plan.split_once("->  Hash  ").is_some_and(|(_, built)| built.contains("Nested Loop")),
+        "{plan}"
+    );
+    check_cases(&client, &[(query, "21300|200")]).await;
 }

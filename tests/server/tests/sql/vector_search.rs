@@ -96,7 +96,9 @@ async fn nearest_neighbour_scan_is_an_ordered_input() {
     // A filter that few rows pass makes the search read the table, and NULL sorts last.
     assert_searches(
         &client,
-        &format!("select id from chunk where abs(document - 5) < 1 order by e <-> {query} limit 9"),
+        &format!(
+            "select id from chunk where power(document - 5, 2) < 1 order by e <-> {query} limit 9"
+        ),
     )
     .await;
     // In relaxed order, a join that reads the scan to its end loses no row.

@@ -161,6 +161,10 @@ impl Table {
         self.chains.len() == self.entries.len()
     }
 
+    pub(super) fn rows_per_key(&self) -> usize {
+        self.entries.len() / self.chains.len().max(1)
+    }
+
     pub(crate) fn rows(&self) -> impl Iterator<Item = &[Datum]> {
         (0..self.entries.len()).map(|position| self.row(position))
     }

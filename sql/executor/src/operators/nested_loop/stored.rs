@@ -17,12 +17,15 @@ use crate::operators::memo::Memo;
 
 /// A [`PairFilter`] is made after the condition has been evaluated for this many pairs.
 const FILTERED_FROM_PAIRS: Threshold = Threshold::new(64, 1..=4);
+/// Matches are remembered once a search has passed this many right rows.
+const MEMOIZED_FROM_POSITION: Threshold = Threshold::new(8, 1..=2);
 
 #[derive(Default)]
 pub(super) struct StoredSearch {
     /// The next right row to test, or the next one of `replayed`.
     position: usize,
     is_complete: bool,
+    has_searched_far: bool,
     /// The number of pairs for which the condition was evaluated. `None` once the filter was made.
     pairs: Option<usize>,
     filter: Option<PairFilter>,
@@ -66,6 +69,7 @@ impl StoredSearch {
 
     /// Begins the search for a left row.
     pub fn start(&mut self, join: &NestedLoop, left: &Row, context: &Context) -> SqlResult<()> {
+        self.has_searched_far |= self.position >= MEMOIZED_FROM_POSITION.get();
         (self.position, self.replayed) = (0, None);
         self.recorded.clear();
         let version = context.env().settings_version();
@@ -81,7 +85,7 @@ impl StoredSearch {
             Some(filter) => !filter.start(left, context)?,
             None => false,
         };
-        if join.is_memoized && !self.is_rejected && self.pairs.is_none() {
+        if join.is_memoized && self.has_searched_far && !self.is_rejected && self.pairs.is_none() {
             let memo = self.memo.get_or_insert_with(|| Memo::new(&join.right, context));
             let tested: Row = self.tested_columns.iter().map(|at| left[*at].clone()).collect();
             self.replayed = memo.find(&[], &tested, context);

@@ -131,7 +131,7 @@ impl Reduction {
             nodes.insert(0, std::ptr::from_ref(plan) as usize);
             let (stage, below) = match &plan.operator {
                 Operator::Scan(scan) if scan.limit.is_none() && scan.nearest.is_none() => break,
-                Operator::Filter { input, condition, one_time: false } => {
+                Operator::Filter { input, condition, one_time: false, .. } => {
                     (Stage::Filter(Portable::of(condition, context)?), input)
                 }
                 Operator::Project { input, expressions } => {

@@ -23,6 +23,8 @@ pub struct Classes {
     values: Vec<Expr>,
     /// The position of the join input that produces each column of `sets`.
     inputs: HashMap<ColumnId, usize>,
+    /// The estimated number of distinct values of those columns.
+    distinct: HashMap<ColumnId, u64>,
 }
 
 impl Classes {
@@ -79,7 +81,10 @@ impl Classes {
         }
         let input_of = |id: &ColumnId| Some((*id, leaves.iter().position(|leaf| leaf.makes(*id))?));
         let inputs = sets.iter().flatten().filter_map(input_of).collect();
-        let mut classes = Classes { sets, inputs, ..Classes::default() };
+        let with_distinct = |id: &ColumnId| (*id, planner.estimator(f64::MAX).distinct(*id) as u64);
+        let distinct =
+            sets.iter().filter(|set| set.len() > 2).flatten().map(with_distinct).collect();
+        let mut classes = Classes { sets, inputs, distinct, ..Classes::default() };
         for place in 0..terms.len() {
             let implied = classes.add_value(planner, leaves, &terms[place]);
             terms.extend(implied.into_iter().flatten());
@@ -153,10 +158,14 @@ impl Classes {
         };
         let inputs: Vec<_> = members.iter().map(inputs).collect();
         // The equalities of a composite key stay together, so that the estimates recognize the key.
+        // Otherwise the equality between the columns with the fewest values gives the best estimate.
         let mut order: Vec<usize> = (0..on.len()).collect();
         order.sort_by_cached_key(|at| {
-            Reverse(
-                inputs.iter().filter(|pair| pair.is_some() && **pair == inputs[*at]).count().max(1),
+            let key_columns = inputs.iter().filter(|pair| pair.is_some() && **pair == inputs[*at]);
+            let distinct = |id| self.distinct.get(&id).copied().unwrap_or(u64::MAX);
+            (
+                Reverse(key_columns.count().max(1)),
+                members[*at].map(|(a, b)| distinct(a).max(distinct(b))),
             )
         });
         let mut is_needed = vec![true; on.len()];

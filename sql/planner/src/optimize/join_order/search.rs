@@ -12,6 +12,8 @@ const MAXIMUM_SEARCH: usize = 12;
 pub const MAXIMUM_BUSHY: usize = 7;
 /// A bushy order must be cheaper than the best left-deep one by this factor.
 const BUSHY_GAIN: f64 = 2.0;
+/// The assumed chance that joins have fewer rows than a LIMIT wants, so that they run to their end.
+const CHANCE_OF_TOO_FEW_ROWS: f64 = 0.01;
 /// The cost of reading or returning one row in a join.
 const ROW_COST: f64 = 0.01;
 
@@ -73,20 +75,43 @@ impl Search {
         bushy.filter(|bushy| work(bushy) * BUSHY_GAIN < work(&found)).or(Some(found))
     }
 
-    pub fn left_deep(&self, starts: &[Start]) -> Option<Found> {
+    /// The best order for the first rows, and its expected cost. `firsts` are the starts for those
+    /// rows, and `wholes` the starts for all rows.
+    pub fn first_rows(
+        &mut self,
+        firsts: &[Start],
+        wholes: &[Start],
+        keeps_order: bool,
+    ) -> Option<(Vec<Step>, f64)> {
+        // All orders cost about the same for very few rows, so also try the best one for all rows.
+        let allowed: Vec<Start> = firsts.iter().zip(wholes).map(|(a, b)| a.and(*b)).collect();
+        let safest = (firsts.len() > 2).then(|| self.left_deep(&allowed)).flatten();
+        self.keeps_order = keeps_order;
+        let orders = self.left_deep(firsts).into_iter().chain(safest);
+        let orders: Vec<_> =
+            orders.filter_map(|one| Some((self.cost_of(&one.order, firsts)?, one.order))).collect();
+        self.keeps_order = false;
+        let with_risk = |(cost, order): (f64, Vec<Step>)| {
+            let risk = self.cost_of(&order, wholes).unwrap_or(0.0) * CHANCE_OF_TOO_FEW_ROWS;
+            (order, cost + risk)
+        };
+        orders.into_iter().map(with_risk).min_by(|a, b| a.1.total_cmp(&b.1))
+    }
+
+    fn left_deep(&self, starts: &[Start]) -> Option<Found> {
         match starts.len() <= MAXIMUM_SEARCH {
             true => self.exhaustive(starts, false),
             false => self.greedy(starts),
         }
     }
 
-    /// The cost of a left-deep order if all its rows are read.
-    pub fn whole_cost(&self, order: &[Step]) -> Option<f64> {
+    /// The cost of a left-deep order.
+    fn cost_of(&self, order: &[Step], starts: &[Start]) -> Option<f64> {
         let (mut set, mut rows, mut cost) = (0u64, 0.0, 0.0);
         for step in order {
             let Step::Input(place) = *step else { return None };
             (rows, cost) = match set {
-                0 => (self.leaves[place].rows, self.leaves[place].cost),
+                0 => starts[place]?,
                 _ => self.extend(set, rows, cost, place)?,
             };
             set |= 1 << place;
@@ -105,7 +130,9 @@ impl Search {
     fn kept(&self, (left, right): (u64, u64), applies: impl Fn(&Term) -> bool) -> Kept {
         let is_within = |set: u64, side: u64| set != 0 && set & !side == 0;
         let (mut keys, mut others, mut has_key) = (1.0, 1.0, false);
-        let mut of_class = vec![1.0f64; self.classes];
+        // Each side has only the values that are common to its members of a class. So the equality
+        // between the members with the fewest values decides, which is the least selective one.
+        let mut of_class = vec![None::<f64>; self.classes];
         for term in
             self.terms.iter().filter(|term| term.set & !(left | right) == 0 && applies(term))
         {
@@ -115,12 +142,14 @@ impl Search {
             });
             has_key |= is_key;
             match term.class {
-                Some(class) => of_class[class] = of_class[class].min(term.selectivity),
+                Some(class) => {
+                    of_class[class] = Some(term.selectivity.max(of_class[class].unwrap_or(0.0)))
+                }
                 None if is_key => keys *= term.selectivity,
                 None => others *= term.selectivity,
             }
         }
-        keys *= of_class.iter().product::<f64>();
+        keys *= of_class.iter().flatten().product::<f64>();
         Kept { by_all: keys * others, by_keys: has_key.then_some(keys) }
     }
 
