@@ -141,10 +141,7 @@ pub(super) async fn bind_execute(
             })
             .collect::<SqlResult<Vec<_>>>()
     })?;
-    // The statement sees what the functions in its arguments have written.
-    if transaction.has_run_nested_statement() {
-        transaction.finish_statement();
-    }
+    transaction.end_arguments();
     Ok((prepared, parameters))
 }
 

@@ -160,16 +160,16 @@ impl Inner {
         Version { step: self.step, depth: self.frames.depth(), write }
     }
 
-    /// Whether `key` was written since the running statement began, by that statement or by one
+    /// Whether `key` was written in step `start` or later, by the running statement or by one
     /// nested in it. A write counts only if `is_wanted` accepts the nesting depth of the statement
     /// that made it. A statement's depth is the number of statements that it runs inside.
-    fn written_since_start(
+    fn written_since(
         &mut self,
         storage: &dyn ReadStorage,
         key: &[u8],
+        start: Step,
         is_wanted: impl Fn(u32) -> bool,
     ) -> bool {
-        let start = self.frames.start();
         let written = match self.writes.was_written(key, start, &is_wanted) {
             Ok(false) => self.fresh.was_written(storage, key, start, &is_wanted),
             decided => decided,
@@ -376,8 +376,8 @@ impl Transaction {
     pub fn written_by_statement(&self, key: &[u8]) -> bool {
         let mut inner = self.inner.lock();
         inner.frames.note_row_change();
-        let own = inner.frames.depth();
-        inner.written_since_start(&*self.storage, key, |depth| depth == own)
+        let (own, start) = (inner.frames.depth(), inner.frames.start());
+        inner.written_since(&*self.storage, key, start, |depth| depth == own)
     }
 
     /// Refuses a row that is too large for cluster version 1.

@@ -22,6 +22,8 @@ use super::write_set::Step;
 struct Frame {
     /// The step (like PostgreSQL's command id) at which the statement began.
     start: Step,
+    /// The step after the arguments of the last EXECUTE.
+    after_arguments: Step,
     /// The tables that the statement writes to.
     targets: Vec<Oid>,
     /// The statement updates or deletes rows.
@@ -106,13 +108,23 @@ impl Transaction {
         let own = inner.frames.depth();
         // Fast path: starting a nested statement increments `step`, so if `step` is unchanged since
         // this statement began, there was no nested statement.
-        inner.step > inner.frames.start()
-            && inner.written_since_start(&*self.storage, key, |depth| depth > own)
+        let start = inner.frames.start();
+        inner.step > start && inner.written_since(&*self.storage, key, start, |depth| depth > own)
     }
 
-    pub fn has_run_nested_statement(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.step > inner.frames.start()
+    /// Records that the arguments of an EXECUTE have been evaluated.
+    pub fn end_arguments(&self) {
+        let mut inner = self.inner.lock();
+        inner.frames.running.after_arguments = inner.step;
+    }
+
+    /// As [`Transaction::written_by_nested_statement`], without the functions in the arguments of an
+    /// EXECUTE.
+    pub fn written_during_execution(&self, key: &[u8]) -> bool {
+        let mut inner = self.inner.lock();
+        let (own, running) = (inner.frames.depth(), &inner.frames.running);
+        let since = running.start.max(running.after_arguments);
+        inner.step > since && inner.written_since(&*self.storage, key, since, |depth| depth > own)
     }
 
     pub fn note_target(&self, table: Oid) {

@@ -65,8 +65,12 @@ merge into stock using (values (3)) v(k) on id = k when matched then delete;
 drop trigger meddle on stock;
 create function touch(k int) returns int language sql as 'update stock set n = n where id = k returning n';
 update stock set n = touch(id) where id = 2;
-prepare raise_stock (int) as update stock set n = n + 5000 where id = $1;
-execute raise_stock (touch(2) * 0 + 2);
+-- The arguments of EXECUTE are not part of its statement.
+create function keep(k int) returns int language plpgsql as 'begin perform touch(k); return k; end';
+prepare raise_stock (int) as update stock set n = n + 5000 where id = $1 returning id;
+execute raise_stock (keep(2));
+create function add_stock(k int) returns int language sql as 'insert into stock values (k, k) returning id';
+execute raise_stock (add_stock(77));
 deallocate raise_stock;
 -- The action of a foreign key may change a row that a trigger has written.
 insert into part values (2);
