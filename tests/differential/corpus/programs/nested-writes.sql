@@ -70,7 +70,9 @@ create function keep(k int) returns int language plpgsql as 'begin perform touch
 prepare raise_stock (int) as update stock set n = n + 5000 where id = $1 returning id;
 execute raise_stock (keep(2));
 create function add_stock(k int) returns int language sql as 'insert into stock values (k, k) returning id';
-execute raise_stock (add_stock(77));
+prepare count_stock (int) as select count(*) from stock where id = $1;
+execute count_stock (add_stock(77));
+deallocate count_stock;
 deallocate raise_stock;
 -- The action of a foreign key may change a row that a trigger has written.
 insert into part values (2);
