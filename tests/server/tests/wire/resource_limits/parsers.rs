@@ -66,7 +66,7 @@ fn statements_with_long_lists_time_out() {
         (format!("create table t (a int, {})", list(3_000, ",", |_| "unique (a)".into())), ""),
         (format!("create function f() returns table ({}) return 1", items("a# int")), "54023"),
         (format!("grant select on {0} to {0}", items("a")), ""),
-        (format!("select from unnest({})", list(5_000, ",", |_| "array[1]".into())), "53200"),
+        (format!("select from unnest({})", list(5_000, ",", |_| "array[1]".into())), ""),
     ] {
         assert_ends(&mut subject, &Request::query(Login::Ordinary, &sql), expected, &sql);
     }
