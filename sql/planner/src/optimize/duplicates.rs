@@ -7,7 +7,7 @@
 
 use types::Datum;
 
-use super::join_methods::has_keys;
+use super::join_conditions::has_keys;
 use super::join_order::{joined_rows, size};
 use super::outer_joins::to_anti_join;
 use super::physical::Planner;

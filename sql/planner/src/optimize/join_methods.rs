@@ -9,6 +9,7 @@ use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
 use super::failures::{may_fail_without_overflow, ordered_conjunction};
 use super::index_joins::{Search, index_join, lookup};
+use super::join_conditions::{has_keys, split_conditions, swap_sides};
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
 use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, search_cost, size};
 use super::kept_joins::{self, Conditions};
@@ -23,7 +24,7 @@ use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{
     Estimate, HashJoin, HashJoinMode, JoinKind, MergeJoin, NestedLoop, Operator, Plan,
 };
-use crate::{families, walk};
+use crate::walk;
 
 /// An outer join, a semi- or anti-join, or a join with further conditions hashes its left side only
 /// if the right side has at least this many rows. A smaller join keeps its left order.
@@ -743,70 +744,4 @@ pub(super) fn side_need(both: &Need, side: &Logical) -> Need {
     let columns: Vec<ColumnId> =
         both.columns.iter().copied().filter(|id| side.makes(*id)).collect();
     Need::of(&columns)
-}
-
-pub(super) fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
-    on.iter().any(|term| equal_sides(term, left, right).is_some())
-}
-
-/// Divides the conditions of a hash or merge join into its keys and the others. A key with a
-/// subquery is computed for every row of its side. So it is used only if the other keys would leave
-/// more pairs than that to test.
-fn split_conditions(
-    planner: &Planner<'_>,
-    on: &[Expr],
-    left: &Logical,
-    right: &Logical,
-) -> Conditions {
-    let found: Vec<Option<(Expr, Expr)>> =
-        on.iter().map(|term| equal_sides(term, left, right)).collect();
-    let leaves_many_pairs = |(of_left, of_right): &(Expr, Expr)| {
-        let plain =
-            on.iter().zip(&found).filter(|(term, key)| key.is_some() && !walk::has_subplan(term));
-        let plain: Vec<Expr> = plain.map(|(term, _)| term.clone()).collect();
-        let sides = (size(planner, left).0, size(planner, right).0);
-        let rows_of = |key: &Expr, rows: f64| if walk::has_subplan(key) { rows } else { 0.0 };
-        plain.is_empty()
-            || join_order::joined_rows(planner, JoinKind::Inner, (right, &plain), sides)
-                > 2.0 * (rows_of(of_left, sides.0) + rows_of(of_right, sides.1))
-    };
-    let mut conditions = Conditions::default();
-    for (term, key) in on.iter().zip(&found) {
-        match key.as_ref().filter(|key| !walk::has_subplan(term) || leaves_many_pairs(key)) {
-            Some(key) => conditions.keys.push(key.clone()),
-            None => conditions.residual.push(term.clone()),
-        }
-    }
-    conditions
-}
-
-fn swap_sides(sides: &mut (Physical, Physical), keys: &mut [(Expr, Expr)]) {
-    std::mem::swap(&mut sides.0, &mut sides.1);
-    keys.iter_mut().for_each(|key| std::mem::swap(&mut key.0, &mut key.1));
-}
-
-/// If the term is an equality between an expression over `left` and one over `right`, returns these
-/// two expressions, converted to one type.
-pub(super) fn equal_sides(term: &Expr, left: &Logical, right: &Logical) -> Option<(Expr, Expr)> {
-    let (a, kind, b) = comparison(term)?;
-    let (a, b) = &families::as_one_type(a, b)?;
-    if kind != Comparison::Equal || walk::is_volatile(term) {
-        return None;
-    }
-    let within = |expr: &Expr, side: &Logical| {
-        let mut any = false;
-        let mut all = true;
-        walk::columns(expr, &mut |id| {
-            any = true;
-            all = all && side.makes(id);
-        });
-        any && all
-    };
-    if within(a, left) && within(b, right) {
-        Some((a.clone(), b.clone()))
-    } else if within(b, left) && within(a, right) {
-        Some((b.clone(), a.clone()))
-    } else {
-        None
-    }
 }

@@ -5,8 +5,8 @@
 use types::{Datum, SqlType, oid};
 
 use super::failures::{may_fail_without_overflow, never_fails};
+use super::join_conditions::{equal_sides, has_keys};
 use super::join_keys::key_of;
-use super::join_methods::{equal_sides, has_keys};
 use super::join_order::free_columns;
 use super::postpone::{self, Items};
 use super::push::{substituted, take_gates};

@@ -27,6 +27,7 @@ mod index_search;
 pub mod index_shape;
 mod inline_ctes;
 mod invariants;
+mod join_conditions;
 mod join_keys;
 mod join_methods;
 pub mod join_order;

@@ -1,5 +1,6 @@
 //! Turns an outer join into an inner join if a condition above it rejects the rows in which one
-//! side is NULL-extended, and into an anti-join if it keeps only those. Also moves semi-joins below the outer joins that remain.
+//! side is NULL-extended, and into an anti-join if it keeps only those. Also moves semi-joins
+//! below the outer joins that remain.
 
 use functions::FunctionKind;
 

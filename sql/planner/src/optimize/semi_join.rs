@@ -5,8 +5,9 @@ use types::SqlResult;
 
 use super::access::{Access, access_paths};
 use super::index_joins::{index_join, lookup};
+use super::join_conditions::equal_sides;
 use super::join_keys::cost_by_keys;
-use super::join_methods::{equal_sides, plan_pair, side_need};
+use super::join_methods::{plan_pair, side_need};
 use super::join_order::{free_columns, joined_rows, lookup_cost, search_cost, size};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::first_rows_cost;
