@@ -144,10 +144,7 @@ pub async fn run_utility_with(
         Statement::SetConstraints(set) => set_constraints(session, set).await,
         Statement::Discard(target) => discard(session, *target).await,
         Statement::Prepare(prepare) => prepare_statement(session, prepare, text).await,
-        Statement::Execute(execute) => {
-            let (prepared, parameters) = bind_execute(session, execute).await?;
-            Ok(UtilityResult::Planned { prepared, parameters })
-        }
+        Statement::Execute(execute) => prepare::execute_prepared(session, execute).await,
         Statement::Deallocate(name) => deallocate(&mut session.prepared, name.as_deref()),
         Statement::Explain(explain) => {
             Box::pin(run_explain(session, explain, text, arguments)).await
@@ -240,7 +237,11 @@ async fn run_explain(
     let environment = statement_environment(session).await?;
     // EXPLAIN EXECUTE explains the prepared statement's plan with these arguments.
     let (inner, parameters) = match &explain.statement {
-        Statement::Execute(execute) => bind_execute(session, execute).await?,
+        Statement::Execute(execute) => {
+            let bound = bind_execute(session, execute).await?;
+            environment.transaction.begin_after_nested_statements();
+            bound
+        }
         Statement::CreateTableAs(_) if options.analyze => {
             return Err(unsupported("EXPLAIN ANALYZE of this statement"));
         }

@@ -129,8 +129,7 @@ pub(super) async fn bind_execute(
     }
     let environment = statement_environment(session).await?;
     let types = prepared.parameters.clone();
-    let (arguments, transaction) =
-        (execute.arguments.clone(), Arc::clone(&environment.transaction));
+    let arguments = execute.arguments.clone();
     let parameters = guarded(move || {
         arguments
             .iter()
@@ -141,8 +140,25 @@ pub(super) async fn bind_execute(
             })
             .collect::<SqlResult<Vec<_>>>()
     })?;
-    transaction.end_arguments();
     Ok((prepared, parameters))
+}
+
+/// As in PostgreSQL, a statement that writes sees the rows that its arguments have written. A query does not.
+pub(super) async fn execute_prepared(
+    session: &mut Session,
+    execute: &ast::Execute,
+) -> SqlResult<UtilityResult> {
+    let (prepared, parameters) = bind_execute(session, execute).await?;
+    if !parameters.is_empty() && !prepared.statement.as_deref().is_none_or(is_plain_query) {
+        statement_environment(session).await?.transaction.begin_after_nested_statements();
+    }
+    Ok(UtilityResult::Planned { prepared, parameters })
+}
+
+fn is_plain_query(statement: &ast::Statement) -> bool {
+    let ast::Statement::Query(query) = statement else { return false };
+    let mut tables = query.with.iter().flat_map(|with| &with.tables);
+    tables.all(|table| matches!(*table.statement, ast::Statement::Query(_)))
 }
 
 pub(super) fn deallocate(

@@ -22,8 +22,6 @@ use super::write_set::Step;
 struct Frame {
     /// The step (like PostgreSQL's command id) at which the statement began.
     start: Step,
-    /// The step after the arguments of the last EXECUTE.
-    after_arguments: Step,
     /// The tables that the statement writes to.
     targets: Vec<Oid>,
     /// The statement updates or deletes rows.
@@ -112,19 +110,11 @@ impl Transaction {
         inner.step > start && inner.written_since(&*self.storage, key, start, |depth| depth > own)
     }
 
-    /// Records that the arguments of an EXECUTE have been evaluated.
-    pub fn end_arguments(&self) {
+    /// Lets the running statement see what its nested statements have written so far. It must not have
+    /// written a row itself.
+    pub fn begin_after_nested_statements(&self) {
         let mut inner = self.inner.lock();
-        inner.frames.running.after_arguments = inner.step;
-    }
-
-    /// As [`Transaction::written_by_nested_statement`], without the functions in the arguments of an
-    /// EXECUTE.
-    pub fn written_during_execution(&self, key: &[u8]) -> bool {
-        let mut inner = self.inner.lock();
-        let (own, running) = (inner.frames.depth(), &inner.frames.running);
-        let since = running.start.max(running.after_arguments);
-        inner.step > since && inner.written_since(&*self.storage, key, since, |depth| depth > own)
+        inner.frames.running.start = inner.step;
     }
 
     pub fn note_target(&self, table: Oid) {

@@ -160,11 +160,6 @@ pub trait Environment: EvalContext {
     /// Whether a trigger or function that this statement called has written `key`.
     fn written_by_nested_statement(&self, key: &[u8]) -> bool;
 
-    /// The same, without the functions in the arguments of an EXECUTE.
-    fn written_during_execution(&self, key: &[u8]) -> bool {
-        self.written_by_nested_statement(key)
-    }
-
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
     /// transaction, and with 54000 if the transaction exceeds its size limits.
     fn write(&self, write: Write) -> SqlResult<()>;

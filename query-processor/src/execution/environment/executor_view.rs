@@ -108,10 +108,6 @@ impl Environment for StatementEnvironment {
         self.transaction.written_by_nested_statement(key)
     }
 
-    fn written_during_execution(&self, key: &[u8]) -> bool {
-        self.transaction.written_during_execution(key)
-    }
-
     fn written_by_statement(&self, key: &[u8]) -> bool {
         self.transaction.written_by_statement(key)
     }

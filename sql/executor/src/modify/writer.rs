@@ -206,7 +206,7 @@ impl<'a> TableWriter<'a> {
 
     /// Fails if a trigger or function that this statement called has written the row.
     pub fn check_not_rewritten(&self, key: &[u8], verb: &str) -> SqlResult<()> {
-        match self.env.written_during_execution(key) {
+        match self.env.written_by_nested_statement(key) {
             true => Err(triggers::already_modified(verb)),
             false => Ok(()),
         }

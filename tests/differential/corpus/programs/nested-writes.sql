@@ -73,7 +73,19 @@ create function add_stock(k int) returns int language sql as 'insert into stock 
 prepare count_stock (int) as select count(*) from stock where id = $1;
 execute count_stock (add_stock(77));
 deallocate count_stock;
-deallocate raise_stock;
+create function bump(k int) returns int language sql as 'update stock set n = n + 100 where id = k returning id';
+create function discard(k int) returns int language sql as 'delete from stock where id = k returning id';
+execute raise_stock (bump(77));
+prepare copy_stock (int) as insert into stock select id + 1, n from stock where id + 0 = $1 returning *;
+execute copy_stock (bump(77));
+execute copy_stock (discard(78));
+prepare put_stock (int) as insert into stock values ($1, 0) on conflict (id) do update set n = stock.n + 1 returning *;
+execute put_stock (add_stock(79));
+prepare take_stock (int) as with taken as (delete from stock where id = $1 returning *) select * from taken;
+execute take_stock (bump(79));
+prepare read_stock (int) as select * from stock where id + 0 = $1;
+execute read_stock (bump(77));
+deallocate all;
 -- The action of a foreign key may change a row that a trigger has written.
 insert into part values (2);
 create trigger meddle before delete on stock for each row execute function meddle('update part set stock = stock where stock = 2');
