@@ -110,8 +110,14 @@ impl Node {
             Operator::Values { .. } => State::Values(simple::ValuesState::default()),
             Operator::Scan(_) => State::Scan(Box::default()),
             Operator::VirtualScan { .. } => State::VirtualScan(VirtualScanState::default()),
-            Operator::Filter { input, .. } => {
-                State::Filter(Box::new(simple::FilterState::new(input)))
+            Operator::Filter { input, condition, one_time, .. } => {
+                let mut filter = Box::new(simple::FilterState::new(input));
+                if let (State::NestedLoop(state), Operator::NestedLoop(join), false) =
+                    (&mut filter.input().state, &input.operator, one_time)
+                {
+                    state.expect_filter(join, condition);
+                }
+                State::Filter(filter)
             }
             Operator::Project { input, .. } => State::Project(Box::new(Input::new(input))),
             Operator::ProjectSet { input, .. } => {

@@ -16,6 +16,9 @@ use crate::operators::key_filter::JoinFilter;
 /// cannot be part of a pipeline.
 const PEEKED_ROWS_MAX: f64 = 10_000.0;
 
+/// A condition that is tested once is tested early if this many times its `peek_budget` may be spent.
+const GATE_COST_FACTOR: f64 = 4.0;
+
 /// The estimated cost of finding out that a plan has no rows. A LIMIT then saves nothing.
 fn cost_without_rows(mut plan: &Plan) -> f64 {
     let mut cost = 0.0f64;
@@ -121,9 +124,16 @@ impl Node {
         let drives = |kind| !matches!(kind, JoinKind::Right | JoinKind::Full);
         let (node, input) = match (&mut self.state, &plan.operator) {
             // A condition that is tested once may protect its input from errors.
-            (State::Filter(state), Operator::Filter { input, one_time, peek_budget, .. })
-                if !one_time || *peek_budget > 0.0 =>
-            {
+            (
+                State::Filter(state),
+                Operator::Filter { input, condition, one_time, peek_budget },
+            ) if !one_time || *peek_budget > 0.0 => {
+                if *one_time
+                    && budget > peek_budget * GATE_COST_FACTOR
+                    && state.is_known_false(input, condition, *peek_budget, context)?
+                {
+                    return Ok(true);
+                }
                 (state.input(), &**input)
             }
             (State::Project(rows), Operator::Project { input, .. }) => (&mut rows.node, &**input),

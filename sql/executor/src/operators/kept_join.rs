@@ -5,19 +5,26 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use functions::Volatility;
 use planner::plan::{HashJoin, HashJoinMode, JoinKind, Plan};
+use planner::walk::volatility;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::kept_rows::{KeptRows, Search};
+use super::memo::Memo;
 use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::evaluate::{is_true, subplan};
+use crate::inspect::{is_pure, mark_columns};
 use crate::keys::key_of;
 use crate::node::{BatchSize, Input, Node};
 
 /// The number of runs that use the direct plan. Together they cost about as much as the table.
 const DIRECT_RUNS: Threshold = Threshold::new(8, 1..=2);
+
+/// A semi- or anti-join remembers its results once its condition has rejected this many pairs.
+const MEMOIZED_FROM_PAIRS: Threshold = Threshold::new(4_096, 1..=2);
 
 pub struct KeptJoinState {
     left: Input,
@@ -28,12 +35,17 @@ pub struct KeptJoinState {
     current: Option<Probe>,
     expected_rows: Option<usize>,
     size: BatchSize,
+    /// For a semi- or anti-join, whether earlier left rows had a match, by their `tested_columns`.
+    memo: Option<Memo<bool>>,
+    tested_columns: Vec<usize>,
+    rejected_pairs: usize,
 }
 
 /// A left row whose matches are being read.
 struct Probe {
     row: Row,
-    search: Search,
+    /// `None` if the memo has decided `has_matched`.
+    search: Option<Search>,
     has_matched: bool,
 }
 
@@ -47,6 +59,9 @@ impl KeptJoinState {
             current: None,
             expected_rows: None,
             size: BatchSize::default(),
+            memo: None,
+            tested_columns: Vec::new(),
+            rejected_pairs: 0,
         }
     }
 
@@ -63,6 +78,7 @@ impl KeptJoinState {
         self.left.rescan(&join.left, changed);
         (self.is_started, self.rows, self.direct, self.current) = (false, None, None, None);
         (self.expected_rows, self.size) = (None, BatchSize::default());
+        (self.memo, self.rejected_pairs) = (None, 0);
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
@@ -112,8 +128,32 @@ impl KeptJoinState {
 
     fn next_probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Probe>> {
         let Some(row) = self.left.next_row(&join.left, context)? else { return Ok(None) };
-        let search = Search::new(key_of(&join.left_keys, &row, &context.scope())?);
+        if let Some(has_matched) = self.known_match(join, &row, context) {
+            return Ok(Some(Probe { row, search: None, has_matched }));
+        }
+        let search = Some(Search::new(key_of(&join.left_keys, &row, &context.scope())?));
         Ok(Some(Probe { row, search, has_matched: false }))
+    }
+
+    /// Whether the left row of a semi- or anti-join has a match, if an earlier row was alike.
+    fn known_match(&mut self, join: &HashJoin, row: &Row, context: &Context) -> Option<bool> {
+        if self.memo.is_none() {
+            let tests = || join.left_keys.iter().chain(&join.condition);
+            if self.rejected_pairs < MEMOIZED_FROM_PAIRS.get()
+                || !matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
+            {
+                return None;
+            }
+            self.rejected_pairs = 0;
+            if !tests().all(|test| is_pure(test) && volatility(test) == Volatility::Immutable) {
+                return None;
+            }
+            let mut is_read = vec![false; row.len()];
+            tests().for_each(|test| mark_columns(test, &mut is_read));
+            self.tested_columns = (0..row.len()).filter(|at| is_read[*at]).collect();
+        }
+        let tested: Row = self.tested_columns.iter().map(|at| row[*at].clone()).collect();
+        self.memo.get_or_insert_with(|| Memo::new(&join.right, context)).find(&[], &tested, context)
     }
 
     fn joined(
@@ -137,8 +177,11 @@ impl KeptJoinState {
                 self.current = self.next_probe(join, context)?;
             }
             let Some(probe) = &mut self.current else { break };
-            if let Some(right) = rows.next_match(&mut probe.search, join, context)? {
+            if let Some(search) = &mut probe.search
+                && let Some(right) = rows.next_match(search, join, context)?
+            {
                 if !satisfies(join, &mut probe.row, &right, context)? {
+                    self.rejected_pairs += 1;
                     continue;
                 }
                 probe.has_matched = true;
@@ -146,6 +189,9 @@ impl KeptJoinState {
                     output.push_pair(&probe.row, &right);
                     continue;
                 }
+            }
+            if let Some(memo) = self.memo.as_mut().filter(|memo| memo.is_recording()) {
+                memo.store(probe.has_matched, 0, context);
             }
             match (join.kind, probe.has_matched) {
                 (JoinKind::Left, false) => {

@@ -25,8 +25,8 @@ use crate::keys::{borrowed_keys, hash_all, plain_columns};
 use crate::node::is_data_error;
 use crate::rows::RowCodec;
 
-/// The Bloom filter's size, in bits per key. Each key sets two bits, which gives about one false
-/// positive in sixty.
+/// The Bloom filter's size, in bits per key. Each key sets five bits of one word, which gives at most
+/// one false positive in two hundred.
 const BITS_PER_KEY: usize = 16;
 /// The maximum number of keys in a Bloom filter, which then takes 2 MiB. A larger filter is not
 /// worth its memory.
@@ -53,9 +53,8 @@ impl KeyBloomFilter {
         let mut few = (count <= FEW_KEYS.get()).then(Vec::new);
         for hash in hashes {
             few.iter_mut().for_each(|few| few.push(hash));
-            for bit in KeyBloomFilter::bits(hash, words.len()) {
-                words[bit / 64] |= 1 << (bit % 64);
-            }
+            let (word, bits) = KeyBloomFilter::bits(hash, words.len());
+            words[word] |= bits;
         }
         KeyBloomFilter { words, few, tested: AtomicU32::new(0), passed: AtomicU32::new(0) }
     }
@@ -65,14 +64,15 @@ impl KeyBloomFilter {
         self.few.as_deref()
     }
 
-    fn bits(hash: u64, words: usize) -> [usize; 2] {
-        let mask = words * 64 - 1;
-        [hash as usize & mask, (hash >> 32) as usize & mask]
+    /// The position of a key's word, and its bits in that word.
+    fn bits(hash: u64, words: usize) -> (usize, u64) {
+        let bit = |number: u32| 1u64 << (hash >> (34 + 6 * number) & 63);
+        (hash as usize & (words - 1), bit(0) | bit(1) | bit(2) | bit(3) | bit(4))
     }
 
     fn may_have(&self, hash: u64) -> bool {
-        let has = |bit: usize| self.words[bit / 64] >> (bit % 64) & 1 == 1;
-        KeyBloomFilter::bits(hash, self.words.len()).into_iter().all(has)
+        let (word, bits) = KeyBloomFilter::bits(hash, self.words.len());
+        self.words[word] & bits == bits
     }
 
     /// Whether the filter is worth applying: it has rejected at least a quarter of the tested rows,
@@ -247,7 +247,7 @@ mod tests {
             let keys = KeyBloomFilter::new(count as usize, (0..count).map(hash));
             assert!((0..count).all(|number| keys.may_have(hash(number))));
             let wrong = (count..count + 10_000).filter(|number| keys.may_have(hash(*number)));
-            assert!(wrong.count() < 400, "of {count}");
+            assert!(wrong.count() < 50, "of {count}");
         }
     }
 

@@ -75,6 +75,8 @@ impl<T: Clone> Memo<T> {
             self.entries = FastMap::default();
             self.reservation.clear();
         }
+        // A run without outer values needs a key too.
+        self.key.push(0);
         let slots = context.exec_parameters.borrow();
         for value in parameters.iter().map(|(slot, _)| &slots[*slot]).chain(operands) {
             write_datum(value, &mut self.key);

@@ -3,11 +3,13 @@
 mod pair_filter;
 mod sorted_operand;
 mod stored;
+mod wanted;
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use planner::expression::Expr;
 use planner::plan::{JoinKind, NestedLoop, Operator};
 use types::{Datum, Row, SqlError, SqlResult};
 
@@ -28,6 +30,10 @@ const EARLY_RIGHT_FACTOR: f64 = 3.0;
 fn is_right_tried_first(join: &NestedLoop) -> bool {
     let left = join.left.estimate;
     join.right.estimate.total_cost < left.startup_cost.max(left.total_cost / EARLY_RIGHT_FACTOR)
+}
+
+fn pair_filter(join: &NestedLoop, context: &Context) -> Option<PairFilter> {
+    PairFilter::new(join.condition.as_ref()?, join.left.columns.len(), join.is_memoized, context)
 }
 
 pub struct NestedLoopState {
@@ -54,6 +60,8 @@ struct RightSide {
     recorded: Vec<Row>,
     /// Set while the rows of a materialized input are searched in place.
     stored: Option<StoredSearch>,
+    /// The condition of the filter above a left join.
+    above: Option<Arc<Expr>>,
     /// For a right side with parameters, finds the left rows that cannot match, so that it need not run.
     left_filter: OnceCell<Option<PairFilter>>,
     /// The memo's rows for the current left row, and how many of them have been read.
@@ -105,7 +113,7 @@ impl RightSide {
             let may_skip = !join.parameters.is_empty()
                 && join.kind != JoinKind::NullAwareAnti
                 && !context.statement().effects.is_volatile;
-            may_skip.then(|| PairFilter::new(join, context)).flatten()
+            may_skip.then(|| pair_filter(join, context)).flatten()
         });
         match self.left_filter.get_mut() {
             Some(Some(filter)) => Ok(!filter.start(left, context)?),
@@ -222,7 +230,7 @@ impl RightSide {
         (self.is_fresh, self.ends_join, self.replayed) = (true, None, None);
         // The right side may also read the parameters of an enclosing plan.
         if changed {
-            (self.memo, self.stored) = (None, StoredSearch::new(join));
+            (self.memo, self.stored) = (None, StoredSearch::new(join, self.above.as_ref()));
         }
     }
 }
@@ -255,7 +263,8 @@ impl NestedLoopState {
                 ends_join: None,
                 memo: None,
                 recorded: Vec::new(),
-                stored: StoredSearch::new(join),
+                stored: StoredSearch::new(join, None),
+                above: None,
                 left_filter: OnceCell::new(),
                 replayed: None,
             },
@@ -273,6 +282,15 @@ impl NestedLoopState {
 
     pub fn right(&mut self) -> &mut Node {
         &mut self.right.input.node
+    }
+
+    /// Lets the join omit rows for which `condition` does not hold. Call it before the first batch.
+    pub fn expect_filter(&mut self, join: &NestedLoop, condition: &Expr) {
+        let has_effects = join.condition.as_ref().is_some_and(planner::walk::has_effects);
+        if join.kind == JoinKind::Left && self.right.stored.is_some() && !has_effects {
+            self.right.above = Some(Arc::new(condition.clone()));
+            self.right.stored = StoredSearch::new(join, self.right.above.as_ref());
+        }
     }
 
     /// Whether a look at the right side shows that the join has no rows. Call it before the first batch.

@@ -5,13 +5,13 @@ use planner::partitions::Pruning;
 use planner::plan::Plan;
 use planner::walk::{has_subplan, is_constant};
 use smallvec::SmallVec;
-use types::{Datum, SqlResult};
+use types::{Datum, SqlError, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, is_true};
 use crate::inspect::calls_volatile_routine;
-use crate::node::{BATCH_ROWS, Input, Node};
+use crate::node::{BATCH_ROWS, Input, Node, is_data_error};
 
 #[derive(Default)]
 pub struct ValuesState {
@@ -58,11 +58,13 @@ pub struct FilterState {
     input: Input,
     /// The result of the condition, once it is known to be the same for all rows.
     passes: Option<bool>,
+    /// The error of a condition that was tested early.
+    error: Option<SqlError>,
 }
 
 impl FilterState {
     pub fn new(input: &Plan) -> FilterState {
-        FilterState { input: Input::new(input), passes: None }
+        FilterState { input: Input::new(input), passes: None, error: None }
     }
 
     pub fn input(&mut self) -> &mut Node {
@@ -74,8 +76,44 @@ impl FilterState {
     }
 
     pub fn rescan(&mut self, input: &Plan, changed: bool) {
-        self.passes = None;
+        (self.passes, self.error) = (None, None);
         self.input.rescan(input, changed);
+    }
+
+    /// Whether a condition that is tested once holds. It counts as false if the input shows within the
+    /// `budget` that it has no rows.
+    fn passes_once(
+        &mut self,
+        input: &Plan,
+        condition: &Expr,
+        budget: f64,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        if let Some(error) = self.error.take() {
+            return Err(error);
+        }
+        if let Some(passes) = self.passes {
+            return Ok(passes);
+        }
+        let is_empty = budget > 0.0 && self.input.node.is_known_empty(input, budget, context)?;
+        Ok(*self.passes.insert(!is_empty && is_true(condition, &[], &context.scope())?))
+    }
+
+    /// Tests such a condition before any row is asked for. An error from bad data waits until one is.
+    pub fn is_known_false(
+        &mut self,
+        input: &Plan,
+        condition: &Expr,
+        budget: f64,
+        context: &Context,
+    ) -> SqlResult<bool> {
+        match self.passes_once(input, condition, budget, context) {
+            Err(error) if is_data_error(&error) => {
+                self.error = Some(error);
+                Ok(false)
+            }
+            passes => Ok(!passes?),
+        }
     }
 
     /// `one_time` is set for a condition that is tested once, and holds its `peek_budget`.
@@ -88,14 +126,7 @@ impl FilterState {
     ) -> SqlResult<Option<Batch>> {
         let scope = context.scope();
         if let Some(budget) = one_time {
-            let passes = match self.passes {
-                Some(passes) => passes,
-                None => {
-                    let is_empty =
-                        budget > 0.0 && self.input.node.is_known_empty(input, budget, context)?;
-                    *self.passes.insert(!is_empty && is_true(condition, &[], &scope)?)
-                }
-            };
+            let passes = self.passes_once(input, condition, budget, context)?;
             return if passes { self.input.node.next(input, context) } else { Ok(None) };
         }
         while self.passes.is_none()

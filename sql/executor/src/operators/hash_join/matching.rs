@@ -1,7 +1,8 @@
 //! Joins a left row with the right rows that have its key and satisfy the join's condition.
 //!
 //! If many right rows share each key, the matches are remembered for later left rows that have the
-//! same values in the condition.
+//! same values in the condition. The condition is then also tested only once for consecutive right rows
+//! that have the same values in it.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use types::{Datum, Row, SqlResult};
 use super::Table;
 use crate::batch::Batch;
 use crate::context::Context;
-use crate::evaluate::{Scope, evaluate_borrowed, is_true};
+use crate::evaluate::{Scope, direct, evaluate_borrowed, is_true};
 use crate::inspect::{is_pure, mark_columns};
 use crate::operators::memo::Memo;
 
@@ -22,6 +23,13 @@ const REMEMBERED_FROM_ROWS: Threshold = Threshold::new(64, 1..=4);
 pub(super) fn is_worth_remembering(join: &HashJoin, table: &Table) -> bool {
     table.rows_per_key() >= REMEMBERED_FROM_ROWS.get()
         && join.condition.as_ref().is_some_and(is_pure)
+}
+
+/// Whether two values are known to be the same in every respect. Equal numerics may differ in scale.
+fn is_identical(one: &Datum, other: &Datum) -> bool {
+    one.is_null() && other.is_null()
+        || !matches!(one, Datum::Numeric(_))
+            && direct::order(one, other).is_some_and(|order| order.is_eq())
 }
 
 /// The state for one hash table.
@@ -99,13 +107,22 @@ impl Matching {
         }
         self.found.clear();
         let (mut next, mut count) = (Some(first), 0usize);
+        let (may_reuse, mut last) = (matches!(self.memo, Some(Some(_))), None);
         while let Some(position) = next.filter(|_| needs_all || self.found.is_empty()) {
             next = table.next(position);
             count += 1;
             if count.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }
-            if self.holds(join, table.row(position as usize), &scope)? {
+            let right = table.row(position as usize);
+            let is_same = |column: &usize| {
+                is_identical(&self.row[*column], &right[column - join.left.columns.len()])
+            };
+            let holds = match last {
+                Some(holds) if may_reuse && self.from_right.iter().all(is_same) => holds,
+                _ => *last.insert(self.holds(join, right, &scope)?),
+            };
+            if holds {
                 table.entries[position as usize].is_matched = true;
                 self.found.push(position);
             }

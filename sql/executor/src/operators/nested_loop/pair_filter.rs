@@ -3,14 +3,16 @@
 //! Each operand that reads only one side is computed once for each row of that side. Testing a pair
 //! then only compares these values. Where they do not decide, the join evaluates its condition.
 
+mod candidates;
+
 use functions::Volatility;
 use planner::expression::Expr;
 use planner::optimize::failures::may_compute_early;
-use planner::plan::NestedLoop;
 use planner::walk;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
+use self::candidates::{Search, mark_searched};
 use super::sorted_operand::SortedOperand;
 use crate::context::Context;
 use crate::evaluate::direct::{self, Test};
@@ -23,6 +25,12 @@ use crate::operators::memo::may_keep;
 /// The right rows are sorted for this search of all of them, if there are at least `SORTED_FROM_ROWS`.
 const SORTED_AT_SEARCH: Threshold = Threshold::new(32, 1..=2);
 const SORTED_FROM_ROWS: Threshold = Threshold::new(256, 1..=4);
+/// The candidates are listed if they are at most one in this many rows. More are quicker to scan.
+pub(super) const ROWS_PER_CANDIDATE: usize = 16;
+/// A search for one match lists candidates only if none of this many first rows is a match.
+const SCANNED_FIRST_ROWS: Threshold = Threshold::new(128, 1..=2);
+/// At most this many operands are sorted.
+const SORTED_OPERANDS_MAX: usize = 8;
 
 /// The value of an operand, or `None` if computing it raised an error.
 type Value = Option<Datum>;
@@ -43,8 +51,8 @@ pub(super) struct PairFilter {
     right_values: Vec<Value>,
     rows: usize,
     searches: usize,
-    /// The position of a right operand, and the right rows in its order.
-    sorted: Option<(usize, SortedOperand)>,
+    /// For each right operand, the right rows in its order. Empty until they are sorted.
+    sorted: Vec<Option<SortedOperand>>,
     /// If set, only these right rows can match the left row.
     candidates: Option<Vec<usize>>,
     reservation: Reservation,
@@ -55,7 +63,6 @@ struct Operands {
     left: Vec<Expr>,
     right: Vec<Expr>,
     left_width: usize,
-    /// Whether a stable function returns the same value throughout the join.
     allows_stable: bool,
 }
 
@@ -84,11 +91,17 @@ impl From<bool> for Verdict {
 }
 
 impl PairFilter {
-    /// Returns `None` if the join's condition has no part that can be tested this way.
-    pub fn new(join: &NestedLoop, context: &Context) -> Option<PairFilter> {
-        let condition =
-            join.condition.as_ref().filter(|condition| !walk::has_effects(condition))?;
-        let (left_width, allows_stable) = (join.left.columns.len(), join.is_memoized);
+    /// Returns `None` if the condition has no part that can be tested this way. `allows_stable` says that
+    /// a stable function returns the same value throughout the join.
+    pub fn new(
+        condition: &Expr,
+        left_width: usize,
+        allows_stable: bool,
+        context: &Context,
+    ) -> Option<PairFilter> {
+        if walk::has_effects(condition) {
+            return None;
+        }
         let mut operands =
             Operands { left: Vec::new(), right: Vec::new(), left_width, allows_stable };
         let (mut terms, mut left_terms, mut subquery_terms) = (Vec::new(), Vec::new(), Vec::new());
@@ -116,7 +129,7 @@ impl PairFilter {
             right_values: Vec::new(),
             rows: 0,
             searches: 0,
-            sorted: None,
+            sorted: Vec::new(),
             candidates: None,
             reservation: Reservation::new(context.memory()),
         })
@@ -153,39 +166,51 @@ impl PairFilter {
         Ok(true)
     }
 
-    /// Narrows the search for the left row by a comparison. All right rows must have been added.
-    pub fn narrow(&mut self, context: &Context) {
+    /// Narrows the search for the left row by its comparisons. All right rows must have been added.
+    /// `needs_one` says that the search ends at its first match.
+    pub fn narrow(&mut self, needs_one: bool, context: &Context) {
         self.searches += 1;
         if self.searches == SORTED_AT_SEARCH.get() && self.rows >= SORTED_FROM_ROWS.get() {
-            self.sorted = self.sort(context);
+            self.sort(context);
         }
-        let Some((operand, sorted)) = &self.sorted else { return };
-        self.candidates = sorted.candidates(self.terms.iter().filter_map(|part| match part {
-            Part::Comparison(left, test, right) if right == operand => {
-                Some((self.left_values[*left].as_ref()?, *test))
-            }
-            _ => None,
-        }));
+        let mut first_rows = 0..self.rows.min(SCANNED_FIRST_ROWS.get());
+        let is_scanned = self.sorted.is_empty()
+            || needs_one && first_rows.any(|at| self.test(at) == Verdict::Holds);
+        if !is_scanned {
+            let search = Search { left: &self.left_values, sorted: &self.sorted };
+            self.candidates = search.candidates(&self.terms, self.rows);
+        }
     }
 
-    fn sort(&mut self, context: &Context) -> Option<(usize, SortedOperand)> {
-        let operand = self.terms.iter().find_map(|part| match part {
-            Part::Comparison(_, test, right) if *test != Test::NotEqual => Some(*right),
-            _ => None,
-        })?;
-        self.reservation.grow(self.rows * size_of::<(Datum, usize)>());
-        let values = self.right_values.iter().skip(operand).step_by(self.operands.right.len());
-        let sorted = may_keep(&self.reservation, context)
-            .then(|| SortedOperand::new(values.map(Option::as_ref)));
-        Some((operand, sorted??))
+    pub fn is_narrowed(&self) -> bool {
+        self.candidates.is_some()
+    }
+
+    #[inline]
+    fn test(&self, row: usize) -> Verdict {
+        let width = self.operands.right.len();
+        all_hold(&self.terms, &self.left_values, &self.right_values[row * width..][..width])
+    }
+
+    fn sort(&mut self, context: &Context) {
+        let width = self.operands.right.len();
+        let mut is_searched = vec![false; width];
+        mark_searched(&self.terms, &mut is_searched);
+        for operand in (0..width).filter(|at| is_searched[*at]).take(SORTED_OPERANDS_MAX) {
+            self.reservation.grow(self.rows * size_of::<(Datum, usize)>());
+            if !may_keep(&self.reservation, context) {
+                return;
+            }
+            let values = self.right_values.iter().skip(operand).step_by(width);
+            self.sorted.resize_with(width, || None);
+            self.sorted[operand] = SortedOperand::new(values.map(Option::as_ref));
+        }
     }
 
     /// Finds the first right row from position `from` on that may match the left row.
     pub fn find(&self, from: usize) -> Option<(usize, Verdict)> {
-        let width = self.operands.right.len();
         let test = |at: usize| {
-            let right = &self.right_values[at * width..][..width];
-            let verdict = all_hold(&self.terms, &self.left_values, right);
+            let verdict = self.test(at);
             (verdict != Verdict::Fails).then(|| (at, verdict.min(self.left_verdict)))
         };
         match &self.candidates {

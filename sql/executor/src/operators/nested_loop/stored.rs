@@ -4,12 +4,14 @@
 
 use std::sync::Arc;
 
+use planner::expression::Expr;
 use planner::plan::{JoinKind, NestedLoop, Operator};
 use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
-use super::pair_filter::{PairFilter, Verdict};
-use super::{Truth, test_pair};
+use super::pair_filter::{PairFilter, ROWS_PER_CANDIDATE, Verdict};
+use super::wanted::WantedPairs;
+use super::{Truth, pair_filter, test_pair};
 use crate::context::Context;
 use crate::inspect::mark_columns;
 use crate::node::Input;
@@ -17,6 +19,8 @@ use crate::operators::memo::Memo;
 
 /// A [`PairFilter`] is made after the condition has been evaluated for this many pairs.
 const FILTERED_FROM_PAIRS: Threshold = Threshold::new(64, 1..=4);
+/// One unit of the right side's estimated cost counts as this many pairs.
+const PAIRS_PER_COST: f64 = 4.0;
 /// Matches are remembered once a search has passed this many right rows.
 const MEMOIZED_FROM_POSITION: Threshold = Threshold::new(8, 1..=2);
 
@@ -38,6 +42,9 @@ pub(super) struct StoredSearch {
     /// The current left row cannot match.
     is_rejected: bool,
     settings_version: u64,
+    wanted: Option<WantedPairs>,
+    /// The position of the current left row's last match.
+    last_match: Option<usize>,
 }
 
 pub(super) enum Found {
@@ -49,7 +56,8 @@ pub(super) enum Found {
 }
 
 impl StoredSearch {
-    pub fn new(join: &NestedLoop) -> Option<StoredSearch> {
+    /// `above` is the condition of a filter that reads the join's rows.
+    pub fn new(join: &NestedLoop, above: Option<&Arc<Expr>>) -> Option<StoredSearch> {
         let is_stored = matches!(join.right.operator, Operator::Materialize { .. })
             && join.parameters.is_empty()
             && join.kind != JoinKind::NullAwareAnti;
@@ -59,10 +67,12 @@ impl StoredSearch {
             mark_columns(condition, &mut is_read);
             tested_columns.extend((0..is_read.len()).filter(|at| is_read[*at]));
         }
+        let pairs_of_cost = join.right.estimate.total_cost * PAIRS_PER_COST;
         is_stored.then(|| StoredSearch {
-            // The first left row alone may be tested against all right rows.
-            pairs: Some(join.right.estimate.rows as usize / 4),
+            // The first left row alone may be tested against all right rows, or save computing them.
+            pairs: Some((join.right.estimate.rows / 4.0).max(pairs_of_cost) as usize),
             tested_columns,
+            wanted: above.cloned().map(WantedPairs::new),
             ..StoredSearch::default()
         })
     }
@@ -70,7 +80,7 @@ impl StoredSearch {
     /// Begins the search for a left row.
     pub fn start(&mut self, join: &NestedLoop, left: &Row, context: &Context) -> SqlResult<()> {
         self.has_searched_far |= self.position >= MEMOIZED_FROM_POSITION.get();
-        (self.position, self.replayed) = (0, None);
+        (self.position, self.replayed, self.last_match) = (0, None, None);
         self.recorded.clear();
         let version = context.env().settings_version();
         if std::mem::replace(&mut self.settings_version, version) != version
@@ -79,7 +89,7 @@ impl StoredSearch {
             (self.pairs, self.filter) = (Some(0), None);
         }
         if self.pairs.take_if(|pairs| *pairs >= FILTERED_FROM_PAIRS.get()).is_some() {
-            self.filter = PairFilter::new(join, context);
+            self.filter = pair_filter(join, context);
         }
         self.is_rejected = match &mut self.filter {
             Some(filter) => !filter.start(left, context)?,
@@ -96,7 +106,43 @@ impl StoredSearch {
     }
 
     /// Finds the next match of the left row. `left` serves as the buffer for joined rows.
+    ///
+    /// A left join must know whether the row has a match at all. After the first one, it may omit those
+    /// that the filter above would drop.
     pub fn next(
+        &mut self,
+        (join, right): (&NestedLoop, &mut Input),
+        left: &mut Row,
+        context: &Context,
+    ) -> SqlResult<Found> {
+        if let (Some(wanted), Some(last)) = (&mut self.wanted, self.last_match)
+            && self.is_complete
+            && !self.memo.as_ref().is_some_and(Memo::is_recording)
+            && let Some(rows) = right.node.stored_rows()
+            // A search among all right rows costs more than a few matches do.
+            && match &self.replayed {
+                Some(matches) => matches.len() * ROWS_PER_CANDIDATE > rows.len(),
+                None => !self.filter.as_ref().is_some_and(PairFilter::is_narrowed),
+            }
+        {
+            let Some(next) = wanted.find(left, rows, last + 1, context)? else {
+                return Ok(Found::End);
+            };
+            self.position = match &self.replayed {
+                Some(matches) => matches.partition_point(|at| *at < next),
+                None => next,
+            };
+        }
+        let found = self.next_match((join, right), left, context)?;
+        if let (Found::Match(at), Some(wanted)) = (&found, &mut self.wanted)
+            && self.last_match.replace(*at).is_none()
+        {
+            wanted.begin_left_row();
+        }
+        Ok(found)
+    }
+
+    fn next_match(
         &mut self,
         (join, right): (&NestedLoop, &mut Input),
         left: &mut Row,
@@ -165,7 +211,7 @@ impl StoredSearch {
             && self.is_complete
             && self.position == 0
         {
-            filter.narrow(context);
+            filter.narrow(matches!(join.kind, JoinKind::Semi | JoinKind::Anti), context);
         }
         while self.position < rows.len() {
             let (at, verdict) = match &self.filter {
