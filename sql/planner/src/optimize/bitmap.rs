@@ -176,7 +176,9 @@ pub(super) fn open_range_access(
         comparison(term).is_some_and(|parts| parts.1 != Comparison::Equal)
             && !planner.is_invariant(term, &is_own)
     };
-    if !planner.is_repeated() || !settings.bitmap_scan || scan_cost >= DISABLED {
+    let has_parameter = |term| walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }));
+    let is_searched = planner.is_repeated() || table.filter.iter().any(has_parameter);
+    if !is_searched || !settings.bitmap_scan || scan_cost >= DISABLED {
         return None;
     }
     let search = (plain.iter().filter(|access| access.consumed.iter().any(is_outer_bound)))

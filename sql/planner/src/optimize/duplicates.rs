@@ -69,7 +69,8 @@ fn simplify_below(
     match node {
         Logical::Join(_) => return simplify_join(planner, node, used, is_set),
         Logical::Project { input, items } => {
-            let items: Vec<_> = items.iter().filter(|item| used.contains(&item.0)).collect();
+            // An item that reads an omitted join input would look like an outer reference.
+            items.retain(|item| used.contains(&item.0));
             items.iter().for_each(|item| walk::columns(&item.1, &mut |id| used.push(id)));
             return simplify_below(planner, input, used, is_set);
         }

@@ -5,8 +5,8 @@
 //! join. This applies only to equalities within one type family (types that compare without
 //! conversion), because other equalities are not transitive.
 
-use super::failures::may_fail_without_overflow;
-use super::fold::equality;
+use super::failures::{may_fail_without_overflow, never_fails};
+use super::fold::{equality, is_null};
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::Expr;
@@ -15,7 +15,7 @@ use crate::logical::{ColumnId, Logical};
 use crate::plan::JoinKind;
 use crate::walk::{self, type_of};
 
-/// Only this many conditions of a join are compared with each other.
+/// Only this many conditions are compared with each other.
 const COMPARED_MAX: usize = 8;
 
 /// Replaces join conditions with filters on the join input `side`. An equality `a = b` in `on` is
@@ -56,6 +56,40 @@ pub fn transfer(
 /// Replaces `b = x` with `a = b` among the conditions of an inner join, if they also have `a = x`, and
 /// `is_filter` accepts `a = b` as a condition on one side.
 pub fn within_sides(on: &mut [Expr], is_filter: &dyn Fn(&Expr) -> bool) {
+    shortcut(on, &|[first, second, derived], _| {
+        !is_filter(first) && !is_filter(second) && is_filter(derived)
+    });
+}
+
+/// Replaces `b = x` with `a = b` in a conjunction that also has `a = x` for a constant `a`.
+pub fn by_constants(terms: &mut [Expr]) {
+    shortcut(terms, &|_, [a, x, b]| {
+        walk::is_constant(a)
+            && !is_null(a)
+            && !walk::is_constant(x)
+            && !walk::is_constant(b)
+            && never_fails(b)
+    });
+}
+
+/// Replaces `b = x` with `a = b` among the conditions of inner joins that also have `a = x`, if `x` reads
+/// several of the `inputs`, and the other two read one each.
+pub fn between_inputs(terms: &mut [Expr], inputs: &[Logical]) {
+    let count = |value: &Expr| {
+        inputs.iter().filter(|input| !walk::all_columns(value, &|id| !input.makes(id))).count()
+    };
+    let is_joining = |term: &Expr| count(term) > 1;
+    shortcut(terms, &|[_, _, derived], [a, x, b]| {
+        count(x) > 1 && count(a) == 1 && count(b) == 1 && is_joining(derived)
+    });
+}
+
+/// Decides whether to replace a condition. It gets the conditions `a = x`, `b = x` and `a = b`, and then
+/// the operands `a`, `x` and `b`.
+type IsBetter<'f> = &'f dyn Fn([&Expr; 3], [&Expr; 3]) -> bool;
+
+/// Replaces `b = x` with `a = b` in a conjunction that also has `a = x`, wherever that `is_better`.
+fn shortcut(terms: &mut [Expr], is_better: IsBetter<'_>) {
     let derive = |first: &Expr, second: &Expr| {
         let (Expr::Call(one), Expr::Call(other)) = (first, second) else { return None };
         let (a, Comparison::Equal, x) =
@@ -65,18 +99,21 @@ pub fn within_sides(on: &mut [Expr], is_filter: &dyn Fn(&Expr) -> bool) {
         };
         let (b, _, y) = comparison(second)?;
         let operands = [(a, x, b, y), (a, x, y, b), (x, a, b, y), (x, a, y, b)];
-        let (a, _, b, _) = operands.into_iter().find(|(_, x, _, y)| walk::same(x, y))?;
+        let (a, x, b, _) = operands.into_iter().find(|(_, x, _, y)| walk::same(x, y))?;
         let is_plain = Family::of_operator(&one.function)?.is_plainly_ordered()
             && one.function.arguments[0] == one.function.arguments[1];
-        let equality = Expr::Call(Box::new(equality(&one.function, a.clone(), b.clone())));
-        let is_safe =
-            !walk::has_subplan(&equality) && !may_fail_without_overflow(&equality, &|_| true);
-        (is_plain && is_safe && !is_filter(first) && !is_filter(second) && is_filter(&equality))
+        let equality = Expr::Call(Box::new(equality(&one.function, b.clone(), a.clone())));
+        let is_safe = !walk::has_subplan(&equality)
+            && !may_fail_without_overflow(&equality, &|_| true)
+            && ![first, second].into_iter().any(walk::is_volatile);
+        (is_plain && is_safe && is_better([first, second, &equality], [a, x, b]))
             .then_some(equality)
     };
-    for place in 1..on.len().min(COMPARED_MAX) {
-        if let Some(equality) = on[..place].iter().find_map(|first| derive(first, &on[place])) {
-            on[place] = equality;
+    let compared = terms.len().min(COMPARED_MAX);
+    for place in (0..compared).rev() {
+        let mut others = (0..compared).filter(|other| *other != place);
+        if let Some(equality) = others.find_map(|other| derive(&terms[other], &terms[place])) {
+            terms[place] = equality;
         }
     }
 }

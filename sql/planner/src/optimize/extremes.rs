@@ -44,7 +44,9 @@ pub(super) fn extreme_probes(
         // FIRST or NULLS LAST. Try both orders.
         let orders = [key.clone(), SortKey { nulls_first: !key.nulls_first, ..key }];
         let costs = orders.into_iter().filter_map(|key| {
-            Some((first_rows_cost(planner, &input, std::slice::from_ref(&key), fraction)?, key))
+            let is_any_order = walk::all_columns(&key.expression, &|_| false);
+            let order = if is_any_order { &[] } else { std::slice::from_ref(&key) };
+            Some((first_rows_cost(planner, &input, order, fraction)?, key))
         });
         let (cost, key) = costs.min_by(|a, b| a.0.total_cmp(&b.0))?;
         budget -= cost;

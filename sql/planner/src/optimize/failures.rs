@@ -19,23 +19,31 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
-/// As [`may_fail_for`], but ignores the overflow of exact numbers.
+/// As [`may_fail_for`], but ignores the overflow of numbers.
 pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| {
         !is_total(part) && !only_overflows(part) && !walk::all_columns(part, &|id| !of(id))
     })
 }
 
-/// Whether this expression node can fail only by an overflow: `+`, `-`, `*`, `abs` and `round` of exact
-/// numbers, a cast between integers, or a subquery without other fallible parts.
+/// Whether this expression node can fail only by an overflow: `+`, `-`, `abs` and `round` of numbers, `*`
+/// of exact numbers, a cast between integers or from `numeric` to `float8`, or a subquery without other
+/// fallible parts. A product of floats may also underflow.
 fn only_overflows(part: &Expr) -> bool {
     let is_integer = |ty: types::Oid| Family::of(ty) == Family::Integer;
-    matches!(part, Expr::Call(call) if is_builtin(&call.function)
-        && (matches!(operator_name(call.function.oid), Some("+" | "-" | "*"))
-            || matches!(&*call.function.name, "abs" | "round"))
-        && call.function.arguments.iter().all(is_exact))
-        || matches!(part, Expr::Cast(cast)
-            if is_integer(cast.ty.oid) && is_integer(walk::type_of(&cast.operand).oid))
+    let is_number = |ty: &types::Oid| is_exact(ty) || matches!(*ty, oid::FLOAT4 | oid::FLOAT8);
+    let is_arithmetic = |function: &FunctionDef| match operator_name(function.oid) {
+        Some("*") => function.arguments.iter().all(is_exact),
+        name => {
+            (matches!(name, Some("+" | "-")) || matches!(&*function.name, "abs" | "round"))
+                && function.arguments.iter().all(is_number)
+        }
+    };
+    let is_conversion = |from: types::Oid, to: types::Oid| {
+        is_integer(from) && is_integer(to) || (from, to) == (oid::NUMERIC, oid::FLOAT8)
+    };
+    matches!(part, Expr::Call(call) if is_builtin(&call.function) && is_arithmetic(&call.function))
+        || matches!(part, Expr::Cast(cast) if is_conversion(walk::type_of(&cast.operand).oid, cast.ty.oid))
         || matches!(part, Expr::SubPlan(plan) if !plan.may_fail)
 }
 
@@ -94,6 +102,26 @@ pub fn tree_may_fail(node: &mut Logical) -> bool {
     };
     node.expressions_mut(&mut |expr| fails = fails || walk::any(expr, &is_fallible));
     fails || node.inputs_mut().into_iter().any(tree_may_fail)
+}
+
+/// Whether a grouping, with the filters and projections above it, may be computed for more groups than the
+/// query asks for. Not even an overflow may occur, but a count is taken to fit into an integer.
+pub fn never_fails_for_groups(node: &mut Logical) -> bool {
+    fn is_safe(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
+        let mut is_all_safe = node.inputs_mut().into_iter().all(|input| is_safe(input, counts));
+        if let Logical::Aggregate(groups) = &*node {
+            let calls = groups.aggregates.iter().filter(|call| &*call.1.function.name == "count");
+            counts.extend(calls.map(|call| call.0));
+        }
+        let is_count = |part: &Expr| {
+            matches!(part, Expr::Cast(cast) if cast.ty.oid == oid::INT4
+                && matches!(cast.operand, Expr::Column { index, .. } if counts.contains(&index)))
+        };
+        let fails = |part: &Expr| !is_total(part) && !is_count(part);
+        node.expressions_mut(&mut |expr| is_all_safe = is_all_safe && !walk::any(expr, &fails));
+        is_all_safe
+    }
+    !tree_may_fail(node) && is_safe(node, &mut Vec::new())
 }
 
 /// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,

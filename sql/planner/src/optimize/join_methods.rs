@@ -38,6 +38,9 @@ pub(super) const SORTED_FROM_GROWTH: f64 = 4.0;
 const LAZY_LEFT_ROWS_MAX: f64 = 16.0;
 const LAZY_RIGHT_ROWS_MAX: f64 = 100_000.0;
 
+/// A right side that runs once per left row must be the cheaper choice for this many rows.
+const KEYED_RUNS_MIN: f64 = 4.0;
+
 /// The cost of a pair of rows in a nested loop that only compares operands of each side, which it has
 /// computed before. That holds for a right side of at most `COMPARED_ROWS_MAX` rows.
 const COMPARED_PAIR_COST: f64 = 0.003;
@@ -76,6 +79,8 @@ struct Pair {
     /// Whether the join needs only some left rows, in their order or very few, and the right side is the
     /// same throughout the statement.
     may_hash_in_order: bool,
+    /// The first rows for which the left side is to be sorted, if the join searches a range of an index.
+    unsorted_goal: Option<Need>,
 }
 
 /// The planned right side of a nested loop.
@@ -99,7 +104,10 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     if let (Some((access, residual)), Logical::Table(table)) = (search, &right)
         && let Some((cost, right_rows)) = pair.index_join_cost(planner, table, &access, &residual)
     {
-        let Pair { kind, left, on, right_need, .. } = pair;
+        let Pair { kind, mut left, on, right_need, unsorted_goal, .. } = pair;
+        if let Some(goal) = unsorted_goal {
+            left = sorted_for_goal(planner, left, &goal)?;
+        }
         let (is_right, left_rows) = (|id| right.makes(id), left.plan.estimate.rows);
         let matched = join_order::match_fraction(planner, &on, &is_right, left_rows, right_rows);
         return index_join(
@@ -215,12 +223,11 @@ impl Pair {
         let mut left = planner.plan(left, &left_need)?;
         // Without keys, each left row is tested against all right rows.
         let is_looping = keys.is_empty() && search.is_none() && !yields_left_only(kind);
-        // The estimate for a search by a range is too uncertain.
+        // The estimate for a search by a range is too uncertain to choose it for the first rows alone.
         let searches_range = keys.is_empty() && search.is_some();
-        if !is_reference
-            && !searches_range
-            && (if is_looping { right_rows } else { growth }) >= SORTED_FROM_GROWTH
-        {
+        let multiplies_rows =
+            !is_reference && (if is_looping { right_rows } else { growth }) >= SORTED_FROM_GROWTH;
+        if multiplies_rows && !searches_range {
             left = sorted_for_goal(planner, left, &left_need)?;
         }
         // An inner join keeps its left side as a hash table.
@@ -249,6 +256,7 @@ impl Pair {
             left_goal,
             keeps_order,
             may_hash_in_order,
+            unsorted_goal: (multiplies_rows && searches_range).then_some(left_need),
         };
         Ok((pair, right, search))
     }
@@ -328,6 +336,8 @@ impl Pair {
             (false, true) => pairs.min(left.total_cost + settings.sort_cost(left.rows)),
             (false, false) => 0.0,
         };
+        // The first rows may need more runs than estimated.
+        let runs = runs.max(left.rows.min(KEYED_RUNS_MIN));
         let is_cheaper =
             runs * (inner.right.plan.estimate.total_cost + RESTART_COST) < whole_cost + joining;
         Ok(is_cheaper.then(|| {
@@ -518,7 +528,7 @@ impl Pair {
             (left.plan.estimate, right.plan.estimate, planner.settings.cpu_row);
         let work = (probe.rows + build.rows) * cpu_row + rows * cpu_row;
         let estimate = Estimate {
-            startup_cost: build.total_cost + build.rows * cpu_row,
+            startup_cost: probe.startup_cost + build.total_cost + build.rows * cpu_row,
             total_cost: probe.total_cost + build.total_cost + work,
             rows,
             width: 0,

@@ -17,6 +17,7 @@ use catalog::IndexKey;
 
 pub use self::classes::Classes;
 use self::classes::equal_columns;
+use self::estimates::lateral_runs;
 pub use self::estimates::{
     join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
     match_fraction, scan_size, size,
@@ -32,7 +33,7 @@ use super::nearest::is_key_of;
 use super::physical::{Need, Planner};
 use super::row_goal::{first_rows_cost, groups_of};
 use super::searched_join::cheapest_search;
-use super::selectivity::{Comparison, as_column, comparison, stripped};
+use super::selectivity::{Comparison, RANGE, as_column, comparison, stripped};
 use super::shared_filters;
 use crate::explain::deparse::operator_name;
 use crate::expression::{Expr, SortKey};
@@ -171,8 +172,8 @@ struct Leaf {
     keeps: Option<f64>,
     /// Whether this is the right side of a left join.
     is_nullable: bool,
-    /// Whether it runs once for each left row.
-    is_lateral: bool,
+    /// For a LATERAL input, the greatest number of its runs; see [`lateral_runs`].
+    lateral_runs: Option<f64>,
     lookups: Vec<Lookup>,
     /// The ways to search this join input, apart from the index lookups in `lookups`. Each entry is
     /// a pair: the bit set of the other inputs that supply the search values, and the cost of one
@@ -215,6 +216,10 @@ struct Term {
     /// For a condition of a [`Filter`], the position of that join's right side.
     owner: Option<usize>,
     class: Option<usize>,
+    /// Whether it filters the rows of inner joins other than by an equality of two columns.
+    is_guessed: bool,
+    /// Whether it runs a subquery for each pair of rows that it tests.
+    has_subquery: bool,
 }
 
 pub struct JoinOrder {
@@ -267,6 +272,8 @@ pub fn best(
                     },
                 ),
                 owner,
+                has_subquery: walk::has_correlated_subplan(term),
+                is_guessed: owner.is_none() && equal_columns(term).is_none(),
                 class: classes.place(term).filter(|_| owner.is_none()),
             }
         })
@@ -278,11 +285,11 @@ pub fn best(
     }
     let correlated = correlated_pairs(planner, &terms, &joined);
     let classes = classes.sets.len();
-    let mut search = Search { leaves, terms: joined, correlated, classes, keeps_order: false };
+    let search = Search { leaves, terms: joined, correlated, classes };
     let whole =
         |leaf: &Leaf| (leaf.depends == 0 && !leaf.is_nullable).then_some((leaf.rows, leaf.cost));
     let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
-    let Some(mut all_rows) = search.best(&starts) else { return as_written() };
+    let Some(mut all_rows) = search.best(&starts, &starts) else { return as_written() };
     if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
         let fraction = limit / all_rows.rows;
         let start = |(node, leaf): (&Logical, &Leaf)| {
@@ -345,7 +352,13 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             }
         }
         let (rows, cost) = size(planner, &nodes[place]);
-        let (mut keeps, is_lateral) = (None, depends != 0);
+        let mut keeps = None;
+        let sources = leaves.iter().enumerate().filter(|(other, _)| depends >> other & 1 == 1);
+        let source_rows: f64 = sources.map(|(_, leaf): (usize, &Leaf)| leaf.rows).product();
+        let lateral_runs = (depends != 0).then(|| match depends >> place {
+            0 => lateral_runs(planner, &free).min(source_rows),
+            _ => lateral_runs(planner, &free),
+        });
         let filter = place.checked_sub(inner).map(|number| &filters[number]);
         depends |= filter.map_or(0, |filter| places(nodes, &filter.on) & !(1 << place));
         let is_nullable = filter.is_some_and(|filter| filter.kind == JoinKind::Left);
@@ -374,7 +387,7 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             depends,
             keeps,
             is_nullable,
-            is_lateral,
+            lateral_runs,
             lookups: Vec::new(),
             keyed: Vec::new(),
         });
@@ -407,11 +420,18 @@ fn add_searches(
             // The search must not be taken for more selective than its conditions are in a join.
             let is_own = |value: &Expr| as_column(value).is_some_and(|id| node.makes(id));
             let is_searching = |term: &Expr| {
-                comparison(term).is_some_and(|(left, _, right)| is_own(left) || is_own(right))
+                comparison(term).is_none_or(|(left, _, right)| is_own(left) || is_own(right))
                     && searching.iter().any(|one| walk::same(one, term))
             };
             let used = terms.iter().zip(joined).filter(|(term, _)| is_searching(term));
             let kept: f64 = used.map(|(_, about)| about.selectivity).product();
+            // The cost of a search by one bound assumes the default selectivity.
+            let cost = match searching[..] {
+                [only] if comparison(only).is_some() => {
+                    cost.min(LOOKUP_RANGE + cost * kept / RANGE)
+                }
+                _ => cost,
+            };
             let cost = cost.max(leaves[place].rows * kept * PAIR_COST);
             leaves[place].keyed.extend((others != 0).then_some((others, cost)));
         }

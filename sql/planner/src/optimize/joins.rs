@@ -2,12 +2,13 @@
 
 use types::SqlResult;
 
-use super::failures::may_fail;
+use super::failures::{may_fail, may_fail_without_overflow};
 use super::join_methods::plan_pair;
 use super::join_order::{self, Classes, Step, free_columns};
 use super::physical::{Need, Physical, Planner};
-use super::push::substituted;
-use super::{join_removal, semi_join};
+use super::push::{may_copy_subqueries, push, substituted};
+use super::sublinks::uses_any_of;
+use super::{equal_values, join_removal, semi_join};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
@@ -121,6 +122,7 @@ fn filters_cluster(join: &Join) -> bool {
         match &below.left {
             Logical::Join(next) if next.kind == JoinKind::Inner => return true,
             Logical::Join(next) => below = next,
+            Logical::Project { input, items } => return is_movable(items, input),
             _ => return false,
         }
     }
@@ -139,7 +141,7 @@ fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
         _ => false,
     };
     is_on_joins
-        && items.iter().all(|item| !walk::is_volatile(&item.1) && !walk::has_subplan(&item.1))
+        && items.iter().all(|item| !walk::is_volatile(&item.1) && may_copy_subqueries(&item.1))
 }
 
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
@@ -172,6 +174,8 @@ impl Cluster {
             walk::all_columns(term, &is_outer) && !may_fail(term) && !walk::is_volatile(term)
         };
         let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
+        equal_values::between_inputs(&mut terms, &leaves);
+        filter_inputs(&mut leaves, &mut terms);
         let classes = Classes::of(planner, &leaves, &mut terms);
         let inner = leaves.len();
         leaves.extend(rights);
@@ -275,6 +279,24 @@ impl Cluster {
         self.filters.into_iter().zip(self.rights).fold(joined, |left, (filter, right)| {
             Logical::Join(Box::new(Join { kind: filter.kind, left, right, on: filter.on }))
         })
+    }
+}
+
+/// Moves the conditions that read only one of the `inputs` into it. Flattening leaves such conditions if it
+/// replaces a computed column with a constant.
+fn filter_inputs(inputs: &mut [Logical], terms: &mut Vec<Expr>) {
+    for input in inputs {
+        let is_own = |term: &mut Expr| {
+            uses_any_of(term, &|_| true)
+                && walk::all_columns(term, &|id| input.makes(id))
+                && !walk::has_subplan(term)
+                && !walk::is_volatile(term)
+                && !may_fail_without_overflow(term, &|_| true)
+        };
+        let own: Vec<Expr> = terms.extract_if(.., is_own).collect();
+        if !own.is_empty() {
+            *input = push(std::mem::replace(input, Logical::one_row()), own);
+        }
     }
 }
 

@@ -55,11 +55,13 @@ fn is_plain(value: &Expr) -> bool {
     matches!(value, Expr::Column { .. } | Expr::ExecParameter { .. })
 }
 
+pub(super) fn never_holds(terms: &[Expr]) -> bool {
+    terms.iter().any(|term| matches!(truth(term), Some(Some(false) | None)))
+}
+
 /// Whether a constant condition rejects all rows of the tree.
-fn has_no_rows(node: &Logical) -> bool {
+pub(super) fn has_no_rows(node: &Logical) -> bool {
     limits::check();
-    let never_holds =
-        |terms: &[Expr]| terms.iter().any(|term| matches!(truth(term), Some(Some(false) | None)));
     match node {
         Logical::Filter { input, conditions } => never_holds(conditions) || has_no_rows(input),
         Logical::Barrier { input }

@@ -12,7 +12,7 @@ use super::postpone::{self, Items};
 use super::push::{substituted, take_gates};
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::{extract, has_new_failures, may_fail_within, uses_any_of, uses_outer};
-use super::{booleans, conditions};
+use super::{booleans, conditions, lateral_values};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::JoinKind;
@@ -42,9 +42,11 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
         flatten(input, columns);
     }
     let Logical::Join(join) = node else { return };
+    lateral_values::lift(join);
     let Some(Parts { mut plain, on, mut lifted }) = divide(join) else {
         inline_left_values(join);
-        return pass_keys(join);
+        pass_keys(join);
+        return lateral_values::lift_above_join(node);
     };
     if join.kind == JoinKind::Left && !lifted.is_empty() {
         // The subquery's columns must be NULL for a left row without a match.

@@ -36,6 +36,7 @@ pub mod joins;
 mod kept_joins;
 mod key_lists;
 mod known_subqueries;
+mod lateral_values;
 mod laterals;
 pub mod limiting;
 pub mod modify;

@@ -31,6 +31,7 @@ fn has_outer_join(node: &mut Logical) -> bool {
 fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
     limits::check();
     if let Logical::Filter { input, conditions } = node {
+        reduce_by_join(input, conditions);
         required.extend(required_by(conditions));
         reduce_below(input, required);
     } else if let Logical::Project { input, items } = node {
@@ -266,7 +267,10 @@ pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
             becomes_null(operand, of)
         }
         Expr::Case { branches, otherwise: None, .. } => {
-            branches.iter().all(|(condition, _)| rejects_nulls(condition, of))
+            let is_null = |(condition, result): &(Expr, Expr)| {
+                rejects_nulls(condition, of) || becomes_null(result, of)
+            };
+            branches.iter().all(is_null)
         }
         Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
             terms.iter().all(|term| becomes_null(term, of))

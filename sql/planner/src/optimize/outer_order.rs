@@ -13,12 +13,11 @@ use super::join_removal::has_one_match;
 use super::joins::{Cluster, substitute_within};
 use super::outer_joins::rejects_nulls;
 use super::physical::{Need, Planner};
-use super::push::substituted;
+use super::push::{may_copy_subqueries, substituted};
 use super::sublinks::uses_any_of;
 use crate::expression::Expr;
 use crate::logical::{Join, Logical};
 use crate::plan::JoinKind;
-use crate::walk;
 
 /// Joins are reordered if they cost at least `COST_MIN`, and `COST_FACTOR` times as much as their inputs.
 const COST_MIN: f64 = 200.0;
@@ -60,7 +59,7 @@ fn is_joined(node: &Logical) -> bool {
         Logical::Join(join) => !matches!(join.kind, JoinKind::Full | JoinKind::NullAwareAnti),
         Logical::Filter { input, .. } => is_joined(input),
         Logical::Project { input, items } => {
-            is_joined(input) && !items.iter().any(|item| walk::has_subplan(&item.1))
+            is_joined(input) && items.iter().all(|item| may_copy_subqueries(&item.1))
         }
         // Any other node is one input of the joins around it.
         _ => false,

@@ -599,6 +599,8 @@ impl<'a> Planner<'a> {
                 estimate.rows *= selectivity;
             } else if never_holds(&condition) {
                 estimate = Estimate { width: estimate.width, ..Estimate::default() };
+            } else {
+                estimate.startup_cost += subqueries;
             }
             let (layout, order) = (current.layout, current.order);
             let input = Box::new(current.plan);

@@ -5,9 +5,9 @@
 //! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
 //! that groups, sorts or limits its rows computes its columns in place.
 
-use super::failures::may_fail;
+use super::failures::{may_fail, may_fail_without_overflow};
 use super::push::substituted;
-use crate::expression::Expr;
+use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
@@ -52,20 +52,41 @@ pub fn past_limits(node: &mut Logical) {
     }
     if let Logical::Limit(limit) = node
         && limit.limit.is_some()
-        && let Logical::Sort { input, keys } = &mut limit.input
+        && let Logical::Sort { input, keys: sorted } = &mut limit.input
         && let Logical::Project { input: below, items } = &mut **input
     {
-        let keys = || keys.iter().chain(limit.with_ties.iter().flatten());
+        let keys = || sorted.iter().chain(limit.with_ties.iter().flatten());
         let is_late = |(id, value): &mut (ColumnId, Expr)| {
             is_costly(value)
                 && !walk::has_effects(value)
                 && keys().all(|key| walk::all_columns(&key.expression, &|used| used != *id))
         };
         let late: Items = items.extract_if(.., is_late).collect();
+        sort_before_subqueries(below, items, sorted);
         if items.is_empty() {
             **input = std::mem::replace(&mut **below, Logical::one_row());
         }
         *node = std::mem::replace(node, Logical::one_row()).projected(late);
+    }
+}
+
+/// If one of the later sort `keys` runs a subquery for each row, sorts the `input` of the projection
+/// `items` by the earlier keys. The subquery then runs only for the first groups of rows.
+fn sort_before_subqueries(input: &mut Logical, items: &mut Items, keys: &[SortKey]) {
+    let has_subquery = |item: &(ColumnId, Expr)| walk::has_correlated_subplan(&item.1);
+    let is_early = |key: &&SortKey| {
+        let is_late = |id| items.iter().any(|item| item.0 == id && has_subquery(item));
+        walk::all_columns(&key.expression, &|id| !is_late(id))
+    };
+    let early: Vec<SortKey> = keys.iter().take_while(is_early).cloned().collect();
+    let is_noticed = |item: &(ColumnId, Expr)| {
+        walk::is_volatile(&item.1)
+            || has_subquery(item) && may_fail_without_overflow(&item.1, &|_| true)
+    };
+    if (1..keys.len()).contains(&early.len()) && !items.iter().any(is_noticed) {
+        let plain = items.extract_if(.., |item| !has_subquery(item)).collect();
+        let rows = Box::new(std::mem::replace(input, Logical::one_row()).projected(plain));
+        *input = Logical::Sort { input: rows, keys: early };
     }
 }
 

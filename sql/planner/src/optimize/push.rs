@@ -1,11 +1,13 @@
 //! Predicate pushdown.
 
-use super::failures::{may_fail, may_fail_for, may_fail_without_overflow, tree_may_fail};
+use super::failures::{
+    may_fail, may_fail_for, may_fail_without_overflow, never_fails_for_groups, tree_may_fail,
+};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::uses_any_of;
-use super::{booleans, disjunctions, equal_values, outer_joins, using_columns};
+use super::{booleans, decorrelate, disjunctions, equal_values, outer_joins, using_columns};
 use crate::expression::{Expr, SubPlanKind};
 use crate::families::Family;
 use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
@@ -40,15 +42,10 @@ pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
             let input = Box::new(push(*input, through));
             Logical::Window { input, partition, order, calls }.filtered(above)
         }
-        grouped @ Logical::Aggregate(_)
-            if conditions.iter().any(tests_each_group)
-                && !conditions.iter().any(may_fail)
-                && !tree_may_fail(&mut grouped.clone()) =>
-        {
-            let (above, through) = conditions.into_iter().partition(tests_each_group);
-            push(grouped, through).filtered(above)
+        Logical::Aggregate(groups) => {
+            let (above, through) = split_at_grouping(&groups, conditions);
+            push_through_aggregation(groups, through).filtered(above)
         }
-        Logical::Aggregate(aggregation) => push_through_aggregation(aggregation, conditions),
         Logical::Distinct { input, columns } => {
             let (through, above) = split(conditions, |_| true);
             Logical::Distinct { input: Box::new(push(*input, through)), columns }.filtered(above)
@@ -106,6 +103,7 @@ fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
 /// a partial, inverted or expression index (see `may_fail_without_index`).
 fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical {
     // Conditions from different clauses may contradict each other.
+    equal_values::by_constants(&mut conditions);
     super::conditions::simplify(&mut conditions);
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -127,44 +125,81 @@ fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical 
     Logical::Table(table).filtered(above)
 }
 
+/// Whether a copy of the value would repeat much work. A copy of an uncorrelated test runs only once more.
+fn has_costly_subquery(value: &Expr) -> bool {
+    walk::any(value, &|part| {
+        let Expr::SubPlan(plan) = part else { return false };
+        let is_test = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
+        let is_hashed = matches!(plan.kind, SubPlanKind::Quantified { hashable: true, .. });
+        !is_test || !plan.parameters.is_empty() || plan.may_fail || uses_any(part) && !is_hashed
+    })
+}
+
+/// Whether the value has one reference to a column. Substituting such values into each other does not
+/// multiply their size.
+pub(super) fn reads_one_column(value: &Expr) -> bool {
+    let mut references = 0;
+    walk::columns(value, &mut |_| references += 1);
+    references == 1
+}
+
+/// Whether the value may be computed in each place that reads it, as far as its subqueries are concerned.
+pub(super) fn may_copy_subqueries(value: &Expr) -> bool {
+    !walk::has_subplan(value)
+        || !has_costly_subquery(value) && (reads_one_column(value) || !uses_any(value))
+}
+
 fn push_through_projection(
     input: Logical,
     items: Vec<(ColumnId, Expr)>,
     conditions: Vec<Expr>,
 ) -> Logical {
-    // A copy of an uncorrelated test runs only once more, and may save reading the input.
-    let is_costly = |part: &Expr| {
-        let Expr::SubPlan(plan) = part else { return false };
-        let is_test = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
-        let is_hashed = matches!(plan.kind, SubPlanKind::Quantified { hashable: true, .. });
-        !is_test || !plan.parameters.is_empty() || plan.may_fail || uses_any(part) && !is_hashed
-    };
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);
-        item.is_none_or(|item| !walk::has_effects(&item.1) && !walk::any(&item.1, &is_costly))
+        item.is_none_or(|item| !walk::has_effects(&item.1) && !has_costly_subquery(&item.1))
     };
     let (through, above) = split(conditions, |term| all_columns(term, &may_inline));
     let mut through = through.into_iter().map(|term| substituted(term, &items)).collect();
     // Normalize again after substituting the projection's expressions: `flag = true` may have
     // become `(a = 1) = true`.
     booleans::normalize_terms(&mut through);
+    equal_values::by_constants(&mut through);
     super::conditions::simplify(&mut through);
     Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
 }
 
-/// Whether the condition reads an outer value, and no index or hash table can search by it. It stays
-/// above a grouping, which can then be computed once for all runs.
-fn tests_each_group(term: &Expr) -> bool {
+/// Returns the conditions that stay above a grouping, and the others. One that reads an outer value, and
+/// by which no index or hash table can search, stays. The grouping is then computed once for all runs.
+fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
+    let reads_outer_value = |term: &Expr| {
+        uses_any(term) && walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }))
+    };
+    if !conditions.iter().any(reads_outer_value) {
+        return (Vec::new(), conditions);
+    }
+    let mut filtered = Logical::Aggregate(Box::new(groups.clone())).filtered(conditions.clone());
+    let is_total = never_fails_for_groups(&mut filtered);
+    if !is_total && (conditions.iter().any(may_fail) || tree_may_fail(&mut filtered)) {
+        return (Vec::new(), conditions);
+    }
+    let is_unindexed_key = |operand: &Expr| {
+        let key = groups.keys.iter().find(|key| Some(key.0) == as_column(operand));
+        let column = key.and_then(|key| as_column(&key.1));
+        is_total && column.is_some_and(|column| !decorrelate::has_index(&groups.input, column))
+    };
     let is_unsearchable = |term: &Expr| {
         !uses_any(term)
             || matches!(term, Expr::Not(_) | Expr::Distinct { .. })
             || matches!(term, Expr::InList { operand, negated, .. } if *negated || !uses_any(operand))
-            || matches!(comparison(term), Some((_, Comparison::NotEqual, _)))
+            || comparison(term).is_some_and(|(left, kind, right)| {
+                kind == Comparison::NotEqual
+                    || kind != Comparison::Equal && [left, right].into_iter().any(is_unindexed_key)
+            })
     };
-    let sides = if let Expr::Or(sides) = term { sides } else { std::slice::from_ref(term) };
-    uses_any(term)
-        && sides.iter().any(is_unsearchable)
-        && walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }))
+    conditions.into_iter().partition(|term| {
+        let sides = if let Expr::Or(sides) = term { sides } else { std::slice::from_ref(term) };
+        reads_outer_value(term) && sides.iter().any(is_unsearchable)
+    })
 }
 
 fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<Expr>) -> Logical {

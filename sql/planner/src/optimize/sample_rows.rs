@@ -27,6 +27,8 @@ const TABLE_ROWS_MIN: f64 = 2_000.0;
 /// The limits on the work for one statement: its sampled conditions, and the nodes of each.
 const CONDITIONS_MAX: usize = 16;
 const NODES_MAX: usize = 48;
+/// A column without a histogram is sampled if its most common values cover this share of its rows.
+const LISTED_SHARE_MIN: f64 = 0.9;
 /// Two histograms may share a few bounds, however rarely the values of their columns are equal.
 const EQUAL_BY_CHANCE: f64 = 8.0;
 
@@ -163,6 +165,9 @@ fn spaced_values(column: &ColumnStatistics) -> Option<Vec<Datum>> {
     for (value, share) in std::iter::once((&Datum::Null, column.null_fraction)).chain(common) {
         listed += share;
         values.resize(((listed * ROWS as f64).round() as usize).min(ROWS), value.clone());
+    }
+    if column.histogram.is_empty() && listed >= LISTED_SHARE_MIN {
+        values.resize(ROWS, values.last()?.clone());
     }
     let (others, bounds) = (ROWS - values.len(), &column.histogram);
     for number in 0..others {

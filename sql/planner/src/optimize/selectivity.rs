@@ -263,7 +263,7 @@ impl Estimator<'_> {
 
     pub fn equal(&self, id: ColumnId, value: Option<&Datum>) -> f64 {
         if self.unique(id) {
-            return (1.0 / self.rows.max(1.0)).min(1.0);
+            return 1.0 / self.table_rows(id).unwrap_or(self.rows).max(1.0);
         }
         // Use the number of distinct values in the whole table, even if fewer rows reach this
         // condition. Statistics may store that number as a fraction of the table's row count.

@@ -16,6 +16,9 @@ use crate::{tree, walk};
 
 /// The longest NOT IN list that is split into one condition for each item.
 const SPLIT_ITEMS_MAX: usize = 8;
+/// Finding the columns of an omitted join input takes quadratic time, so a statement with more columns
+/// keeps its joins.
+const OMITTED_COLUMNS_MAX: usize = 1_000;
 
 /// Folds the expressions of a tree and of its subqueries.
 pub fn fold_tree(node: &mut Logical, columns: &mut Columns, context: &dyn EvalContext) {
@@ -37,6 +40,31 @@ pub fn fold_tree(node: &mut Logical, columns: &mut Columns, context: &dyn EvalCo
     }
     for input in node.inputs_mut() {
         fold_tree(input, columns, context);
+    }
+    omit_empty_side(node, columns);
+}
+
+/// Replaces an outer join in which no rows can match with its preserved side, and NULLs.
+fn omit_empty_side(node: &mut Logical, columns: &Columns) {
+    let Logical::Join(join) = node else { return };
+    let (preserved, nullable) = match join.kind {
+        JoinKind::Left => (&mut join.left, &mut join.right),
+        JoinKind::Right => (&mut join.right, &mut join.left),
+        JoinKind::Inner
+        | JoinKind::Full
+        | JoinKind::Semi
+        | JoinKind::Anti
+        | JoinKind::NullAwareAnti => {
+            return;
+        }
+    };
+    let has_no_match =
+        known_subqueries::never_holds(&join.on) || known_subqueries::has_no_rows(nullable);
+    if has_no_match && columns.facts.len() <= OMITTED_COLUMNS_MAX {
+        let own = columns.facts.iter().enumerate().filter(|(id, _)| nullable.makes(*id));
+        let nulls =
+            own.map(|(id, facts)| (id, Expr::Constant { value: Datum::Null, ty: facts.ty }));
+        *node = std::mem::replace(preserved, Logical::one_row()).projected(nulls.collect());
     }
 }
 
@@ -204,14 +232,20 @@ fn propagate_through_join(join: &mut Join, effects: Effects, context: &dyn EvalC
     if of_right.iter().any(|column| column.1.is_none()) && uses_outer(right, &|id| left.makes(id)) {
         of_right.retain(|column| column.1.is_some());
     }
+    // A column that is always NULL is also NULL in the rows that an outer join adds.
+    let is_null = |column: &(ColumnId, Option<Datum>)| matches!(column.1, Some(Datum::Null));
     let (preserved, mut kept, other) = match kind {
         JoinKind::Right => (&*right, of_right, of_left),
         JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti => {
             (&*left, of_left, of_right)
         }
         // These joins need their equalities as they are.
-        JoinKind::Full | JoinKind::NullAwareAnti => return Vec::new(),
+        JoinKind::Full => return of_left.into_iter().chain(of_right).filter(is_null).collect(),
+        JoinKind::NullAwareAnti => return Vec::new(),
     };
+    if matches!(kind, JoinKind::Left | JoinKind::Right) {
+        kept.extend(other.iter().filter(|column| is_null(column)).cloned());
+    }
     let mut has_changed = false;
     for term in on.iter_mut() {
         has_changed |= fill(term, &kept, context);
@@ -302,7 +336,7 @@ fn keep_computing(values: Vec<Expr>, input: &mut Logical) {
     *input = std::mem::replace(input, Logical::one_row()).filtered(tests);
 }
 
-fn first_row(input: &mut Logical) -> Logical {
+pub(super) fn first_row(input: &mut Logical) -> Logical {
     let input = std::mem::replace(input, Logical::one_row());
     let limit = Some(Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) });
     Logical::Limit(Box::new(Limit { input, limit, offset: None, with_ties: None }))

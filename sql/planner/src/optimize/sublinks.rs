@@ -5,7 +5,7 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{may_fail, may_fail_for, may_fail_without_overflow};
+use super::failures::{may_fail, may_fail_for, may_fail_without_overflow, never_fails_for_groups};
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -149,12 +149,13 @@ fn as_join(
     // Whether the conditions that link the subquery to the outer row must be evaluated before its
     // other expressions. Those expressions then cannot raise an error for a row that does not match
     // the outer row. IN needs this order, and so does an EXISTS with LIMIT or DISTINCT.
-    let is_protected = !is_exists || !is_plain(&input);
+    let is_grouped_view = is_exists && filters_groups(&input) && never_fails_for_groups(&mut input);
+    let is_protected = !is_exists || !is_plain(&input) && !is_grouped_view;
     if correlated {
         if is_exists {
             input = any_rows(input);
         }
-        if !is_plain(&input) || tree::is_volatile(&mut input) {
+        if !is_plain(&input) && !is_grouped_view || tree::is_volatile(&mut input) {
             return None;
         }
         substitute(&mut input, plan);
@@ -187,6 +188,14 @@ fn as_join(
         return None;
     }
     Some((if negated { JoinKind::Anti } else { JoinKind::Semi }, input, on))
+}
+
+/// Whether the subquery only filters and projects the rows of a GROUP BY.
+fn filters_groups(mut node: &Logical) -> bool {
+    while let Logical::Filter { input, .. } | Logical::Project { input, .. } = node {
+        node = input;
+    }
+    matches!(node, Logical::Aggregate(groups) if !groups.keys.is_empty())
 }
 
 /// Strips DISTINCT, ORDER BY and a LIMIT of at least one row from an EXISTS subquery. None of them

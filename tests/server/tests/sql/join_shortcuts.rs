@@ -152,6 +152,61 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a where a.k <> all (select b.v - a.k from b where a.id < 3)", "298", Some(2_000)),
     ("select count(*) from a where (a.v in (select b.v + a.k from b where a.f)) is null", "4", None),
     ("select count(*) from a where a.id in (select v + a.k from b union select id from s)", "99", None),
+    // A nested loop searches each branch of an OR.
+    ("select count(*), sum(b.id) from a join b on a.id in (b.id - b.k, b.v, b.id + 1)", "886|134038", None),
+    ("select count(*), count(b.id) from a left join b on a.id = b.v or b.id = 7 or a.v is null or a.t = b.t and b.id between a.id and a.id + 9", "1569|1569", None),
+    ("select count(*) from a where not exists (select from b where b.v is not distinct from a.v and b.id > a.id or b.id = a.k)", "12", None),
+    ("select count(*) from a join b on a.id = b.id + 1 or 100 / (a.id - 290) = b.v", "ERROR 22012", None),
+    // A left join omits the pairs that the filter above it drops.
+    ("select count(*), count(b.id) from a left join b on a.f where coalesce(b.v, 0) = 0 and (b.id is null or b.id > a.id)", "502|302", Some(5_000)),
+    ("select count(*), count(b.id), sum(b.id) from a left join b on a.k < b.k where b.id is null or a.id in (b.v, b.id)", "295|175|26570", Some(6_000)),
+    ("select count(*), count(b.id) from a left join b on a.id < b.id where b.v is null", "304|303", None),
+    // An outer join with an empty side, and columns that are always NULL.
+    ("select count(*), count(x.id), count(t.id) from a left join (select * from b where false) x on x.k = a.k left join b t on t.id = x.v", "300|0|0", Some(700)),
+    ("select count(*), count(x) from a left join lateral (select * from b where b.v > a.v order by id limit 2) x on a.k <> null", "300|0", Some(400)),
+    ("select count(*), count(x), count(x.*) from s left join b x on false", "4|0|0", Some(10)),
+    ("select count(*), count(x.n) from (select k, count(*) n from b where v <> v group by k) x right join s on true where x.n is null", "4|0", Some(20)),
+    ("select count(*) from a full join (select id, v + null n from b) x on x.id = a.id where x.n is distinct from x.n * 2", "0", Some(2)),
+    ("select count(*), count(x.c), count(x.n) from a left join (select id, 1 c, null::int n from b where id < 9) x on x.id = a.id where x.n is null", "300|8|0", None),
+    // Values that a LATERAL subquery passes on above its DISTINCT or LIMIT.
+    ("select count(*), sum(x.w) from a, lateral (select distinct a.v w, b.k from b) x where x.w = a.id", "4|200", Some(1_000)),
+    ("select count(*), count(x.w), count(x.k) from a left join lateral (select distinct coalesce(a.v, 0) w, b.k from b where b.id < 3) x on x.k = a.k", "300|120|120", Some(2_000)),
+    ("select count(*), count(x.w) from a left join lateral (select distinct a.v + 1 w from b where b.id > a.id + 290) x on true", "300|8", None),
+    ("select count(*), sum(x.id) from a join lateral (select coalesce(a.v, 1) n, b.id from b where b.v > a.k order by 1, b.v, b.id limit 2) x on x.n = a.id", "2|282", Some(2_000)),
+    ("select count(*) from s, lateral (select s.v, b.k from b order by 1, 2 fetch first 1 row with ties) x", "300", None),
+    ("select count(*) from s, lateral (select distinct y.k from (select s.id w, b.k from b limit 5) y where y.w > y.k) x", "10", None),
+    ("select count(*), sum(x.w) from a, b, lateral (select a.v w, g.n from (select k, count(*) n from s, a group by k) g where g.k = b.id) x where x.w = b.id", "12|30", Some(6_000)),
+    // A value that equals a constant, or a value of several tables.
+    ("select count(*) from (select count(*)::int n, id from a group by id) g where g.id = g.n and g.n = 1", "1", None),
+    ("select count(*) from a where v = id and id = 50 and k = k + 0", "1", None),
+    ("select count(*) from a, b, s where a.id = a.id + b.k and a.id + b.k = s.id and s.v = 0", "75", Some(2_000)),
+    // EXISTS on a grouped view is a join.
+    ("select count(*) from a where exists (select from (select v, count(*)::int n from b group by v) g where a.id between g.n and g.v)", "97", Some(2_000)),
+    ("select count(*) from a full join b on a.v = b.id where not exists (select from (select k, count(*) n from b group by k) g where g.k = a.k)", "262", None),
+    ("select count(*) from s where exists (select k from b group by k having max(v) > s.id * 30)", "3", None),
+    ("select sum((select count(*) from (select v, count(*)::int n from b group by v) g where g.v > a.id + 95 and g.n > 2)) from a", "6", Some(40_000)),
+    // A semi-join or an anti-join filters one table, before a cross join.
+    ("select a.id from a, b where not exists (select from a x left join (select id, v + 1 w from b) y on x.id = y.w where x.id <> a.id + 1) order by 1 limit 2", "", Some(3_000)),
+    ("select a.id, b.id from a, b where b.v + 1 in (select id * 200 from s) order by 1, 2 limit 2", "", Some(2_000)),
+    ("select count(*) from (select id, case when k in (select v from s) then v else id end w from a) x, b where x.w + 0 in (select id * 99 from s)", "1500", Some(4_000)),
+    // Conditions on floats, constant aggregates and late sort keys.
+    ("select count(*) from a left join b on a.k = b.k where b.v::float8 + 1.5 - a.id::numeric > 97", "6", None),
+    ("select count(*) from a left join b on b.id = a.id and b.k > 0 where 6.0::float8 / b.k > 2", "150", None),
+    ("select max(id), min(coalesce('y', t)), max(null::int) from a where v > 90", "299|y|", None),
+    ("select id, exists (select from b where b.v > a.id + 97) from a order by 1, 2 limit 2", "1|t ; 2|f", Some(1_000)),
+    ("select k, (select count(*) from b where b.v > a.id), id from a order by 1 desc, 2 desc, 3 limit 2 offset 1", "4|267|9 ; 4|252|14", None),
+    // Rows that are alike in the further conditions of a hash join.
+    ("select count(*), sum(b.id) from a join (select * from b order by v) b on a.k = b.k and b.v + a.id > 350", "729|108756", None),
+    ("select count(*) from s where exists (select from a where not exists (select from b where b.k = a.k and b.v > a.v + s.id * 20) and a.v < 100 - s.id * 20)", "4", None),
+    ("select exists (select from a join b on a.k = b.k where b.v > a.v + 98), exists (select from a join b on a.k = b.k where b.v > a.v + 99)", "f|f", None),
+    // No rewrite computes a value that overflows for a row which the query does not ask for.
+    ("select count(*) from a, lateral (select a.id * 100000000 w from s where s.id = a.id limit 1) x where w > 0", "4", None),
+    ("select count(*) from s where exists (select from a group by id having id = s.id and max(id * 100000000) > 0)", "4", None),
+    ("select sum((select count(*) from (select id, max(id * 100000000) m from a group by id) g where g.id <= s.id and m > 0)) from s", "10", None),
+    ("select count(*) from a where case when exists (select from s where s.id >= a.id) then id * 100000000 > 0 else false end", "4", None),
+    ("select count(*) from s where id::float8 in (select (1e-200::float8 + (a.id < 9)::int) * (1e-200::float8 + (a.id < 9)::int) from a where a.id < s.id)", "0", None),
+    // A join condition that reads no left column is tested once for each right row.
+    ("select count(*), count(t.id) from a left join (select id, v + 1 w from b) x on x.w = a.id left join s t on t.id = x.w where x.id is null", "201|0", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -298,4 +353,50 @@ async fn index_join_runs_below_a_hash_table_that_fills_the_memory() {
         "{plan}"
     );
     check_cases(&client, &[(query, "21300|200")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn left_join_calls_a_volatile_condition_for_pairs_that_a_filter_drops() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    rows(
+        &client,
+        "create table t as select g id from generate_series(1, 100) g; create sequence calls",
+    )
+    .await;
+    let query = "select count(*) from t x left join t y on nextval('calls') > x.id - y.id - 100 where y.id is null or x.id = y.id";
+    check_cases(&client, &[(query, "100"), ("select last_value from calls", "10000")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn condition_that_is_tested_early_fails_only_if_its_rows_are_needed() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table big as select g id, g % 100 k from generate_series(1, 40000) g;
+        create table small as select g id, 2147483647 m from generate_series(1, 20) g;
+        create view gated with (security_barrier) as select * from big where id <= 8000 and (select max(m + id) from small) > 0;
+        analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    let query = |bound: i32| {
+        format!(
+            "select count(*) from gated left join big on big.id = gated.k where exists (select from big where k + 0 < {bound})"
+        )
+    };
+    check_cases(&client, &[(query(0).leak(), "0"), (query(1).leak(), "ERROR 22003")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chain_of_lateral_values_is_not_substituted_into_one_expression() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let step = |n: usize| {
+        let x = format!("l{}.x", n - 1);
+        format!(
+            ", lateral (select case when {x} > 5 then 0 when {x} < 2 then 3 else {x} end x offset 0) l{n}"
+        )
+    };
+    let steps: String = (1..=30).map(step).collect();
+    let query =
+        format!("select sum(l30.x) from generate_series(1, 7) l0 (x){steps} where l30.x > 0");
+    check_cases(&client, &[(query.leak(), "23")]).await;
 }

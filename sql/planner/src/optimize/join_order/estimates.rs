@@ -114,8 +114,11 @@ fn join_size(planner: &Planner<'_>, join: &Join) -> (f64, f64) {
     let rows = joined_rows(planner, join.kind, (&join.right, &join.on), (left, right));
     let cpu_row = planner.settings.cpu_row;
     let added_rows = (rows - left - right).max(0.0) * cpu_row;
-    if is_lateral(&join.right, &join.left) {
-        return (rows, left_cost + left * (right_cost + right * cpu_row));
+    let mut lateral = Vec::new();
+    lateral_columns(&join.right, &mut |id| lateral.extend(join.left.makes(id).then_some(id)));
+    if !lateral.is_empty() {
+        let runs = left.min(lateral_runs(planner, &lateral));
+        return (rows, left_cost + runs * right_cost + left * right * cpu_row);
     }
     let by_keys = |outer_rows: f64, outer_cost: f64, inner: &Logical| {
         Some(outer_cost + outer_rows * cost_by_keys(planner, inner, &join.on)?)
@@ -135,24 +138,39 @@ fn join_size(planner: &Planner<'_>, join: &Join) -> (f64, f64) {
     (rows, by_left.into_iter().chain(by_right).flatten().fold(whole, f64::min) + added_rows)
 }
 
-/// Whether the filters or the select list of a join's input `node` read columns of its `left` input.
-fn is_lateral(node: &Logical, left: &Logical) -> bool {
+/// Visits the columns that the filters and the select list of a join's input `node` read.
+fn lateral_columns(node: &Logical, visit: &mut dyn FnMut(ColumnId)) {
     limits::check();
-    let reads_left = |expr: &Expr| !walk::all_columns(expr, &|id| !left.makes(id));
-    match node {
-        Logical::Table(table) => table.filter.iter().any(reads_left),
+    let input = match node {
+        Logical::Table(table) => {
+            return table.filter.iter().for_each(|term| walk::columns(term, visit));
+        }
         Logical::Filter { input, conditions } => {
-            conditions.iter().any(reads_left) || is_lateral(input, left)
+            conditions.iter().for_each(|term| walk::columns(term, visit));
+            input
         }
         Logical::Project { input, items } => {
-            items.iter().any(|item| reads_left(&item.1)) || is_lateral(input, left)
+            items.iter().for_each(|item| walk::columns(&item.1, visit));
+            input
         }
-        Logical::Sort { input, .. } | Logical::Distinct { input, .. } => is_lateral(input, left),
-        Logical::Aggregate(groups) => is_lateral(&groups.input, left),
-        Logical::Limit(limit) => is_lateral(&limit.input, left),
+        Logical::Sort { input, .. } | Logical::Distinct { input, .. } => input,
+        Logical::Aggregate(groups) => &groups.input,
+        Logical::Limit(limit) => &limit.input,
         // Missing a reference only makes the estimate too low.
-        _ => false,
-    }
+        _ => return,
+    };
+    lateral_columns(input, visit);
+}
+
+/// The greatest number of runs of a LATERAL input that reads the outer `columns`. Its rows are reused for
+/// repeated values, but only statistics tell that values repeat.
+pub(super) fn lateral_runs(planner: &Planner<'_>, columns: &[ColumnId]) -> f64 {
+    let estimator = planner.estimator(f64::MAX);
+    let values = |(place, id): (usize, &ColumnId)| match columns[..place].contains(id) {
+        true => 1.0,
+        false => estimator.column(*id, |_| estimator.distinct(*id)).unwrap_or(f64::INFINITY),
+    };
+    columns.iter().enumerate().map(values).product()
 }
 
 /// Estimates the fraction of the input's rows that satisfy the conditions. `rows` is the input's
