@@ -11,6 +11,7 @@ use super::failures::{may_fail, may_fail_without_overflow};
 use super::fold::{boolean, equality, is_null, logic, truth};
 use super::outer_joins::rejects_nulls;
 use super::selectivity::{Comparison, comparison};
+use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
 use crate::walk;
@@ -101,7 +102,18 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
                 left.iter().zip(tests).any(|(value, test)| is_null(value) && test.strict);
             (never_holds && left.iter().all(may_drop)).then(|| boolean(Some(false)))
         }
-        Expr::Call(call) => simpler_comparison(test, call, is_negated),
+        // For a composite value, IS NULL is not the negation of IS NOT NULL.
+        Expr::IsNull { operand, negated: true }
+            if is_negated && Family::of(walk::type_of(operand).oid).is_plainly_ordered() =>
+        {
+            Some(Expr::IsNull { operand: operand.clone(), negated: false })
+        }
+        Expr::Call(call) => match operator_name(call.function.oid) {
+            Some(name @ ("!~~" | "!~~*" | "!~" | "!~*")) if is_negated => {
+                with_operator(call, &name[1..])
+            }
+            _ => simpler_comparison(test, call, is_negated),
+        },
         // Other conditions stay as they are.
         _ => None,
     }
@@ -122,7 +134,7 @@ fn simpler_comparison(test: &Expr, call: &Call, is_negated: bool) -> Option<Expr
         let holds = kind.accepts(std::cmp::Ordering::Equal);
         return Some(if holds { not_null(left) } else { boolean(Some(false)) });
     }
-    (is_negated && kind == Comparison::Equal).then(|| as_equality(call))?
+    (is_negated && kind == Comparison::Equal).then(|| with_operator(call, "="))?
 }
 
 /// Finds contradictions among the terms of a conjunction, and equal lower and upper
@@ -157,7 +169,7 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
         let is_between_columns =
             reads_column(low) && reads_column(value) && is_plain(&call.function);
         let upper = is_between_columns.then(|| terms.iter().position(is_upper))??;
-        Some((place, as_equality(call)?, upper))
+        Some((place, with_operator(call, "=")?, upper))
     };
     let Some((lower, equality, upper)) = terms.iter().enumerate().find_map(with_upper_bound) else {
         return false;
@@ -216,10 +228,10 @@ fn not_null(value: &Expr) -> Expr {
     Expr::IsNull { operand: Box::new(value.clone()), negated: true }
 }
 
-/// The equality of a comparison's operands.
-fn as_equality(call: &Call) -> Option<Expr> {
-    let operators = tables::operators_named("=");
-    let equal = operators.iter().find(|one| *call.function.arguments == [one.left, one.right])?;
-    let function = tables::function(equal.function)?.into();
+/// The call of the operator `name` on the same operands.
+fn with_operator(call: &Call, name: &str) -> Option<Expr> {
+    let operators = tables::operators_named(name);
+    let found = operators.iter().find(|one| *call.function.arguments == [one.left, one.right])?;
+    let function = tables::function(found.function)?.into();
     Some(Expr::Call(Box::new(Call { function, ..call.clone() })))
 }

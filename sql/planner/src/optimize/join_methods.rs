@@ -41,6 +41,10 @@ const LAZY_RIGHT_ROWS_MAX: f64 = 100_000.0;
 /// A right side that runs once per left row must be the cheaper choice for this many rows.
 const KEYED_RUNS_MIN: f64 = 4.0;
 
+/// A search for the first row of a range that passes the table's own filter is priced with at least this
+/// share of the range. If no row passes, every search reads all of it.
+const FILTERED_RANGE_SHARE: f64 = 0.1;
+
 /// The cost of a pair of rows in a nested loop that only compares operands of each side, which it has
 /// computed before. That holds for a right side of at most `COMPARED_ROWS_MAX` rows.
 const COMPARED_PAIR_COST: f64 = 0.003;
@@ -274,8 +278,10 @@ impl Pair {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
         // A semi- or anti-join stops at the first match, so without further conditions it reads
         // only one matching row for each left row.
+        let is_filtered_range = self.keys.is_empty() && !access.rest.is_empty();
+        let least_share = if is_filtered_range { FILTERED_RANGE_SHARE } else { 0.0 };
         let read = match yields_left_only(self.kind) && residual.is_empty() {
-            true => access.read / access.estimate.rows.max(1.0),
+            true => access.read * least_share.max(1.0 / access.estimate.rows.max(1.0)),
             false => access.read,
         };
         let cost_of = |read| search_cost(planner, table, access, read);

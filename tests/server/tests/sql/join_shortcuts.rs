@@ -207,6 +207,11 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s where id::float8 in (select (1e-200::float8 + (a.id < 9)::int) * (1e-200::float8 + (a.id < 9)::int) from a where a.id < s.id)", "0", None),
     // A join condition that reads no left column is tested once for each right row.
     ("select count(*), count(t.id) from a left join (select id, v + 1 w from b) x on x.w = a.id left join s t on t.id = x.w where x.id is null", "201|0", None),
+    // Double negations.
+    ("select count(*) from a left join b on a.k = b.k where not (b.k is not null)", "60", Some(1_000)),
+    ("select count(*) filter (where not (r is not null)), count(*) from (select row(v, k) r from a) x where not (r is not null)", "3|3", None),
+    ("select count(*) from b where not (t not like 't1%') or not (t !~* '^T2$') or not (t::name not ilike 'T5')", "130", None),
+    ("select count(*) from b where not (t::char(4) not like 't1') or not (t::bytea not like 't2')", "10", None),
 ];
 
 async fn checked_server(options: Options) -> (Server, Client) {
@@ -399,4 +404,29 @@ async fn chain_of_lateral_values_is_not_substituted_into_one_expression() {
     let query =
         format!("select sum(l30.x) from generate_series(1, 7) l0 (x){steps} where l30.x > 0");
     check_cases(&client, &[(query.leak(), "23")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn semi_join_by_a_range_reads_a_table_once_if_no_row_passes_its_filter() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table t (id int primary key, k int, s text);
+        insert into t select g, g % 7, 'v' || g from generate_series(1, 3000) g;
+        create index on t (k) where not (s is not null); create index on t (k, id) where not (s not like 'v1%'); analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    let query = "select count(*) from t x where exists (select from t y where y.id >= x.k and y.s like '%z%' and length(y.s) > 0)";
+    check_cases(&client, &[(query, "0")]).await;
+    let plan = rows(&client, &format!("explain analyze {query}")).await.join("\n");
+    let read = plan.split_once("Total Rows Read: ").and_then(|(_, rest)| rest.lines().next());
+    assert!(
+        read.and_then(|read| read.parse::<u64>().ok()).is_some_and(|read| read <= 6_000),
+        "{plan}"
+    );
+    for (condition, index) in [
+        ("k = 1 and not (s is not null)", "t_k_idx"),
+        ("k = 1 and not (s not like 'v1%')", "t_k_id_idx"),
+    ] {
+        let plan = rows(&client, &format!("explain select id from t where {condition}")).await;
+        assert!(plan.join("\n").contains(index), "{plan:?}");
+    }
 }
