@@ -1,8 +1,6 @@
 //! Predicate pushdown.
 
-use super::failures::{
-    may_fail, may_fail_for, may_fail_without_overflow, never_fails_for_groups, tree_may_fail,
-};
+use super::failures::{may_fail_for, may_fail_without_overflow, never_fails_for_groups};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -178,14 +176,13 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
         return (Vec::new(), conditions);
     }
     let mut filtered = Logical::Aggregate(Box::new(groups.clone())).filtered(conditions.clone());
-    let is_total = never_fails_for_groups(&mut filtered);
-    if !is_total && (conditions.iter().any(may_fail) || tree_may_fail(&mut filtered)) {
+    if !never_fails_for_groups(&mut filtered) {
         return (Vec::new(), conditions);
     }
     let is_unindexed_key = |operand: &Expr| {
         let key = groups.keys.iter().find(|key| Some(key.0) == as_column(operand));
         let column = key.and_then(|key| as_column(&key.1));
-        is_total && column.is_some_and(|column| !decorrelate::has_index(&groups.input, column))
+        column.is_some_and(|column| !decorrelate::has_index(&groups.input, column))
     };
     let is_unsearchable = |term: &Expr| {
         !uses_any(term)

@@ -205,6 +205,8 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select sum((select count(*) from (select id, max(id * 100000000) m from a group by id) g where g.id <= s.id and m > 0)) from s", "10", None),
     ("select count(*) from a where case when exists (select from s where s.id >= a.id) then id * 100000000 > 0 else false end", "4", None),
     ("select count(*) from s where id::float8 in (select (1e-200::float8 + (a.id < 9)::int) * (1e-200::float8 + (a.id < 9)::int) from a where a.id < s.id)", "0", None),
+    ("select (select sum(m) from (select id, max(id * 600000000) m from s group by id) g where g.id <> o.id) from s o where o.id = 4", "3600000000", None),
+    ("select (select count(*) from s group by id having id <> o.id and max(id * 600000000) > 1500000000) from s o where o.id = 4", "1", None),
     // A join condition that reads no left column is tested once for each right row.
     ("select count(*), count(t.id) from a left join (select id, v + 1 w from b) x on x.w = a.id left join s t on t.id = x.w where x.id is null", "201|0", None),
     // Double negations.
