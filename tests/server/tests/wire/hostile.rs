@@ -166,7 +166,8 @@ fn stalled_handshakes_time_out_without_blocking_others() {
 fn long_statements_do_not_block_other_sessions() {
     let server = server();
     let work = "select count(*) from generate_series(1, 100000) a, generate_series(1, 100000) b";
-    let constant = "select count(*) from (select repeat('x', 100000000) ~ '(x*)*y') s";
+    // The planner computes this constant, which takes quadratic time.
+    let constant = "select length(regexp_replace(repeat('a', 10000000), 'a*b|a', '', 'g'))";
     for sql in ["select pg_sleep(60)", "select pg_sleep(60) from pg_class limit 1", work, constant]
     {
         let mut busy = Vec::new();
@@ -180,10 +181,16 @@ fn long_statements_do_not_block_other_sessions() {
             assert_others_served(&server);
         }
         let begun = Instant::now();
-        for wire in &busy {
-            wire.cancel(&server);
+        for wire in &mut busy {
+            // A cancel request has no effect if it arrives before the statement starts.
+            let mut has_ended = false;
+            while !has_ended {
+                wire.cancel(&server);
+                has_ended = wire.has_answer(Duration::from_secs(1));
+                assert!(begun.elapsed() < Duration::from_secs(15), "cancel is taken during {sql}");
+            }
+            assert_eq!(errors(&wire.until_ready()), "57014", "{sql}");
         }
-        assert!(begun.elapsed() < Duration::from_secs(15), "cancel is taken during {sql}");
     }
 }
 
