@@ -7,7 +7,7 @@
 use functions::{FunctionDef, tables};
 use types::Datum;
 
-use super::failures::{may_fail, may_fail_without_overflow};
+use super::failures::{may_fail_for_moderate_values, may_fail_in_practice};
 use super::fold::{boolean, equality, is_null, logic, truth};
 use super::outer_joins::rejects_nulls;
 use super::selectivity::{Comparison, comparison};
@@ -68,7 +68,10 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
             None => constant(false),
         },
         Expr::Distinct { left, right, equal, negated }
-            if *negated != is_negated && is_plain(equal) && (is_value(left) || is_value(right)) =>
+            if *negated != is_negated
+                && is_plain(equal)
+                && (is_value(left) || is_value(right))
+                && !fails(test) =>
         {
             Some(Expr::Call(Box::new(equality(equal, (**left).clone(), (**right).clone()))))
         }
@@ -85,12 +88,11 @@ fn simpler(test: &Expr, is_negated: bool) -> Option<Expr> {
             is_decided.then(|| if is_excluding { boolean(Some(false)) } else { not_null(operand) })
         }
         // `flag IS TRUE` stays, because the predicate of a partial index may have that form. So does a
-        // test of several conditions, if one may protect another from an error.
+        // test that may fail, because a part of it could then be computed for more rows.
         Expr::BooleanTest { operand, value: Some(true), negated }
             if *negated == is_negated
                 && !matches!(**operand, Expr::Column { .. })
-                && !(may_fail(operand)
-                    && walk::any(operand, &|part| matches!(part, Expr::And(_) | Expr::Or(_)))) =>
+                && !fails(operand) =>
         {
             Some((**operand).clone())
         }
@@ -134,7 +136,7 @@ fn simpler_comparison(test: &Expr, call: &Call, is_negated: bool) -> Option<Expr
         let holds = kind.accepts(std::cmp::Ordering::Equal);
         return Some(if holds { not_null(left) } else { boolean(Some(false)) });
     }
-    (is_negated && kind == Comparison::Equal).then(|| with_operator(call, "="))?
+    (is_negated && kind == Comparison::Equal && !fails(test)).then(|| with_operator(call, "="))?
 }
 
 /// Finds contradictions among the terms of a conjunction, and equal lower and upper
@@ -167,7 +169,7 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
                 if upper.function.arguments == call.function.arguments && is_itself(value, same) && is_itself(low, high))
         };
         let is_between_columns =
-            reads_column(low) && reads_column(value) && is_plain(&call.function);
+            reads_column(low) && reads_column(value) && is_plain(&call.function) && !fails(term);
         let upper = is_between_columns.then(|| terms.iter().position(is_upper))??;
         Some((place, with_operator(call, "=")?, upper))
     };
@@ -221,7 +223,11 @@ fn is_value(expr: &Expr) -> bool {
 fn may_drop(value: &Expr) -> bool {
     !walk::is_volatile(value)
         && !walk::has_subplan(value)
-        && !may_fail_without_overflow(value, &|_| true)
+        && !may_fail_for_moderate_values(value, &|_| true)
+}
+
+fn fails(value: &Expr) -> bool {
+    may_fail_in_practice(value, &|_| true)
 }
 
 fn not_null(value: &Expr) -> Expr {

@@ -5,7 +5,7 @@
 //! join. This applies only to equalities within one type family (types that compare without
 //! conversion), because other equalities are not transitive.
 
-use super::failures::{may_fail_without_overflow, never_fails};
+use super::failures::{may_fail_in_practice, never_fails};
 use super::fold::{equality, is_null};
 use super::push::substituted;
 use super::selectivity::{Comparison, comparison};
@@ -104,7 +104,7 @@ fn shortcut(terms: &mut [Expr], is_better: IsBetter<'_>) {
             && one.function.arguments[0] == one.function.arguments[1];
         let equality = Expr::Call(Box::new(equality(&one.function, b.clone(), a.clone())));
         let is_safe = !walk::has_subplan(&equality)
-            && !may_fail_without_overflow(&equality, &|_| true)
+            && !may_fail_in_practice(&equality, &|_| true)
             && ![first, second].into_iter().any(walk::is_volatile);
         (is_plain && is_safe && is_better([first, second, &equality], [a, x, b]))
             .then_some(equality)

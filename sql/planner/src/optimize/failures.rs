@@ -9,7 +9,6 @@ use types::{Datum, oid};
 use super::selectivity::Comparison;
 use crate::explain::deparse::operator_name;
 use crate::expression::{Aggregate, Call, Cast, Expr, SubPlan, SubPlanKind};
-use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
 use crate::walk;
 
@@ -19,32 +18,103 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
     walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
 }
 
-/// As [`may_fail_for`], but ignores the overflow of numbers.
-pub fn may_fail_without_overflow(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+/// As [`may_fail_for`], but ignores the parts that are [safe in practice](is_safe_in_practice).
+pub fn may_fail_in_practice(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    may_fail_except(&[], expr, of)
+}
+
+/// Whether a comparison of a correlated subquery must not become a hash key. Integer `+`, `-` and `*` may.
+pub fn may_fail_as_key(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    may_fail_except(&["+", "-", "*"], expr, of)
+}
+
+/// As [`may_fail_in_practice`], but also ignores integer `+`, `-` and `abs`, which overflow only near the
+/// limits of their type. This suffices for a rewrite that PostgreSQL makes too, or that omits work.
+pub fn may_fail_for_moderate_values(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    may_fail_except(&["+", "-", "abs"], expr, of)
+}
+
+/// As [`may_fail_in_practice`], but also ignores the overflow of these `operations` on integers.
+pub fn may_fail_except(operations: &[&str], expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    let is_excepted = |(name, call): (&str, &Call)| {
+        operations.contains(&name) && call.function.arguments.iter().all(is_exact)
+    };
     walk::any(expr, &|part| {
-        !is_total(part) && !only_overflows(part) && !walk::all_columns(part, &|id| !of(id))
+        !arithmetic(part).is_some_and(is_excepted)
+            && !is_safe_in_practice(part)
+            && !walk::all_columns(part, &|id| !of(id))
     })
 }
 
-/// Whether this expression node can fail only by an overflow: `+`, `-`, `abs` and `round` of numbers, `*`
-/// of exact numbers, a cast between integers or from `numeric` to `float8`, or a subquery without other
-/// fallible parts. A product of floats may also underflow.
-fn only_overflows(part: &Expr) -> bool {
-    let is_integer = |ty: types::Oid| Family::of(ty) == Family::Integer;
-    let is_number = |ty: &types::Oid| is_exact(ty) || matches!(*ty, oid::FLOAT4 | oid::FLOAT8);
-    let is_arithmetic = |function: &FunctionDef| match operator_name(function.oid) {
-        Some("*") => function.arguments.iter().all(is_exact),
-        name => {
-            (matches!(name, Some("+" | "-")) || matches!(&*function.name, "abs" | "round"))
-                && function.arguments.iter().all(is_number)
+/// Whether this expression node cannot fail, or only for a `numeric` with over 65,000 digits.
+fn is_safe_in_practice(part: &Expr) -> bool {
+    if let Expr::SubPlan(plan) = part {
+        return !plan.may_fail || is_total(part);
+    }
+    let is_safe_arithmetic = |(name, call): (&str, &Call)| {
+        let takes_only =
+            |types: &[types::Oid]| call.function.arguments.iter().all(|ty| types.contains(ty));
+        match name {
+            "+" | "-" | "*" => takes_only(&[oid::NUMERIC]),
+            "abs" => takes_only(&[oid::NUMERIC, oid::FLOAT4, oid::FLOAT8]),
+            "round" => true,
+            _ => false,
         }
     };
-    let is_conversion = |from: types::Oid, to: types::Oid| {
-        is_integer(from) && is_integer(to) || (from, to) == (oid::NUMERIC, oid::FLOAT8)
+    is_total(part) || arithmetic(part).is_some_and(is_safe_arithmetic) || fits_its_type(part)
+}
+
+/// Whether the operands of an integer operation or cast are too narrow for it to overflow.
+fn fits_its_type(part: &Expr) -> bool {
+    let width = integer_bits(walk::type_of(part).oid);
+    width.zip(computed_bits(part)).is_some_and(|(width, needed)| needed <= width)
+}
+
+fn integer_bits(ty: types::Oid) -> Option<u32> {
+    [(oid::INT2, 16), (oid::INT4, 32), (oid::INT8, 64)]
+        .into_iter()
+        .find(|one| one.0 == ty)
+        .map(|one| one.1)
+}
+
+/// The bits, with the sign, that the exact result of an integer operation or cast can need.
+fn computed_bits(part: &Expr) -> Option<u32> {
+    limits::check();
+    let bits = |operand: &Expr| {
+        let width = integer_bits(walk::type_of(operand).oid)?;
+        let of_number = |number: i64| 65 - number.unsigned_abs().leading_zeros();
+        let needed = match operand {
+            Expr::Constant { value: Datum::Int4(number), .. } => Some(of_number((*number).into())),
+            Expr::Constant { value: Datum::Int8(number), .. } => Some(of_number(*number)),
+            other => computed_bits(other),
+        };
+        Some(needed.map_or(width, |needed| needed.min(width)))
     };
-    matches!(part, Expr::Call(call) if is_builtin(&call.function) && is_arithmetic(&call.function))
-        || matches!(part, Expr::Cast(cast) if is_conversion(walk::type_of(&cast.operand).oid, cast.ty.oid))
-        || matches!(part, Expr::SubPlan(plan) if !plan.may_fail)
+    if let Expr::Cast(cast) = part {
+        return bits(&cast.operand).filter(|_| cast.path.user_defined_function().is_none());
+    }
+    let (name, call) = arithmetic(part)?;
+    match (name, call.arguments.as_slice()) {
+        ("+" | "-", [left, right]) => Some(bits(left)?.max(bits(right)?) + 1),
+        ("*", [left, right]) => Some(bits(left)? + bits(right)?),
+        ("-" | "abs", [operand]) => Some(bits(operand)? + 1),
+        _ => None,
+    }
+}
+
+/// The call and its name, if this expression node is a built-in `+`, `-`, `*`, `/`, `%`, `abs` or
+/// `round` of numbers.
+fn arithmetic(part: &Expr) -> Option<(&str, &Call)> {
+    let Expr::Call(call) = part else { return None };
+    let name = operator_name(call.function.oid).unwrap_or(&call.function.name);
+    let is_arithmetic = is_builtin(&call.function)
+        && matches!(name, "+" | "-" | "*" | "/" | "%" | "abs" | "round")
+        && call.function.arguments.iter().all(is_number);
+    is_arithmetic.then_some((name, call))
+}
+
+fn is_number(ty: &types::Oid) -> bool {
+    is_exact(ty) || matches!(*ty, oid::FLOAT4 | oid::FLOAT8)
 }
 
 fn is_exact(ty: &types::Oid) -> bool {
@@ -70,8 +140,20 @@ pub fn subquery_may_fail(plan: &SubPlan, input: &mut Logical) -> bool {
     !is_safe_kind || plan.is_volatile || tree_may_fail(input)
 }
 
-/// Whether computing the tree, for any outer values, can raise an error other than an overflow.
+/// Whether computing the tree, for any outer values, can raise an error in practice.
 pub fn tree_may_fail(node: &mut Logical) -> bool {
+    has_fallible_node(node, &mut Vec::new())
+}
+
+/// `counts` collects the results of `count`, which are taken to fit into an `integer`.
+fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
+    if node.inputs_mut().into_iter().any(|input| has_fallible_node(input, counts)) {
+        return true;
+    }
+    if let Logical::Aggregate(groups) = &*node {
+        let calls = groups.aggregates.iter().filter(|call| &*call.1.function.name == "count");
+        counts.extend(calls.map(|call| call.0));
+    }
     let is_count = |count: &Expr| matches!(count, Expr::Constant { value: Datum::Int8(0..), .. });
     let mut fails = match &*node {
         Logical::Values { .. }
@@ -98,30 +180,16 @@ pub fn tree_may_fail(node: &mut Logical) -> bool {
     };
     let is_fallible = |part: &Expr| match part {
         Expr::SubPlan(plan) => plan.may_fail,
-        other => !is_total(other) && !only_overflows(other),
+        Expr::Cast(cast)
+            if cast.ty.oid == oid::INT4
+                && matches!(cast.operand, Expr::Column { index, .. } if counts.contains(&index)) =>
+        {
+            false
+        }
+        other => !is_safe_in_practice(other),
     };
     node.expressions_mut(&mut |expr| fails = fails || walk::any(expr, &is_fallible));
-    fails || node.inputs_mut().into_iter().any(tree_may_fail)
-}
-
-/// Whether a grouping, with the filters and projections above it, may be computed for more groups than the
-/// query asks for. Not even an overflow may occur, but a count is taken to fit into an integer.
-pub fn never_fails_for_groups(node: &mut Logical) -> bool {
-    fn is_safe(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
-        let mut is_all_safe = node.inputs_mut().into_iter().all(|input| is_safe(input, counts));
-        if let Logical::Aggregate(groups) = &*node {
-            let calls = groups.aggregates.iter().filter(|call| &*call.1.function.name == "count");
-            counts.extend(calls.map(|call| call.0));
-        }
-        let is_count = |part: &Expr| {
-            matches!(part, Expr::Cast(cast) if cast.ty.oid == oid::INT4
-                && matches!(cast.operand, Expr::Column { index, .. } if counts.contains(&index)))
-        };
-        let fails = |part: &Expr| !is_total(part) && !is_count(part);
-        node.expressions_mut(&mut |expr| is_all_safe = is_all_safe && !walk::any(expr, &fails));
-        is_all_safe
-    }
-    !tree_may_fail(node) && is_safe(node, &mut Vec::new())
+    fails
 }
 
 /// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
@@ -144,7 +212,12 @@ pub fn never_fails(expr: &Expr) -> bool {
     !walk::any(expr, &|part| !is_total(part) || matches!(part, Expr::SubPlan(_)))
 }
 
-/// As [`never_fails`], but allows subqueries in which only an overflow can occur.
+/// Whether all parts of the expression are [safe in practice](is_safe_in_practice), for any row or parameter.
+pub fn never_fails_in_practice(expr: &Expr) -> bool {
+    !walk::any(expr, &|part| !is_safe_in_practice(part))
+}
+
+/// As [`never_fails`], but allows subqueries that do not fail in practice.
 pub fn never_fails_outside_subqueries(expr: &Expr) -> bool {
     !walk::any(expr, &|part| match part {
         Expr::SubPlan(plan) => plan.may_fail,
@@ -178,21 +251,21 @@ pub fn may_compute_early(expr: &Expr) -> bool {
 
 /// Whether this expression node is known to take no more time than the size of its operands implies.
 pub fn has_bounded_cost(part: &Expr) -> bool {
-    let divides = matches!(part, Expr::Call(call) if is_builtin(&call.function)
-        && matches!(operator_name(call.function.oid), Some("/" | "%"))
-        && call.function.arguments.iter().all(is_exact));
-    divides || is_total(part) || only_overflows(part)
+    let converts_number = matches!(part, Expr::Cast(cast)
+        if is_exact(&walk::type_of(&cast.operand).oid) && is_number(&cast.ty.oid)
+            && cast.path.user_defined_function().is_none());
+    arithmetic(part).is_some() || converts_number || is_safe_in_practice(part)
 }
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
 /// that can raise an error keep their relative order, because an earlier one may exclude the rows
 /// for which a later one would fail. Correlated subqueries come last, because they are costly,
-/// unless they may protect another condition from an error other than an overflow.
+/// unless they may protect another condition from an error.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     if terms.len() > 1 {
         let may_precede = |term: &Expr| {
             walk::has_correlated_subplan(term)
-                || !walk::is_volatile(term) && !may_fail_without_overflow(term, &|_| true)
+                || !walk::is_volatile(term) && never_fails_in_practice(term)
         };
         let moves_subqueries =
             terms.iter().any(walk::has_correlated_subplan) && terms.iter().all(may_precede);

@@ -7,7 +7,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
-use super::failures::{may_fail_without_overflow, ordered_conjunction};
+use super::failures::{may_fail_in_practice, ordered_conjunction};
 use super::index_joins::{Search, index_join, lookup};
 use super::join_conditions::{has_keys, split_conditions, swap_sides};
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
@@ -600,7 +600,7 @@ fn sorted_for_goal(planner: &mut Planner<'_>, left: Physical, need: &Need) -> Sq
         walk::all_columns(&key.expression, &|id| left.layout.contains(&id))
             && !walk::is_volatile(&key.expression)
             && !walk::has_subplan(&key.expression)
-            && !may_fail_without_overflow(&key.expression, &|_| true)
+            && !may_fail_in_practice(&key.expression, &|_| true)
     };
     let is_worthwhile = need.limit.is_some_and(|goal| goal * 2.0 < left.plan.estimate.rows)
         && planner.settings.sort

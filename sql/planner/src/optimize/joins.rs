@@ -2,9 +2,10 @@
 
 use types::SqlResult;
 
-use super::failures::{may_fail, may_fail_without_overflow};
+use super::failures::{may_fail, may_fail_in_practice};
 use super::join_methods::plan_pair;
 use super::join_order::{self, Classes, Step, free_columns};
+use super::outer_joins::may_reveal_errors;
 use super::physical::{Need, Physical, Planner};
 use super::push::{may_copy_subqueries, push, substituted};
 use super::sublinks::uses_any_of;
@@ -239,6 +240,11 @@ impl Cluster {
         if !self.leaves.iter().any(is_left) || planner.columns.effects.is_volatile {
             return taken;
         }
+        if may_reveal_errors(&self.terms)
+            || self.filters.iter().any(|filter| may_reveal_errors(&filter.on))
+        {
+            return taken;
+        }
         let mut used = Vec::new();
         for term in self.terms.iter().chain(self.filters.iter().flat_map(|filter| &filter.on)) {
             walk::columns(term, &mut |id| used.push(id));
@@ -291,7 +297,7 @@ fn filter_inputs(inputs: &mut [Logical], terms: &mut Vec<Expr>) {
                 && walk::all_columns(term, &|id| input.makes(id))
                 && !walk::has_subplan(term)
                 && !walk::is_volatile(term)
-                && !may_fail_without_overflow(term, &|_| true)
+                && !may_fail_in_practice(term, &|_| true)
         };
         let own: Vec<Expr> = terms.extract_if(.., is_own).collect();
         if !own.is_empty() {

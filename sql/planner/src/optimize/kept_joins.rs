@@ -10,7 +10,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use super::access::Access;
-use super::failures::{is_recoverable, may_fail, may_fail_without_overflow, never_fails};
+use super::failures::{is_recoverable, may_fail, may_fail_in_practice, never_fails};
 use super::join_methods::{finish_condition, finish_keys, output_layout};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{Comparison, comparison};
@@ -159,8 +159,7 @@ pub(super) fn plan_filter(
     let input = planner.filter(input, early)?;
     let rows = input.plan.estimate.rows;
     let is_own = |id| input.layout.contains(&id);
-    // As in the keys of a join, an overflow need not wait for the other conditions.
-    let fails = |key: &Expr| may_fail_without_overflow(key, &|_| true);
+    let fails = |key: &Expr| may_fail_in_practice(key, &|_| true);
     let mut conditions = split_keys(planner, terms.clone(), &is_own, (&never_fails, &fails));
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
     if !is_searched && !is_costly(planner, &input) {

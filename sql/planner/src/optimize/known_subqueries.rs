@@ -4,7 +4,10 @@
 
 use types::Datum;
 
-use super::failures::{may_fail_without_overflow, never_fails, never_fails_outside_subqueries};
+use super::failures::{
+    may_fail_for_moderate_values, may_fail_in_practice, never_fails, never_fails_in_practice,
+    never_fails_outside_subqueries,
+};
 use super::fold::{equality, truth};
 use super::push::{substituted, take_gates};
 use super::sublinks::uses_any_of;
@@ -120,7 +123,7 @@ fn as_existence_test(
         return None;
     }
     bind_outer_values(&mut value, plan);
-    let is_total = never_fails(&value);
+    let is_total = never_fails_in_practice(&value);
     let comparison = Expr::Call(Box::new(equality(test, left.clone(), value)));
     let mut input = rows.clone();
     let mut exists = SubPlan { kind: SubPlanKind::Exists, ..plan.clone() };
@@ -128,9 +131,13 @@ fn as_existence_test(
     let gates = take_outer_gates(&mut exists, &mut input);
     let unplanned = || columns.unplanned(Subquery::new(input, Vec::new(), true));
     exists.plan = subquery.simplified.get_or_insert_with(unplanned).clone();
+    let may_fail = match gates.is_empty() && exists.parameters.is_empty() {
+        true => may_fail_for_moderate_values(&comparison, &|_| true),
+        false => may_fail_in_practice(&comparison, &|_| true),
+    };
     let exists = gated(gates, exists);
     // The operands of AND and OR may be evaluated in any order.
-    if !is_total || may_fail_without_overflow(&comparison, &|_| true) {
+    if !is_total || may_fail {
         let otherwise = Some(Box::new(Expr::Constant { value: Datum::Bool(*all), ty: plan.ty }));
         return Some(Expr::Case { branches: vec![(exists, comparison)], otherwise, ty: plan.ty });
     }
@@ -150,7 +157,7 @@ fn without_gates(plan: &SubPlan, subquery: &mut Subquery, columns: &mut Columns)
         SubPlanKind::Exists => true,
         SubPlanKind::Quantified { left, .. } => !left
             .iter()
-            .any(|value| walk::has_effects(value) || may_fail_without_overflow(value, &|_| true)),
+            .any(|value| walk::has_effects(value) || may_fail_in_practice(value, &|_| true)),
         SubPlanKind::Scalar | SubPlanKind::Array { .. } => false,
     };
     if !has_safe_operands || plan.may_fail {

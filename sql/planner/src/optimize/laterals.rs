@@ -4,7 +4,9 @@
 
 use types::{Datum, SqlType, oid};
 
-use super::failures::{may_fail_without_overflow, never_fails};
+use super::failures::{
+    may_fail_for_moderate_values, may_fail_in_practice, never_fails, tree_may_fail,
+};
 use super::join_conditions::{equal_sides, has_keys};
 use super::join_keys::key_of;
 use super::join_order::free_columns;
@@ -38,12 +40,29 @@ pub fn has_lateral(node: &mut Logical) -> bool {
 }
 
 pub fn flatten(node: &mut Logical, columns: &mut Columns) {
-    for input in node.inputs_mut() {
-        flatten(input, columns);
+    flatten_tree(node, columns, &mut Vec::new());
+}
+
+/// `tested` has the columns that the conditions above the node may depend on.
+fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Vec<ColumnId>) {
+    let above = tested.len();
+    if above > 0 || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
+        node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| tested.push(id)));
+        if let Logical::SetOperation(operation) = node {
+            tested.extend(operation.inputs.iter().flat_map(|input| &input.1));
+        }
     }
+    for input in node.inputs_mut() {
+        flatten_tree(input, columns, tested);
+    }
+    flatten_join(node, columns, tested);
+    tested.truncate(above);
+}
+
+fn flatten_join(node: &mut Logical, columns: &mut Columns, tested: &[ColumnId]) {
     let Logical::Join(join) = node else { return };
     lateral_values::lift(join);
-    let Some(Parts { mut plain, on, mut lifted }) = divide(join) else {
+    let Some(Parts { mut plain, on, mut lifted }) = divide(join, tested) else {
         inline_left_values(join);
         pass_keys(join);
         return lateral_values::lift_above_join(node);
@@ -77,7 +96,9 @@ fn inline_left_values(join: &mut Join) {
         while let Logical::Project { input, items } = node {
             (inlined, node) = (substituted(inlined, items), input);
         }
-        if walk::all_columns(&inlined, &is_left) && !walk::has_subplan(&inlined) && !fails(&inlined)
+        if walk::all_columns(&inlined, &is_left)
+            && !walk::has_subplan(&inlined)
+            && !may_fail_for_moderate_values(&inlined, &|_| true)
         {
             *term = inlined;
         }
@@ -141,7 +162,7 @@ fn reaches_table(node: &mut Logical, column: ColumnId, is_left: &dyn Fn(ColumnId
 }
 
 /// Returns `None` if the right side is not LATERAL, or must run for each left row.
-fn divide(join: &mut Join) -> Option<Parts> {
+fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
     let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = join else {
         return None;
     };
@@ -155,7 +176,9 @@ fn divide(join: &mut Join) -> Option<Parts> {
     let is_gate = |term: &Expr| {
         uses_any_of(term, &is_left) && walk::all_columns(term, &is_left) && !fails(term)
     };
-    take_gates(&mut plain, &is_gate, &mut correlation);
+    if !tree_may_fail(&mut plain) {
+        take_gates(&mut plain, &is_gate, &mut correlation);
+    }
     while uses_outer(&mut plain, &is_left)
         && let Logical::Project { input, items } = plain
     {
@@ -192,16 +215,27 @@ fn divide(join: &mut Join) -> Option<Parts> {
             is_left_test(term)
                 || key_of(term, &plain).is_some()
                 || joins_by_key && !filters_by_key
-                || !matches!(comparison(term), Some((_, Comparison::Equal, _))) && !fails(term)
+                || !matches!(comparison(term), Some((_, Comparison::Equal, _)))
+                    && !may_fail_for_moderate_values(term, &|_| true)
         };
         if has_new_failures(&mut rest, &fails) || !correlation.iter().all(is_suitable) {
             return None;
         }
     }
-    // The join's own conditions must not fail for a row that the subquery's conditions exclude.
-    let is_right = |id| plain.makes(id);
-    if !correlation.is_empty() && on.iter().any(|term| may_fail_without_overflow(term, &is_right)) {
-        return None;
+    // No other condition may fail for a row that the subquery's conditions exclude.
+    if !correlation.is_empty() {
+        let projections = [&lifted[..], &postpone::detach(&mut plain.clone())].concat();
+        let mut outputs = projections.iter().flatten().filter(|item| tested.contains(&item.0));
+        let may_fail = |value: &Expr, of: &dyn Fn(ColumnId) -> bool| {
+            let mut value = value.clone();
+            postpone::inline(&mut value, &projections);
+            may_fail_for_moderate_values(&value, of)
+        };
+        if outputs.any(|item| may_fail(&item.1, &|_| true))
+            || on.iter().any(|term| may_fail(term, &|id| plain.makes(id)))
+        {
+            return None;
+        }
     }
     on.extend(correlation);
     booleans::normalize_terms(&mut on);
@@ -210,7 +244,7 @@ fn divide(join: &mut Join) -> Option<Parts> {
 }
 
 fn fails(expr: &Expr) -> bool {
-    may_fail_without_overflow(expr, &|_| true)
+    may_fail_in_practice(expr, &|_| true)
 }
 
 /// Moves the conditions that [`extract`] leaves, because they have subqueries, from the filters at the

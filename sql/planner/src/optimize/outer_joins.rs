@@ -2,10 +2,12 @@
 //! side is NULL-extended, and into an anti-join if it keeps only those. Also moves semi-joins
 //! below the outer joins that remain.
 
+use std::borrow::Cow;
+
 use functions::FunctionKind;
 
-use super::failures::may_fail_without_overflow;
-use super::fold::truth;
+use super::failures::{may_fail_except, may_fail_in_practice};
+use super::fold::{boolean, truth};
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
 use crate::expression::{Expr, SubPlanKind};
@@ -36,13 +38,15 @@ fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
         reduce_below(input, required);
     } else if let Logical::Project { input, items } = node {
         for (id, value) in &*items {
-            if required.contains(id) && !may_reveal_errors(std::slice::from_ref(value)) {
+            if required.contains(id) && !any_may_fail(std::slice::from_ref(value)) {
                 required.extend(columns_for_which(value, becomes_null));
             }
         }
         reduce_below(input, required);
     } else if let Logical::Join(join) = node {
-        reduce_join(join, &|side| required.iter().any(|id| side.makes(*id)));
+        if !may_reveal_errors(&join.on) {
+            reduce_join(join, &|side| required.iter().any(|id| side.makes(*id)));
+        }
         let own = required_by(&join.on);
         let (left, right) = match join.kind {
             JoinKind::Inner => ([&required[..], &own].concat(), [required, own].concat()),
@@ -59,9 +63,14 @@ fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
     }
 }
 
-/// Inner joins are reordered, so a condition could then fail for a row that an outer join omits.
-fn may_reveal_errors(terms: &[Expr]) -> bool {
-    terms.iter().any(|term| may_fail_without_overflow(term, &|_| true))
+/// Inner joins are reordered, so a condition could then fail for a row that an outer join omits. As in
+/// PostgreSQL, integer arithmetic does not prevent that.
+pub(super) fn may_reveal_errors(terms: &[Expr]) -> bool {
+    terms.iter().any(|term| may_fail_except(&["+", "-", "*", "abs"], term, &|_| true))
+}
+
+pub(super) fn any_may_fail(terms: &[Expr]) -> bool {
+    terms.iter().any(|term| may_fail_in_practice(term, &|_| true))
 }
 
 /// The columns that must not be NULL for the conditions to hold.
@@ -69,7 +78,22 @@ fn required_by(terms: &[Expr]) -> Vec<ColumnId> {
     if may_reveal_errors(terms) {
         return Vec::new();
     }
-    terms.iter().flat_map(|term| columns_for_which(term, rejects_nulls)).collect()
+    usable(terms, &[]).iter().flat_map(|term| columns_for_which(term, rejects_nulls)).collect()
+}
+
+/// The `terms` by which to reduce a join on `on`. If either may fail, the parts that PostgreSQL does not
+/// examine are replaced with a constant, so that no join is reduced that it keeps.
+fn usable<'t>(terms: &'t [Expr], on: &[Expr]) -> Cow<'t, [Expr]> {
+    let mut usable = Cow::Borrowed(terms);
+    if any_may_fail(terms) || any_may_fail(on) {
+        let hide = |part: &Expr| {
+            let is_opaque = matches!(part, Expr::Case { .. } | Expr::NullIf { .. })
+                || matches!(part, Expr::SubPlan(plan) if matches!(plan.kind, SubPlanKind::Quantified { .. }));
+            is_opaque.then(|| boolean(Some(true)))
+        };
+        usable.to_mut().iter_mut().for_each(|term| walk::replace(term, &mut |part| hide(part)));
+    }
+    usable
 }
 
 fn columns_for_which(
@@ -99,9 +123,11 @@ fn reduce_join(join: &mut Join, rejects: &dyn Fn(&Logical) -> bool) {
 
 /// Reduces a join by the `conditions` directly above it.
 pub(super) fn reduce_by_filter(join: &mut Join, conditions: &[Expr]) {
-    reduce_join(join, &|side| {
-        conditions.iter().any(|term| rejects_nulls(term, &|id| side.makes(id)))
-    });
+    if !matches!(join.kind, JoinKind::Left | JoinKind::Right | JoinKind::Full) {
+        return;
+    }
+    let usable = usable(conditions, &join.on);
+    reduce_join(join, &|side| usable.iter().any(|term| rejects_nulls(term, &|id| side.makes(id))));
 }
 
 /// Reduces the outer joins in the input `side` of a join that drops the rows for which its
@@ -127,7 +153,9 @@ pub(super) fn reduce_by_join(side: &mut Logical, on: &[Expr]) {
     if may_reveal_errors(on) {
         return;
     }
-    reduce_by_filter(join, on);
+    if !may_reveal_errors(&join.on) {
+        reduce_by_filter(join, on);
+    }
     if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
         reduce_by_join(&mut join.left, on);
     }

@@ -7,7 +7,7 @@
 //! The search for an order is made only if the joins as written cost far more
 //! than reading their inputs.
 
-use super::failures::{may_fail_without_overflow, tree_may_fail};
+use super::failures::{may_fail_in_practice, tree_may_fail};
 use super::join_order::{self, MAXIMUM_BUSHY, free_columns, size};
 use super::join_removal::has_one_match;
 use super::joins::{Cluster, substitute_within};
@@ -162,7 +162,7 @@ fn gather(cluster: &mut Cluster, mut node: Logical) {
 fn may_reveal_errors(cluster: &mut Cluster) -> bool {
     let mut terms =
         cluster.terms.iter().chain(cluster.filters.iter().flat_map(|filter| &filter.on));
-    terms.any(|term| may_fail_without_overflow(term, &|_| true))
+    terms.any(|term| may_fail_in_practice(term, &|_| true))
         || cluster.leaves.iter_mut().chain(&mut cluster.rights).any(|input| {
             let mut free = Vec::new();
             free_columns(input, &mut free);

@@ -137,7 +137,7 @@ pub struct Planner<'a> {
     pub(super) evaluations: f64,
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
-    /// Whether the tree that is being planned can fail only by an overflow.
+    /// Whether the tree that is being planned does not fail in practice.
     is_infallible: bool,
     pub(super) unread: super::unread::Unread,
     pub(super) enclosing_limit: Option<EnclosingLimit>,

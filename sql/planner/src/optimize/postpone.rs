@@ -5,7 +5,7 @@
 //! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
 //! that groups, sorts or limits its rows computes its columns in place.
 
-use super::failures::{may_fail, may_fail_without_overflow};
+use super::failures::{may_fail, may_fail_in_practice};
 use super::push::substituted;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical};
@@ -80,8 +80,7 @@ fn sort_before_subqueries(input: &mut Logical, items: &mut Items, keys: &[SortKe
     };
     let early: Vec<SortKey> = keys.iter().take_while(is_early).cloned().collect();
     let is_noticed = |item: &(ColumnId, Expr)| {
-        walk::is_volatile(&item.1)
-            || has_subquery(item) && may_fail_without_overflow(&item.1, &|_| true)
+        walk::is_volatile(&item.1) || has_subquery(item) && may_fail_in_practice(&item.1, &|_| true)
     };
     if (1..keys.len()).contains(&early.len()) && !items.iter().any(is_noticed) {
         let plain = items.extract_if(.., |item| !has_subquery(item)).collect();

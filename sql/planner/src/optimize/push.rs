@@ -1,10 +1,10 @@
 //! Predicate pushdown.
 
-use super::failures::{may_fail_for, may_fail_without_overflow, never_fails_for_groups};
+use super::failures::{may_fail_for, may_fail_in_practice, tree_may_fail};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
-use super::sublinks::uses_any_of;
+use super::sublinks::{uses_any_of, uses_outer};
 use super::{booleans, decorrelate, disjunctions, equal_values, outer_joins, using_columns};
 use crate::expression::{Expr, SubPlanKind};
 use crate::families::Family;
@@ -116,7 +116,7 @@ fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical 
         let is_outer = |id| !(table.first..table.end()).contains(&id);
         !is_protected
             && !walk::is_volatile(term)
-            && (!all_columns(term, &is_outer) || may_fail_without_overflow(term, &|_| true))
+            && (!all_columns(term, &is_outer) || may_fail_in_practice(term, &|_| true))
             && (!table.guarded || !walk::leaks(term))
     });
     table.filter.extend(own);
@@ -176,7 +176,7 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
         return (Vec::new(), conditions);
     }
     let mut filtered = Logical::Aggregate(Box::new(groups.clone())).filtered(conditions.clone());
-    if !never_fails_for_groups(&mut filtered) {
+    if tree_may_fail(&mut filtered) {
         return (Vec::new(), conditions);
     }
     let is_unindexed_key = |operand: &Expr| {
@@ -396,8 +396,10 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
         above.extend(stay.extract_if(.., |term| is_gate(term)));
-        outer_joins::reduce_by_join(&mut left, &stay);
-        outer_joins::reduce_by_join(&mut right, &stay);
+        if kind == JoinKind::Inner || !outer_joins::any_may_fail(&stay) {
+            outer_joins::reduce_by_join(&mut left, &stay);
+            outer_joins::reduce_by_join(&mut right, &stay);
+        }
         let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
         equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
     }
@@ -442,10 +444,16 @@ fn with_lateral_gates(left: Logical, right: &mut Logical) -> Logical {
         uses_any(term)
             && all_columns(term, &|id| left.makes(id))
             && !walk::has_effects(term)
-            && !may_fail_without_overflow(term, &|_| true)
+            && !may_fail_in_practice(term, &|_| true)
     };
     let mut tests = Vec::new();
-    take_gates(right, &is_left_test, &mut tests);
+    // Without its gates, the subquery may run even if no left row passes them.
+    if uses_outer(right, &|id| left.makes(id)) && tree_may_fail(right) {
+        take_gates(&mut right.clone(), &is_left_test, &mut tests);
+        tests.retain(|term| !walk::has_subplan(term));
+    } else {
+        take_gates(right, &is_left_test, &mut tests);
+    }
     if tests.is_empty() { left } else { push(left, tests) }
 }
 

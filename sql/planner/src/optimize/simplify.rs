@@ -4,7 +4,7 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, subquery_may_fail, tree_may_fail};
+use super::failures::{is_recoverable, may_fail_in_practice, subquery_may_fail, tree_may_fail};
 use super::fold::{equality, fold};
 use super::push::substituted;
 use super::sublinks::uses_outer;
@@ -141,7 +141,10 @@ pub fn propagate_constants(
         inputs.flat_map(|input| propagate_constants(input, effects, context)).collect();
     match node {
         Logical::Filter { conditions, .. } => {
-            if conditions.iter_mut().fold(false, |any, term| fill(term, &fixed, context) | any) {
+            if conditions
+                .iter_mut()
+                .fold(false, |any, term| fill_condition(term, &fixed, context) | any)
+            {
                 simplify_conjunction(conditions, context);
             }
         }
@@ -248,12 +251,12 @@ fn propagate_through_join(join: &mut Join, effects: Effects, context: &dyn EvalC
     }
     let mut has_changed = false;
     for term in on.iter_mut() {
-        has_changed |= fill(term, &kept, context);
+        has_changed |= fill_condition(term, &kept, context);
         // A condition on the preserved side alone would be tested for every pair of rows.
         if matches!(kind, JoinKind::Inner | JoinKind::Semi)
             || walk::all_columns(term, &|id| !preserved.makes(id))
         {
-            has_changed |= fill(term, &other, context);
+            has_changed |= fill_condition(term, &other, context);
         }
     }
     if has_changed {
@@ -271,6 +274,13 @@ fn fill_tree(node: &mut Logical, fixed: &Fixed, context: &dyn EvalContext) {
         fill(expr, fixed, context);
     });
     node.inputs_mut().into_iter().for_each(|input| fill_tree(input, fixed, context));
+}
+
+/// As [`fill`], unless the condition may fail by its other columns. With fewer columns, it could be
+/// tested before the joins that exclude such rows.
+fn fill_condition(term: &mut Expr, fixed: &Fixed, context: &dyn EvalContext) -> bool {
+    let is_variable = |id| !fixed.iter().any(|column| column.0 == id && column.1.is_some());
+    !fixed.is_empty() && !may_fail_in_practice(term, &is_variable) && fill(term, fixed, context)
 }
 
 /// Replaces the constant columns in `expr` with their values. Returns whether there was one.

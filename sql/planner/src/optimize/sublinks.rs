@@ -5,7 +5,7 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{may_fail, may_fail_for, may_fail_without_overflow, never_fails_for_groups};
+use super::failures::{may_fail, may_fail_as_key, may_fail_for, tree_may_fail};
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -149,7 +149,7 @@ fn as_join(
     // Whether the conditions that link the subquery to the outer row must be evaluated before its
     // other expressions. Those expressions then cannot raise an error for a row that does not match
     // the outer row. IN needs this order, and so does an EXISTS with LIMIT or DISTINCT.
-    let is_grouped_view = is_exists && filters_groups(&input) && never_fails_for_groups(&mut input);
+    let is_grouped_view = is_exists && filters_groups(&input) && !tree_may_fail(&mut input);
     let is_protected = !is_exists || !is_plain(&input) && !is_grouped_view;
     if correlated {
         if is_exists {
@@ -163,7 +163,7 @@ fn as_join(
         let is_outer = |id: ColumnId| outer.makes(id);
         if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
-            let fails = |term: &Expr| may_fail_without_overflow(term, &|id| !is_outer(id));
+            let fails = |term: &Expr| may_fail_as_key(term, &|id| !is_outer(id));
             if is_protected && on.iter().any(fails) {
                 return None;
             }
@@ -236,7 +236,7 @@ fn correlated_in(
     // integer overflow in `on`, so that they stay usable as hash keys. Without these keys, the
     // join's cost would be quadratic in the number of rows that match the same outer values.
     let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
-        tests.into_iter().partition(|test| may_fail_without_overflow(test, &|id| !is_outer(id)));
+        tests.into_iter().partition(|test| may_fail_as_key(test, &|id| !is_outer(id)));
     fallible.extend(fallible_tests);
     if !correlation.is_empty() && !fallible.is_empty() {
         let ty = SqlType::new(types::oid::BOOL);

@@ -119,8 +119,8 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select md5(string_agg(id::text, ',')) from (select id from a order by (v - 50) * 1e18 nulls first, id desc) x", "7bfb9e6eddd9645cdafaf075638fc92a", None),
     ("select md5(string_agg(id::text, ',')) from (select id from a order by round(v / 7.0, k) desc, id) x", "618ed970b32a1f948648cb0753105a49", None),
     // A costly condition without columns waits for the first row of a cheap input.
-    ("select count(*) from s where s.v > 5 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "0", Some(2)),
-    ("select count(*) from s where s.v > 0 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500)", "3", None),
+    ("select count(*) from s where s.v > 5 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500::bigint)", "0", Some(2)),
+    ("select count(*) from s where s.v > 0 and not exists (select from a join b on a.k = b.k and a.t < b.t and a.v = b.id + 500::bigint)", "3", None),
     ("select count(*) from a where v in (null, null) or v not in (null, null)", "0", Some(2)),
     // A hash join reuses the matches of an earlier row.
     ("select count(*), sum(b.v) from a join b on a.k % 2 = b.k % 2 and b.v between a.k * 10 and a.k * 10 + 5", "2520|56520", None),

@@ -16,6 +16,7 @@ mod estimates;
 mod exclusion;
 mod extensions;
 mod growth;
+mod guarded_errors;
 mod inlining;
 mod inverted;
 mod join_costs;
