@@ -20,30 +20,56 @@ pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
 
 /// As [`may_fail_for`], but ignores the parts that are [safe in practice](is_safe_in_practice).
 pub fn may_fail_in_practice(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(&[], expr, of)
+    may_fail_except(&|_| false, expr, of)
 }
 
-/// Whether a comparison of a correlated subquery must not become a hash key. Integer `+`, `-` and `*` may.
+/// Whether a comparison must not become a hash key. One with integer `+`, `-` and `*` may.
 pub fn may_fail_as_key(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(&["+", "-", "*"], expr, of)
+    may_fail_except(&|part| is_exact_operation(part, &["+", "-", "*"]), expr, of)
 }
 
-/// As [`may_fail_in_practice`], but also ignores integer `+`, `-` and `abs`, which overflow only near the
-/// limits of their type. This suffices for a rewrite that PostgreSQL makes too, or that omits work.
+/// As [`may_fail_in_practice`], but also ignores integer `+`, `-` and `abs`, and the shifting of times. They
+/// overflow only near the limits of a type. This suffices for a rewrite that PostgreSQL makes too, or that
+/// omits work.
 pub fn may_fail_for_moderate_values(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(&["+", "-", "abs"], expr, of)
+    may_fail_except(
+        &|part| is_exact_operation(part, &["+", "-", "abs"]) || shifts_time(part),
+        expr,
+        of,
+    )
 }
 
-/// As [`may_fail_in_practice`], but also ignores the overflow of these `operations` on integers.
-pub fn may_fail_except(operations: &[&str], expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    let is_excepted = |(name, call): (&str, &Call)| {
-        operations.contains(&name) && call.function.arguments.iter().all(is_exact)
-    };
+/// As [`may_fail_for_moderate_values`], but also ignores integer `*`.
+pub fn may_fail_without_arithmetic(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
+    may_fail_except(
+        &|part| is_exact_operation(part, &["+", "-", "*", "abs"]) || shifts_time(part),
+        expr,
+        of,
+    )
+}
+
+fn may_fail_except(
+    is_excepted: &dyn Fn(&Expr) -> bool,
+    expr: &Expr,
+    of: &dyn Fn(ColumnId) -> bool,
+) -> bool {
     walk::any(expr, &|part| {
-        !arithmetic(part).is_some_and(is_excepted)
-            && !is_safe_in_practice(part)
-            && !walk::all_columns(part, &|id| !of(id))
+        !is_excepted(part) && !is_safe_in_practice(part) && !walk::all_columns(part, &|id| !of(id))
     })
+}
+
+fn is_exact_operation(part: &Expr, names: &[&str]) -> bool {
+    arithmetic(part).is_some_and(|(name, call)| {
+        names.contains(&name) && call.function.arguments.iter().all(is_exact)
+    })
+}
+
+/// Whether this expression node adds to, or subtracts from, a date or a timestamp.
+fn shifts_time(part: &Expr) -> bool {
+    let is_time = |ty: &types::Oid| matches!(*ty, oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ);
+    matches!(part, Expr::Call(call) if is_builtin(&call.function)
+        && matches!(operator_name(call.function.oid), Some("+" | "-"))
+        && is_time(&call.function.result))
 }
 
 /// Whether this expression node cannot fail, or only for a `numeric` with over 65,000 digits.

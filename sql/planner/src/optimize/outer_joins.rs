@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use functions::FunctionKind;
 
-use super::failures::{may_fail_except, may_fail_in_practice};
+use super::failures::{may_fail_in_practice, may_fail_without_arithmetic};
 use super::fold::{boolean, truth};
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
@@ -64,9 +64,9 @@ fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
 }
 
 /// Inner joins are reordered, so a condition could then fail for a row that an outer join omits. As in
-/// PostgreSQL, integer arithmetic does not prevent that.
+/// PostgreSQL, arithmetic on integers and times does not prevent that.
 pub(super) fn may_reveal_errors(terms: &[Expr]) -> bool {
-    terms.iter().any(|term| may_fail_except(&["+", "-", "*", "abs"], term, &|_| true))
+    terms.iter().any(|term| may_fail_without_arithmetic(term, &|_| true))
 }
 
 pub(super) fn any_may_fail(terms: &[Expr]) -> bool {

@@ -4,7 +4,7 @@ use super::failures::{may_fail_for, may_fail_in_practice, tree_may_fail};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
-use super::sublinks::{uses_any_of, uses_outer};
+use super::sublinks::uses_any_of;
 use super::{booleans, decorrelate, disjunctions, equal_values, outer_joins, using_columns};
 use crate::expression::{Expr, SubPlanKind};
 use crate::families::Family;
@@ -448,10 +448,7 @@ fn with_lateral_gates(left: Logical, right: &mut Logical) -> Logical {
     };
     let mut tests = Vec::new();
     // Without its gates, the subquery may run even if no left row passes them.
-    if uses_outer(right, &|id| left.makes(id)) && tree_may_fail(right) {
-        take_gates(&mut right.clone(), &is_left_test, &mut tests);
-        tests.retain(|term| !walk::has_subplan(term));
-    } else {
+    if !tree_may_fail(right) {
         take_gates(right, &is_left_test, &mut tests);
     }
     if tests.is_empty() { left } else { push(left, tests) }

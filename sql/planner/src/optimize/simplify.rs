@@ -4,7 +4,7 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, may_fail_in_practice, subquery_may_fail, tree_may_fail};
+use super::failures::{is_recoverable, may_fail_as_key, subquery_may_fail, tree_may_fail};
 use super::fold::{equality, fold};
 use super::push::substituted;
 use super::sublinks::uses_outer;
@@ -280,7 +280,7 @@ fn fill_tree(node: &mut Logical, fixed: &Fixed, context: &dyn EvalContext) {
 /// tested before the joins that exclude such rows.
 fn fill_condition(term: &mut Expr, fixed: &Fixed, context: &dyn EvalContext) -> bool {
     let is_variable = |id| !fixed.iter().any(|column| column.0 == id && column.1.is_some());
-    !fixed.is_empty() && !may_fail_in_practice(term, &is_variable) && fill(term, fixed, context)
+    !fixed.is_empty() && !may_fail_as_key(term, &is_variable) && fill(term, fixed, context)
 }
 
 /// Replaces the constant columns in `expr` with their values. Returns whether there was one.

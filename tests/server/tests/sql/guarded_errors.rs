@@ -1,7 +1,7 @@
 //! Tests that rewrites do not compute a fallible expression for a row that the query excludes. Each
 //! result is also that of version 0.3.0.
 
-use tests::connect::connect;
+use tests::connect::{connect, rows};
 use tests::{Options, Server};
 
 use crate::cases::check_cases;
@@ -65,11 +65,27 @@ async fn excluded_rows_raise_no_error() {
     }
     // An integer product may be the key of a join, even if it can overflow.
     let is_hashed = |query: &str| {
-        ["x * 2 in", "+ 2 limit 1", ".id = @ join", "t.id = @"]
+        ["x * 2 in", "+ 2 limit 1", ".id = @ join", "t.id = @", "@ > c"]
             .iter()
             .any(|key| query.contains(key))
     };
     for (query, result) in QUERIES.iter().filter(|(query, _)| !is_hashed(query)) {
         check_cases(&client, &[(query.replace('@', "(e.v * 2 - e.v)").leak(), result)]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn arithmetic_keeps_joins_cheap_to_plan_and_to_run() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SETUP).await.expect("the setup");
+    let plan = async |query: &str| rows(&client, &format!("explain {query}")).await.join("\n");
+    let lateral =
+        |n| format!(", lateral (select x * 2 from t where t.id = e.k and e.k > {n} limit 1) l{n}");
+    let gated = plan(&format!("select * from e{}", (0..8).map(lateral).collect::<String>())).await;
+    assert_eq!(gated.matches("> 0)").count(), 1, "{gated}");
+    let shifted = "select * from e left join w on w.x = e.k and current_date + w.id > current_date - e.id join t on t.id = w.id";
+    assert!(!plan(shifted).await.contains("Left Join"));
+    let constant = "select count(*) from e join (select 1 k, id from m) c on c.id = e.v + c.k";
+    assert!(!plan(constant).await.contains("Join Filter"));
 }
