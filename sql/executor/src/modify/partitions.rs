@@ -160,6 +160,10 @@ impl<'a> PartitionWriters<'a> {
     /// order of the partitioned table.
     pub fn for_row(&self, row: &[Datum]) -> SqlResult<Rc<Leaf<'a>>> {
         let scope = (self.scope)();
+        // The table may itself be a partition. Its bounds count before a trigger can skip the row.
+        if !belongs(&self.table.bounds, row, &scope)? {
+            return Err(errors::partition(self.env, self.table, row)?);
+        }
         self.open(route(self.env, &scope, self.table, self.partitions, row)?)
     }
 
