@@ -37,6 +37,31 @@ pub(super) fn entry_bytes((key, value): &Entry<'_>) -> usize {
     key.len() + value.map_or(0, <[u8]>::len) + ENDS_BYTES
 }
 
+/// Compares keys by their bytes. Most differ within 24 bytes, which need no call of `memcmp`.
+#[inline(always)]
+fn compare(mut left: &[u8], mut right: &[u8]) -> Ordering {
+    for _ in 0..3 {
+        let Some((ours, theirs)) = left.split_first_chunk().zip(right.split_first_chunk()) else {
+            break;
+        };
+        match u64::from_be_bytes(*ours.0).cmp(&u64::from_be_bytes(*theirs.0)) {
+            Ordering::Equal => (left, right) = (ours.1, theirs.1),
+            unequal => return unequal,
+        }
+    }
+    left.cmp(right)
+}
+
+/// Appends the two ends of an entry that begins at the offset `start`. Returns where it ends.
+#[inline]
+fn push_ends(bytes: &mut Vec<u8>, start: u32, (key, value): &Entry<'_>) -> u32 {
+    let key_end = start + key.len() as u32;
+    let end = key_end + value.map_or(0, <[u8]>::len) as u32;
+    let flagged = if value.is_some() { end } else { end | REMOVED };
+    bytes.extend_from_slice(&(u64::from(key_end) | u64::from(flagged) << 32).to_le_bytes());
+    end
+}
+
 impl Page {
     /// Packs `entries`, whose keys must ascend.
     pub fn pack(entries: &[Entry<'_>]) -> Page {
@@ -49,15 +74,58 @@ impl Page {
             bytes.extend_from_slice(value.unwrap_or_default());
         }
         let (table, mut end) = (bytes.len(), 0);
-        for (key, value) in entries {
-            let key_end = end + key.len() as u32;
-            end = key_end + value.map_or(0, <[u8]>::len) as u32;
-            let flagged = if value.is_some() { end } else { end | REMOVED };
-            let ends = u64::from(key_end) | u64::from(flagged) << 32;
-            bytes.extend_from_slice(&ends.to_le_bytes());
+        for entry in entries {
+            end = push_ends(&mut bytes, end, entry);
         }
         bytes.extend_from_slice(&(entries.len() as u32).to_le_bytes());
         Page { bytes: bytes.into(), table, len: entries.len() }
+    }
+
+    /// Packs the [`merge`] of this page and the ascending entries `newer`, unless its entries would take
+    /// more than `limit` bytes. The entries between two newer ones are copied as one block.
+    pub fn merged(&self, newer: &[Entry<'_>], limit: usize) -> Option<Page> {
+        let mut size: usize = newer.iter().map(entry_bytes).sum();
+        if size > limit {
+            return None;
+        }
+        // The indexes of the entries that stay before each newer entry, and after the last.
+        let (mut kept, mut next) = (Vec::with_capacity(newer.len() + 1), 0);
+        for (key, _) in newer {
+            let place = self.search_from(next, key);
+            kept.push(next..place.unwrap_or_else(|after| after));
+            next = place.map_or_else(|after| after, |replaced| replaced + 1);
+        }
+        kept.push(next..self.len);
+        let offsets = |run: &Range<usize>| self.start(run.start)..self.start(run.end);
+        size += kept.iter().map(|run| offsets(run).len() + run.len() * ENDS_BYTES).sum::<usize>();
+        if size > limit.min(REMOVED as usize - 1) {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(size + COUNT_BYTES);
+        for (index, run) in kept.iter().enumerate() {
+            bytes.extend_from_slice(&self.bytes[offsets(run)]);
+            if let Some((key, value)) = newer.get(index) {
+                bytes.extend_from_slice(key);
+                bytes.extend_from_slice(value.unwrap_or_default());
+            }
+        }
+        let (table, mut end) = (bytes.len(), 0_u32);
+        for (index, run) in kept.iter().enumerate() {
+            let (first, shift) = (bytes.len(), end.wrapping_sub(offsets(run).start as u32));
+            let ends = &self.bytes[self.table..][run.start * ENDS_BYTES..run.end * ENDS_BYTES];
+            bytes.extend_from_slice(ends);
+            // Offsets stay below `REMOVED`, so the addition keeps that bit.
+            for offset in bytes[first..].as_chunks_mut().0 {
+                *offset = u32::from_le_bytes(*offset).wrapping_add(shift).to_le_bytes();
+            }
+            end += offsets(run).len() as u32;
+            if let Some(entry) = newer.get(index) {
+                end = push_ends(&mut bytes, end, entry);
+            }
+        }
+        let len = (bytes.len() - table) / ENDS_BYTES;
+        bytes.extend_from_slice(&(len as u32).to_le_bytes());
+        Some(Page { bytes: bytes.into(), table, len })
     }
 
     /// Checks the offsets of a stored page, so that no later access can be out of bounds.
@@ -131,7 +199,7 @@ impl Page {
         let mut high = self.len;
         while low < high {
             let middle = low.midpoint(high);
-            match self.key(middle).cmp(key) {
+            match compare(self.key(middle), key) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return Ok(middle),
                 Ordering::Greater => high = middle,
@@ -153,7 +221,7 @@ impl Page {
     /// those that were searched before; it starts at zero.
     #[inline]
     pub fn get_next(&self, next: &mut usize, key: &[u8]) -> Option<Option<&[u8]>> {
-        let place = match (*next < self.len).then(|| self.key(*next).cmp(key))? {
+        let place = match (*next < self.len).then(|| compare(self.key(*next), key))? {
             Ordering::Less => self.search_from(*next + 1, key),
             Ordering::Equal => Ok(*next),
             Ordering::Greater => Err(*next),
@@ -183,7 +251,7 @@ pub(super) fn merge<'a>(
     std::iter::from_fn(move || match (older.peek(), newer.peek()) {
         (None, _) => newer.next(),
         (_, None) => older.next(),
-        (Some(old), Some(new)) => match old.0.cmp(new.0) {
+        (Some(old), Some(new)) => match compare(old.0, new.0) {
             Ordering::Less => older.next(),
             Ordering::Equal => older.next().and(newer.next()),
             Ordering::Greater => newer.next(),
@@ -194,6 +262,40 @@ pub(super) fn merge<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn merged_page_equals_the_packed_merge_and_keeps_its_limit() {
+        // Each of four keys is absent, removed, or has an empty or a longer value.
+        let entries = |choice: usize| -> Vec<Entry<'static>> {
+            let keys: [&[u8]; 4] = [b"", b"a", b"ab", b"b"];
+            let values: [Option<&[u8]>; 3] = [None, Some(b""), Some(b"value")];
+            let entry = |at: usize| Some((keys[at], *values.get((choice >> (2 * at)) & 3)?));
+            (0..keys.len()).filter_map(entry).collect()
+        };
+        for older in (0..256).map(|choice| Page::pack(&entries(choice))).chain([Page::default()]) {
+            for newer in (0..256).map(entries) {
+                let all: Vec<_> = merge(older.entries(), newer.iter().copied()).collect();
+                let size = all.iter().map(entry_bytes).sum();
+                let merged = older.merged(&newer, size).expect("it fits");
+                assert_eq!(merged.bytes(), Page::pack(&all).bytes());
+                assert_eq!(merged.entries().collect::<Vec<_>>(), all);
+                assert!(size == 0 || older.merged(&newer, size - 1).is_none());
+            }
+        }
+    }
+
+    #[test]
+    fn keys_compare_by_bytes_wherever_they_differ_or_end() {
+        let key =
+            |length, at, byte| (0..length).map(move |index| if index == at { byte } else { 1 });
+        let keys = (0..28).flat_map(|length| (0..=length).map(move |at| (length, at)));
+        let keys: Vec<Vec<u8>> = keys
+            .flat_map(|(length, at)| [0, 255].map(|byte| key(length, at, byte).collect()))
+            .collect();
+        for left in &keys {
+            assert!(keys.iter().all(|right| compare(left, right) == left.cmp(right)), "{left:?}");
+        }
+    }
 
     #[test]
     fn page_round_trips_and_no_damage_causes_a_panic() {

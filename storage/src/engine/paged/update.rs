@@ -241,13 +241,12 @@ impl Updater<'_> {
         let node = self.make_dirty(child, place)?;
         let is_counted = self.changes.pinned_bytes == pinned_bytes;
         let counted_bytes = if is_counted { node.memory_bytes() } else { 0 };
-        let mut delta = Vec::with_capacity(node.delta.len() + writes.len());
-        delta.extend(merge(node.delta.entries(), writes.iter().copied()));
-        let (bytes, replacement) = if 2 * delta.len() < node.page_entries()
-            && delta.iter().map(entry_bytes).sum::<usize>() <= self.options.delta_bytes
+        let delta = node.delta.merged(writes, self.options.delta_bytes);
+        let (bytes, replacement) = if let Some(delta) = delta
+            && 2 * delta.len() < node.page_entries()
             && !hides_much(node, writes, &delta)
         {
-            (node.delta, node.may_have_stored_delta) = (Page::pack(&delta), true);
+            (node.delta, node.may_have_stored_delta) = (delta, true);
             if !is_counted
                 && node.separate.is_none()
                 && node.packed <= self.loader.stored
@@ -257,7 +256,8 @@ impl Updater<'_> {
             }
             (node.memory_bytes(), None)
         } else {
-            let mut pairs = Vec::with_capacity(node.page_entries() + delta.len());
+            let mut pairs =
+                Vec::with_capacity(node.page_entries() + node.delta.len() + writes.len());
             let (page, delta) = (self.loader.page(node, place)?, node.delta.clone());
             let merged = merge(page.entries(), merge(delta.entries(), writes.iter().copied()));
             pairs.extend(merged.filter(|(_, value)| value.is_some()));
@@ -487,14 +487,15 @@ impl Updater<'_> {
 
 /// Whether `writes` shorten rows, and `delta` then leaves much of the leaf's page unused. A page that
 /// is not in memory is not examined: a row is read before it is changed.
-fn hides_much(leaf: &Node, writes: &[Entry<'_>], delta: &[Entry<'_>]) -> bool {
+fn hides_much(leaf: &Node, writes: &[Entry<'_>], delta: &Page) -> bool {
     let examine = |page: &Page| {
         let wasted = |entry: &Entry<'_>| {
             let hidden = page.search(entry.0).map_or(0, |index| entry_bytes(&page.entry(index)));
             hidden.saturating_sub(entry_bytes(entry))
         };
         writes.iter().any(|write| wasted(write) * BYTES_PER_WASTED_BYTE > entry_bytes(write))
-            && delta.iter().map(wasted).sum::<usize>() * BYTES_PER_WASTED_BYTE > page.bytes().len()
+            && delta.entries().map(|entry| wasted(&entry)).sum::<usize>() * BYTES_PER_WASTED_BYTE
+                > page.bytes().len()
     };
     match &leaf.separate {
         None => examine(&leaf.page),
