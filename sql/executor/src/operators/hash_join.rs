@@ -257,6 +257,14 @@ impl HashJoinState {
                 self.phase = Phase::Done;
                 return Ok(());
             }
+            // If all right keys are NULL, no left row can match.
+            if join.kind == JoinKind::Right
+                && !table.entries.iter().any(|entry| entry.is_findable)
+                && !context.statement().effects.is_volatile
+            {
+                (self.table, self.phase) = (Some(table), Phase::Unmatched(0));
+                return Ok(());
+            }
             if let Some(filter) = key_filter(join, &table, context) {
                 self.left.node.push_key_filter(&join.left, filter);
             }
