@@ -39,7 +39,7 @@ pub fn keep_in_union(mut node: &mut Logical) {
     }
 }
 
-fn has_join(node: &mut Logical) -> bool {
+pub(super) fn has_join(node: &mut Logical) -> bool {
     matches!(node, Logical::Join(_)) || node.inputs_mut().into_iter().any(has_join)
 }
 

@@ -45,6 +45,10 @@ const KEYED_RUNS_MIN: f64 = 4.0;
 /// share of the range. If no row passes, every search reads all of it.
 const FILTERED_RANGE_SHARE: f64 = 0.1;
 
+/// A join with hash keys searches an index by a range alone only if that seems this many times cheaper. Its
+/// cost is quadratic if the left rows were underestimated.
+const RANGE_SEARCH_MARGIN: f64 = 2.0;
+
 /// The cost of a pair of rows in a nested loop that only compares operands of each side, which it has
 /// computed before. That holds for a right side of at most `COMPARED_ROWS_MAX` rows.
 const COMPARED_PAIR_COST: f64 = 0.003;
@@ -306,7 +310,8 @@ impl Pair {
                 + scan_cost
                 + (left.rows + scan_rows * 1.5) * settings.cpu_row
                 + if settings.hash_join { 0.0 } else { DISABLED };
-            by_index < by_hash
+            let margin = if is_safe { 1.0 } else { RANGE_SEARCH_MARGIN };
+            (by_index - left.total_cost) * margin < by_hash - left.total_cost
         };
         (starts_sooner || is_cheaper).then_some((by_index, scan_rows))
     }
@@ -596,17 +601,18 @@ impl Pair {
 /// Sorts the left side of a costly join if the parent wants only the first rows in that order, so that
 /// the other rows are never joined.
 fn sorted_for_goal(planner: &mut Planner<'_>, left: Physical, need: &Need) -> SqlResult<Physical> {
-    let is_computable = |key: &SortKey| {
+    let is_computable = |key: &&SortKey| {
         walk::all_columns(&key.expression, &|id| left.layout.contains(&id))
             && !walk::is_volatile(&key.expression)
             && !walk::has_subplan(&key.expression)
             && !may_fail_in_practice(&key.expression, &|_| true)
     };
+    let keys = &need.order[..need.order.iter().take_while(is_computable).count()];
     let is_worthwhile = need.limit.is_some_and(|goal| goal * 2.0 < left.plan.estimate.rows)
         && planner.settings.sort
-        && need.order.iter().all(is_computable)
+        && !keys.is_empty()
         && !planner.presorted(&left, &need.order).streams();
-    if is_worthwhile { planner.sorted(left, &need.order) } else { Ok(left) }
+    if is_worthwhile { planner.sorted(left, keys) } else { Ok(left) }
 }
 
 fn keeps_right(kind: JoinKind) -> bool {

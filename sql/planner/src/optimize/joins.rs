@@ -123,7 +123,11 @@ fn filters_cluster(join: &Join) -> bool {
         match &below.left {
             Logical::Join(next) if next.kind == JoinKind::Inner => return true,
             Logical::Join(next) => below = next,
-            Logical::Project { input, items } => return is_movable(items, input),
+            Logical::Project { input, items } => {
+                // The joins below the projection may protect an item from errors.
+                return !items.iter().any(|item| may_fail_in_practice(&item.1, &|_| true))
+                    && is_movable(items, input);
+            }
             _ => return false,
         }
     }
@@ -141,8 +145,11 @@ fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
         // Any other node is one input of the cluster.
         _ => false,
     };
-    is_on_joins
-        && items.iter().all(|item| !walk::is_volatile(&item.1) && may_copy_subqueries(&item.1))
+    let may_copy = |value: &Expr| {
+        !walk::has_subplan(value)
+            || may_copy_subqueries(value) && !may_fail_in_practice(value, &|_| true)
+    };
+    is_on_joins && items.iter().all(|item| !walk::is_volatile(&item.1) && may_copy(&item.1))
 }
 
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be

@@ -2,7 +2,7 @@
 //! LIMIT. They are the same in all rows of one run, so they make no difference to either. The rest of the
 //! subquery may then be independent of the left row, and the join can test these values before it runs.
 
-use super::failures::never_fails;
+use super::failures::{never_fails, tree_may_fail};
 use super::postpone::Items;
 use super::push::{reads_one_column, substituted};
 use super::simplify::first_row;
@@ -12,25 +12,34 @@ use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::tree;
 
-pub fn lift(join: &mut Join) {
+/// `fallible` has the columns whose values can make a condition in or above the join fail.
+pub fn lift(join: &mut Join, fallible: &[ColumnId]) {
     let Join { kind: JoinKind::Inner | JoinKind::Left, left, right, .. } = join else { return };
-    if hides_projection(right) && !tree::is_volatile(right) {
+    if hides_projection(right) && may_lift(right, fallible) {
         let lifted = take(right, &|id| left.makes(id));
         *right = std::mem::replace(right, Logical::one_row()).projected(lifted);
     }
 }
 
 /// Moves these values above an inner join, so that its subquery may depend on fewer tables.
-pub fn lift_above_join(node: &mut Logical) {
+pub fn lift_above_join(node: &mut Logical, fallible: &[ColumnId]) {
     let Logical::Join(join) = node else { return };
     let Join { kind: JoinKind::Inner, left, right, on } = &mut **join else { return };
-    if matches!(right, Logical::Project { .. }) && !tree::is_volatile(right) {
+    if matches!(right, Logical::Project { .. }) && may_lift(right, fallible) {
         let lifted = take(right, &|id| left.makes(id));
         if !lifted.is_empty() {
             *on = std::mem::take(on).into_iter().map(|term| substituted(term, &lifted)).collect();
             *node = std::mem::replace(node, Logical::one_row()).projected(lifted);
         }
     }
+}
+
+/// Afterwards, the subquery may run although no left row needs it, and a condition on a lifted value may be
+/// tested for a left row without a match. Neither must raise an error.
+fn may_lift(right: &mut Logical, fallible: &[ColumnId]) -> bool {
+    !fallible.iter().any(|id| right.makes(*id))
+        && !tree::is_volatile(right)
+        && !tree_may_fail(right)
 }
 
 fn hides_projection(mut node: &Logical) -> bool {

@@ -39,33 +39,65 @@ pub fn has_lateral(node: &mut Logical) -> bool {
     node.inputs_mut().into_iter().any(has_lateral)
 }
 
-pub fn flatten(node: &mut Logical, columns: &mut Columns) {
-    flatten_tree(node, columns, &mut Vec::new());
+/// The columns that the conditions above a node may depend on.
+#[derive(Default)]
+struct Tested {
+    all: Vec<ColumnId>,
+    /// Those whose values can make such a condition fail.
+    fallible: Vec<ColumnId>,
 }
 
-/// `tested` has the columns that the conditions above the node may depend on.
-fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Vec<ColumnId>) {
-    let above = tested.len();
-    if above > 0 || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
-        node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| tested.push(id)));
+impl Tested {
+    fn add(&mut self, node: &mut Logical) {
+        let Tested { all, fallible } = self;
+        let above = all.len();
+        node.expressions_mut(&mut |expr| {
+            walk::columns(expr, &mut |id| all.push(id));
+            if may_fail_for_moderate_values(expr, &|_| true) {
+                walk::columns(expr, &mut |id| fallible.push(id));
+            }
+        });
         if let Logical::SetOperation(operation) = node {
-            tested.extend(operation.inputs.iter().flat_map(|input| &input.1));
+            all.extend(operation.inputs.iter().flat_map(|input| &input.1));
         }
+        if let Logical::Project { items, .. } = node {
+            for (id, value) in items {
+                if fallible.contains(id) {
+                    walk::columns(value, &mut |id| fallible.push(id));
+                }
+            }
+        } else if matches!(node, Logical::SetOperation(_) | Logical::Aggregate(_))
+            && fallible.iter().any(|id| node.makes(*id))
+        {
+            fallible.extend(&all[above..]);
+        }
+    }
+}
+
+pub fn flatten(node: &mut Logical, columns: &mut Columns) {
+    flatten_tree(node, columns, &mut Tested::default());
+}
+
+fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Tested) {
+    let above = (tested.all.len(), tested.fallible.len());
+    if !tested.all.is_empty() || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
+        tested.add(node);
     }
     for input in node.inputs_mut() {
         flatten_tree(input, columns, tested);
     }
     flatten_join(node, columns, tested);
-    tested.truncate(above);
+    tested.all.truncate(above.0);
+    tested.fallible.truncate(above.1);
 }
 
-fn flatten_join(node: &mut Logical, columns: &mut Columns, tested: &[ColumnId]) {
+fn flatten_join(node: &mut Logical, columns: &mut Columns, tested: &Tested) {
     let Logical::Join(join) = node else { return };
-    lateral_values::lift(join);
-    let Some(Parts { mut plain, on, mut lifted }) = divide(join, tested) else {
+    lateral_values::lift(join, &tested.fallible);
+    let Some(Parts { mut plain, on, mut lifted }) = divide(join, &tested.all) else {
         inline_left_values(join);
         pass_keys(join);
-        return lateral_values::lift_above_join(node);
+        return lateral_values::lift_above_join(node, &tested.fallible);
     };
     if join.kind == JoinKind::Left && !lifted.is_empty() {
         // The subquery's columns must be NULL for a left row without a match.
@@ -176,7 +208,8 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
     let is_gate = |term: &Expr| {
         uses_any_of(term, &is_left) && walk::all_columns(term, &is_left) && !fails(term)
     };
-    if !tree_may_fail(&mut plain) {
+    let is_fallible = tree_may_fail(&mut plain);
+    if !is_fallible {
         take_gates(&mut plain, &is_gate, &mut correlation);
     }
     while uses_outer(&mut plain, &is_left)
@@ -218,7 +251,9 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
                 || !matches!(comparison(term), Some((_, Comparison::Equal, _)))
                     && !may_fail_for_moderate_values(term, &|_| true)
         };
-        if has_new_failures(&mut rest, &fails) || !correlation.iter().all(is_suitable) {
+        if is_fallible && has_new_failures(&mut rest, &fails)
+            || !correlation.iter().all(is_suitable)
+        {
             return None;
         }
     }

@@ -16,6 +16,10 @@ use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
+/// The most column references in conditions that pass a projection. Repeated substitution could otherwise
+/// make them grow exponentially.
+const INLINED_REFERENCES_MAX: usize = 256;
+
 /// Reduces the outer joins of a tree, before the rewrites that depend on the kind of a join.
 /// Predicate pushdown reduces more of them, by the conditions that it moves.
 pub fn reduce(node: &mut Logical) {
@@ -69,7 +73,7 @@ pub(super) fn may_reveal_errors(terms: &[Expr]) -> bool {
     terms.iter().any(|term| may_fail_without_arithmetic(term, &|_| true))
 }
 
-pub(super) fn any_may_fail(terms: &[Expr]) -> bool {
+fn any_may_fail(terms: &[Expr]) -> bool {
     terms.iter().any(|term| may_fail_in_practice(term, &|_| true))
 }
 
@@ -141,8 +145,10 @@ pub(super) fn reduce_by_join(side: &mut Logical, on: &[Expr]) {
         if has_outer_join(input) {
             let inlined: Vec<Expr> =
                 on.iter().map(|term| substituted(term.clone(), items)).collect();
-            // Repeated substitution could make the conditions grow exponentially.
+            let mut references = 0;
+            inlined.iter().for_each(|term| walk::columns(term, &mut |_| references += 1));
             let is_usable = !matches!(**input, Logical::Project { .. })
+                && references <= INLINED_REFERENCES_MAX
                 && !may_reveal_errors(&inlined)
                 && !inlined.iter().any(walk::is_volatile);
             reduce_by_join(input, if is_usable { &inlined } else { on });

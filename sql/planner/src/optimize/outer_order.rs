@@ -22,6 +22,9 @@ use crate::plan::JoinKind;
 /// Joins are reordered if they cost at least `COST_MIN`, and `COST_FACTOR` times as much as their inputs.
 const COST_MIN: f64 = 200.0;
 const COST_FACTOR: f64 = 2.0;
+/// The joins in a nullable side stay there if they cost less than this share of reading all inputs. Made
+/// later, they could have far more rows.
+const CHEAP_SHARE: f64 = 0.1;
 
 /// Reorders the joins of a tree without effects.
 pub fn reorder(planner: &mut Planner<'_>, node: &mut Logical) {
@@ -44,7 +47,7 @@ pub fn reorder(planner: &mut Planner<'_>, node: &mut Logical) {
         return;
     }
     let mut cluster = Cluster::default();
-    gather(&mut cluster, node.clone());
+    gather(&mut cluster, node.clone(), &|side| size(planner, side).1 < reading * CHEAP_SHARE);
     if !may_reveal_errors(&mut cluster) {
         let items = std::mem::take(&mut cluster.items);
         let (joined, remaining) = cluster.ordered(planner, &mut Need::default());
@@ -113,7 +116,7 @@ impl<'n> Shape<'n> {
 }
 
 /// Adds the inputs and conditions of a tree to the cluster. Its projections move above all joins.
-fn gather(cluster: &mut Cluster, mut node: Logical) {
+fn gather(cluster: &mut Cluster, mut node: Logical, is_cheap: &dyn Fn(&Logical) -> bool) {
     let inlined = |cluster: &Cluster, terms: Vec<Expr>| -> Vec<Expr> {
         terms.into_iter().map(|term| substituted(term, &cluster.items)).collect()
     };
@@ -122,11 +125,11 @@ fn gather(cluster: &mut Cluster, mut node: Logical) {
         return cluster.leaves.push(node);
     }
     if let Logical::Filter { input, conditions } = node {
-        gather(cluster, *input);
+        gather(cluster, *input, is_cheap);
         let conditions = inlined(cluster, conditions);
         cluster.terms.extend(conditions);
     } else if let Logical::Project { input, items } = node {
-        gather(cluster, *input);
+        gather(cluster, *input, is_cheap);
         let (ids, values): (Vec<_>, Vec<Expr>) = items.into_iter().unzip();
         let values = inlined(cluster, values);
         cluster.items.extend(ids.into_iter().zip(values));
@@ -137,17 +140,18 @@ fn gather(cluster: &mut Cluster, mut node: Logical) {
         }
         if kind == JoinKind::Left
             && may_follow(&right, &on)
+            && !is_cheap(&right)
             && let Logical::Join(mut later) = right
         {
             let first =
                 if later.kind == JoinKind::Left { &mut later.left } else { &mut later.right };
             let right = std::mem::replace(first, Logical::one_row());
             *first = Logical::Join(Box::new(Join { kind, left, right, on }));
-            return gather(cluster, Logical::Join(later));
+            return gather(cluster, Logical::Join(later), is_cheap);
         }
-        gather(cluster, left);
+        gather(cluster, left, is_cheap);
         if kind == JoinKind::Inner {
-            gather(cluster, right);
+            gather(cluster, right, is_cheap);
             let on = inlined(cluster, on);
             return cluster.terms.extend(on);
         }

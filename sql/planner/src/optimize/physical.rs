@@ -12,7 +12,9 @@ use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::{may_fail, ordered_conjunction, tree_may_fail};
+use super::failures::{
+    may_fail, never_fails_outside_subqueries, ordered_conjunction, tree_may_fail,
+};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -590,6 +592,9 @@ impl<'a> Planner<'a> {
                 &current.layout,
                 if one_time { 1.0 } else { rows },
             )?;
+            if one_time && !self.settings.is_reference {
+                test_cheapest_first(&mut condition);
+            }
             let mut estimate = current.plan.estimate;
             let subqueries = subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
             let may_peek = one_time && self.is_infallible && !self.is_repeated();
@@ -664,6 +669,23 @@ impl<'a> Planner<'a> {
             self.finish(&mut key.expression, layout)?;
         }
         Ok(())
+    }
+}
+
+/// Orders the terms of a planned conjunction by the cost of their subqueries, unless one may protect
+/// another from an error.
+fn test_cheapest_first(condition: &mut Expr) {
+    // An EXISTS may find no row, so it counts with its whole cost.
+    fn highest_cost(expr: &Expr) -> f64 {
+        let mut cost =
+            if let Expr::SubPlan(plan) = expr { plan.plan.estimate.total_cost } else { 0.0 };
+        walk::children(expr, &mut |child| cost += highest_cost(child));
+        cost
+    }
+    if let Expr::And(terms) = condition
+        && terms.iter().all(never_fails_outside_subqueries)
+    {
+        terms.sort_by_cached_key(|term| highest_cost(term) as u64);
     }
 }
 

@@ -1,6 +1,9 @@
 //! Predicate pushdown.
 
-use super::failures::{may_fail_for, may_fail_in_practice, tree_may_fail};
+use super::failures::{
+    may_fail_for, may_fail_for_moderate_values, may_fail_in_practice, tree_may_fail,
+};
+use super::fold::{boolean, is_null};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -148,15 +151,31 @@ pub(super) fn may_copy_subqueries(value: &Expr) -> bool {
 }
 
 fn push_through_projection(
-    input: Logical,
+    mut input: Logical,
     items: Vec<(ColumnId, Expr)>,
-    conditions: Vec<Expr>,
+    mut conditions: Vec<Expr>,
 ) -> Logical {
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);
         item.is_none_or(|item| !walk::has_effects(&item.1) && !has_costly_subquery(&item.1))
     };
-    let (through, above) = split(conditions, |term| all_columns(term, &may_inline));
+    let is_not_null = |id| !items.iter().any(|item| item.0 == id && is_null(&item.1));
+    for term in conditions.iter_mut().filter(|term| !all_columns(term, &is_not_null)) {
+        if !walk::has_effects(term) && outer_joins::rejects_nulls(term, &|id| !is_not_null(id)) {
+            *term = boolean(Some(false));
+        }
+    }
+    // An omitted outer join leaves NULLs. Without these columns, a condition could be tested before the
+    // joins that exclude the rows for which it fails.
+    let is_above_join =
+        items.iter().any(|item| is_null(&item.1)) && super::duplicates::has_join(&mut input);
+    let is_guarded = |term: &Expr| {
+        is_above_join
+            && !all_columns(term, &is_not_null)
+            && may_fail_in_practice(term, &is_not_null)
+    };
+    let (through, above) =
+        split(conditions, |term| all_columns(term, &may_inline) && !is_guarded(term));
     let mut through = through.into_iter().map(|term| substituted(term, &items)).collect();
     // Normalize again after substituting the projection's expressions: `flag = true` may have
     // become `(a = 1) = true`.
@@ -396,7 +415,8 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
         above.extend(stay.extract_if(.., |term| is_gate(term)));
-        if kind == JoinKind::Inner || !outer_joins::any_may_fail(&stay) {
+        let may_fail = |term: &Expr| may_fail_for_moderate_values(term, &|_| true);
+        if kind == JoinKind::Inner || !stay.iter().any(may_fail) {
             outer_joins::reduce_by_join(&mut left, &stay);
             outer_joins::reduce_by_join(&mut right, &stay);
         }

@@ -4,10 +4,13 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, may_fail_as_key, subquery_may_fail, tree_may_fail};
+use super::failures::{
+    is_recoverable, may_fail_as_key, may_fail_in_practice, subquery_may_fail, tree_may_fail,
+};
 use super::fold::{equality, fold};
+use super::outer_joins::rejects_nulls;
 use super::push::substituted;
-use super::sublinks::uses_outer;
+use super::sublinks::{uses_any_of, uses_outer};
 use super::{booleans, conditions, disjunctions, extremes, known_subqueries};
 use crate::expression::{Aggregate, Expr, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Limit, Logical};
@@ -280,7 +283,16 @@ fn fill_tree(node: &mut Logical, fixed: &Fixed, context: &dyn EvalContext) {
 /// tested before the joins that exclude such rows.
 fn fill_condition(term: &mut Expr, fixed: &Fixed, context: &dyn EvalContext) -> bool {
     let is_variable = |id| !fixed.iter().any(|column| column.0 == id && column.1.is_some());
-    !fixed.is_empty() && !may_fail_as_key(term, &is_variable) && fill(term, fixed, context)
+    let is_null =
+        |id| fixed.iter().any(|column| matches!(column, (own, Some(Datum::Null)) if *own == id));
+    // Arithmetic may overflow for the sake of a hash key, which a NULL does not give.
+    let may_fail = |term: &Expr| {
+        may_fail_as_key(term, &is_variable)
+            || uses_any_of(term, &is_null)
+                && !rejects_nulls(term, &is_null)
+                && may_fail_in_practice(term, &is_variable)
+    };
+    !fixed.is_empty() && !may_fail(term) && fill(term, fixed, context)
 }
 
 /// Replaces the constant columns in `expr` with their values. Returns whether there was one.

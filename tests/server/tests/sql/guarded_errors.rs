@@ -1,5 +1,5 @@
 //! Tests that rewrites do not compute a fallible expression for a row that the query excludes. Each
-//! result is also that of version 0.3.0.
+//! result is also that of version 0.3.0, or of PostgreSQL 16.
 
 use tests::connect::{connect, rows};
 use tests::{Options, Server};
@@ -51,6 +51,14 @@ const QUERIES: &[(&str, &str)] = &[
     ("select count(*) from e where exists (select from w where exists (select from t where t.id = e.k) and @ > 0)", "19"),
     ("select count(*) from e, lateral (select @ p from w where (select x from t where t.id = e.k) > 0) l where p > 0", "380"),
     ("select count(*) from t join lateral (select k, max(@) p from e where t.off group by k) l on l.k = t.id", "0"),
+    ("select count(*) from e o, lateral (select o.* from t where t.id = o.k limit 1) e where @ > 3", "16"),
+    ("select count(*) from e o join lateral (select o.* from t where t.id = o.k offset 0) e on @ > 3", "16"),
+    ("select count(e.id) from e o left join lateral (select o.* from t where t.id = o.k limit 1) e on @ > 3", "16"),
+    ("select count(*) from (select l.* from e, lateral (select e.* from t where t.id = e.k limit 1) l) e where @ > 3", "16"),
+    ("select count(*) from t, lateral (select distinct t.x, e.* from e) e where t.off and @ = t.id", "0"),
+    ("select count(*) from m, lateral (select m.k, @ p from e limit 20) l where m.k::text like '%x' and p = m.id", "0"),
+    ("select count(*) from (select @ in (select id from w) p from e join m on m.k = e.k) u join t on p = (t.x = 1)", "254"),
+    ("select count(*) from e join t on t.id = e.k left join w on false where coalesce(w.x, @) > 3", "16"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,4 +96,22 @@ async fn arithmetic_keeps_joins_cheap_to_plan_and_to_run() {
     assert!(!plan(shifted).await.contains("Left Join"));
     let constant = "select count(*) from e join (select 1 k, id from m) c on c.id = e.v + c.k";
     assert!(!plan(constant).await.contains("Join Filter"));
+    let padded = "select * from (select id, v, null::int n from e where k > 0 union all select id, x, x from t) u where id = 1 and v * 2 > 0 or n = 4";
+    assert!(plan(padded).await.contains("e_pkey"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditions_do_not_double_with_each_nested_left_join() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SETUP).await.expect("the setup");
+    let item = |name| format!("(select {name}(x) from t where t.x = z.x or t.id = z.id)");
+    let nested = (0..30).fold("select id, x from t".to_owned(), |inner, _| {
+        let (id, x) = (item("min"), item("max"));
+        format!("select {id} id, {x} x from ({inner}) z left join w on w.id = z.id")
+    });
+    assert_eq!(
+        rows(&client, &format!("select sum(id) from ({nested}) z where x > 0")).await,
+        ["6"]
+    );
 }

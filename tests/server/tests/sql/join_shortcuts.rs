@@ -26,6 +26,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(*) filter (where v = v) from a where v >= v or v in (k, v)", "297|297", None),
     ("select count(*) from a join b on not (a.v <> b.id)", "294", None),
     ("select count(*), count(b.id) from a left join b on b.v between a.v and a.v", "888|882", None),
+    ("select count(*) from a cross join b left join s on false where a.v * s.v not between b.k and b.v", "0", Some(2)),
     // Duplicates that make no difference.
     ("select distinct a.k from a left join b on b.k = a.k order by 1", "0 ; 1 ; 2 ; 3 ; 4", Some(400)),
     ("select max(a.v), count(distinct a.k) from a, b", "99|5", Some(700)),
@@ -34,6 +35,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s where exists (select from a left join b on a.k = b.k where a.v + s.id > 100)", "3", None),
     ("select count(*) from (select a.k from a left join b on a.k = b.k intersect all select k from b) x", "300", None),
     // The keys of a hash join filter the joins below it.
+    ("select count(*), count(b.id) from a cross join b right join s on a.v + b.v = nullif(s.id, s.id)", "4|0", Some(100)),
     ("select count(*), sum(b.v) from s left join (a cross join b) on a.id + 0 = s.id", "1200|59136", Some(10_000)),
     ("select count(*), count(x.n) from s left join (select a.id, (select count(*) from b where b.v > a.id) n from a, s t) x on x.id * 2 = s.id", "10|8", None),
     ("select count(*) from s left join (select a.id, 10 / (a.id - 7) q from a join b on b.id = a.id and b.v <> 7 + a.k - a.k and a.id <> 7) x on x.q = s.id", "9", None),
@@ -41,7 +43,9 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a cross join b left join s on s.id = a.id where s.v > 1 or a.id = 299", "600", Some(10_000)),
     ("select count(*), sum(b.v) from a left join b on a.v < b.v join s on s.id + 0 = a.id and (b.id is null or b.k < s.id)", "457|27834", Some(10_000)),
     ("select count(*) from a join s on s.id + 0 = a.id join b on b.v > a.v join s t on t.id + 0 = b.id", "7", Some(3_000)),
+    ("select count(*) from a full join b on a.k = b.k where a.id + 1 in (select id from s)", "225", Some(2_000)),
     // LATERAL subqueries that only filter.
+    ("select count(n) from a left join lateral (select * from (select count(*)::int n from b group by id) g where n < a.v) x on n = a.id", "300", Some(5_000)),
     ("select count(*), count(x.w) from a left join lateral (select a.v + b.v w from b where b.v > a.id + 90) x on true", "400|87", Some(5_000)),
     ("select count(*) from a, lateral (select k, count(*) from b where a.id < 3 group by k) x", "8", Some(1_000)),
     ("select count(*) from a left join lateral (select 1 / a.k q from b where a.k <> 0 and b.id < 3) x on true where q = 1", "120", None),
@@ -53,6 +57,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on a.k + b.k > 50 and 100 / a.k > b.v", "0", None),
     ("select count(*) from a join b on a.v < b.v and 100 / (a.id - 250) > b.v", "ERROR 22012", None),
     // Only the first rows.
+    ("select a.id, abs(a.v), b.id from a, b order by 1, 2, 3 limit 2", "1|7|1 ; 1|7|2", Some(5_000)),
     ("select a.v, b.id from a join b on a.k <> b.k order by 1, 2 limit 2", "0|1 ; 0|1", Some(3_000)),
     ("select 3 in (select id from a), 1000 not in (select id from a), null::int in (select id from a where id < 0)", "t|t|f", None),
     ("select count(*) filter (where v in (select v from b)), count(*) filter (where id not in (select v from b)) from a", "294|0", None),
@@ -66,6 +71,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from (select nullif(2, 0) n, k from a group by id, k) x join s on x.n = s.id where nullif(1, 1) is null", "300", None),
     ("select count(*) from a, lateral (select b.v + 1 w from b where a.id in (select id * 2 from s union all select v + 0 from b)) x, s where x.w = s.id * 30", "882", Some(5_000)),
     // Conditions that have one value for all rows of a subquery.
+    ("select count(*) from s where (select count(*) from a, b) > 0 and not exists (select from b)", "0", Some(100)),
     ("select count(*) from a where exists (select from (select k, count(*) from b group by k) x where a.v is null)", "3", Some(1_000)),
     ("select count(*) from a where not exists (select from (select distinct k from b) x where a.f limit 1)", "200", None),
     ("select count(*) from a where exists (select count(*) from b where a.v is null)", "300", None),
@@ -431,4 +437,29 @@ async fn semi_join_by_a_range_reads_a_table_once_if_no_row_passes_its_filter() {
         let plan = rows(&client, &format!("explain select id from t where {condition}")).await;
         assert!(plan.join("\n").contains(index), "{plan:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_tables_of_a_nullable_side_are_joined_first() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table big as select g % 10 k from generate_series(1, 10000) g;
+        create table small as select g / 4 k, g % 10 v from generate_series(0, 99) g; analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    let query = "explain select * from big left join (small x left join small y on x.k = y.v) on x.k = big.k";
+    let plan = rows(&client, query).await;
+    assert!(plan[1].contains("big.k = x.k"), "{plan:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_with_a_key_is_not_quadratic_if_its_left_rows_are_underestimated() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table t (id int primary key, k int);
+        insert into t select g, g % 1000 from generate_series(1, 10000) g; analyze;
+        create table few as select generate_series(1, 3) k; analyze few";
+    client.batch_execute(setup).await.expect("the setup");
+    let plan =
+        rows(&client, "explain select * from few join t on t.k = few.k and t.id > few.k").await;
+    assert!(plan[0].starts_with("Hash Join"), "{plan:#?}");
 }
