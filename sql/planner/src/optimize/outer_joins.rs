@@ -73,7 +73,7 @@ pub(super) fn may_reveal_errors(terms: &[Expr]) -> bool {
     terms.iter().any(|term| may_fail_without_arithmetic(term, &|_| true))
 }
 
-fn any_may_fail(terms: &[Expr]) -> bool {
+pub(super) fn any_may_fail(terms: &[Expr]) -> bool {
     terms.iter().any(|term| may_fail_in_practice(term, &|_| true))
 }
 

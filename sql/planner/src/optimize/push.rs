@@ -1,8 +1,6 @@
 //! Predicate pushdown.
 
-use super::failures::{
-    may_fail_for, may_fail_for_moderate_values, may_fail_in_practice, tree_may_fail,
-};
+use super::failures::{may_fail_for, may_fail_in_practice, tree_may_fail};
 use super::fold::{boolean, is_null};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
@@ -415,8 +413,7 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
         above.extend(stay.extract_if(.., |term| is_gate(term)));
-        let may_fail = |term: &Expr| may_fail_for_moderate_values(term, &|_| true);
-        if kind == JoinKind::Inner || !stay.iter().any(may_fail) {
+        if kind == JoinKind::Inner || !outer_joins::any_may_fail(&stay) {
             outer_joins::reduce_by_join(&mut left, &stay);
             outer_joins::reduce_by_join(&mut right, &stay);
         }

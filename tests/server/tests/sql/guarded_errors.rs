@@ -28,6 +28,7 @@ const QUERIES: &[(&str, &str)] = &[
     ("select count(*) from t left join e on e.k = t.id where @ is not distinct from 4", "1"),
     ("select count(*) from t left join e on e.k = t.id where exists (select from w where w.id = @)", "19"),
     ("select count(*) from t left join e on e.k = t.id where @ in (select id from w)", "19"),
+    ("select count(*) from t left join e on e.k = t.id where e.v + 1 in (select id from w)", "19"),
     ("select count(*) from e join t on t.id = e.k where (@ = t.x + 0) is true", "0"),
     ("select count(*) from e join t on t.id = e.k where t.x between @ and @", "0"),
     ("select count(*) from e join t on t.id = e.k where not (@ <> t.x)", "0"),

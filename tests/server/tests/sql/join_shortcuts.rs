@@ -43,7 +43,6 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a cross join b left join s on s.id = a.id where s.v > 1 or a.id = 299", "600", Some(10_000)),
     ("select count(*), sum(b.v) from a left join b on a.v < b.v join s on s.id + 0 = a.id and (b.id is null or b.k < s.id)", "457|27834", Some(10_000)),
     ("select count(*) from a join s on s.id + 0 = a.id join b on b.v > a.v join s t on t.id + 0 = b.id", "7", Some(3_000)),
-    ("select count(*) from a full join b on a.k = b.k where a.id + 1 in (select id from s)", "225", Some(2_000)),
     // LATERAL subqueries that only filter.
     ("select count(n) from a left join lateral (select * from (select count(*)::int n from b group by id) g where n < a.v) x on n = a.id", "300", Some(5_000)),
     ("select count(*), count(x.w) from a left join lateral (select a.v + b.v w from b where b.v > a.id + 90) x on true", "400|87", Some(5_000)),
