@@ -111,7 +111,7 @@ impl GenericPlan {
         if is_trial {
             let mut trials = self.trials.lock();
             trials.count += 1;
-            trials.total_cost += cost(&custom);
+            trials.total_cost += custom.cost();
             trials.has_differed |=
                 trials.count <= TRIALS && !parameters::is_alike(&custom, &self.plan);
         }
@@ -124,11 +124,6 @@ impl GenericPlan {
         let average = || trials.total_cost / trials.count as f64;
         trials.count < TRIALS
             || average() >= NEGLIGIBLE_PLANNING * planning
-            || trials.has_differed && average() + planning < cost(&self.plan)
+            || trials.has_differed && average() + planning < self.plan.cost()
     }
-}
-
-fn cost(plan: &Statement) -> f64 {
-    let of_ctes = plan.ctes.iter().map(|cte| cte.plan.estimate.total_cost);
-    plan.root.estimate.total_cost + of_ctes.sum::<f64>()
 }

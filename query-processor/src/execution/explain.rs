@@ -134,7 +134,7 @@ pub fn run(
         inner.planning_ms = Some(milliseconds(begun));
     }
     if !options.analyze {
-        return Ok(planner::explain(&plan, &inner, None));
+        return Ok(planner::explain(plan.speculative.as_ref().unwrap_or(&plan), &inner, None));
     }
     audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     match run_as_owner::writer(environment, &plan) {
@@ -157,12 +157,13 @@ fn analyze(
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(plan), parameters, context)?;
+    execution.expect_all_rows();
     while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
-    Ok(planner::explain(plan, &inner, Some(&actuals)))
+    Ok(planner::explain(execution.plan(), &inner, Some(&actuals)))
 }
 
 fn milliseconds(begun: Instant) -> f64 {

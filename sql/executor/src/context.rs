@@ -165,6 +165,11 @@ impl Context {
         Ok(buffer)
     }
 
+    /// A new context with the same parameters, for another plan of the statement.
+    pub(crate) fn for_plan(&self, statement: Arc<Statement>) -> Context {
+        Context::new(Arc::clone(&self.env), statement, self.parameters.to_vec(), self.instrumented)
+    }
+
     pub(crate) fn count_affected(&self, rows: u64) {
         if self.cte_depth.get() == 0 {
             self.affected.set(self.affected.get() + rows);

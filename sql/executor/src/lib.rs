@@ -35,6 +35,7 @@ pub mod operators;
 pub mod ranges;
 mod row_versions;
 pub mod rows;
+mod speculation;
 pub mod spill;
 mod tids;
 mod trivial;

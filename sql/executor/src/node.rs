@@ -136,7 +136,12 @@ impl Node {
             }
             Operator::Window { input, .. } => State::Window(Box::new(WindowState::new(input))),
             Operator::NestedLoop(node) => State::NestedLoop(Box::new(NestedLoopState::new(node))),
-            Operator::HashJoin(node) if matches!(node.mode, HashJoinMode::KeepsTable { .. }) => {
+            Operator::HashJoin(node)
+                if matches!(
+                    node.mode,
+                    HashJoinMode::KeepsTable { .. } | HashJoinMode::OnDemand
+                ) =>
+            {
                 State::KeptJoin(Box::new(KeptJoinState::new(node)))
             }
             Operator::HashJoin(node) => State::HashJoin(Box::new(HashJoinState::new(node))),

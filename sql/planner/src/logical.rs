@@ -51,6 +51,8 @@ pub struct ColumnFacts {
     /// Whether the column is declared NOT NULL. Use this only for estimates: an outer join or a
     /// grouping set can still make the column NULL.
     pub is_declared_not_null: bool,
+    /// The only column from which this one is computed, for estimates.
+    pub computed_from: Option<ColumnId>,
     /// The first condition on this column that was tried on the values of its statistics.
     pub sampled: std::sync::OnceLock<Box<crate::optimize::selectivity::Sampled>>,
     /// The statistics of the column's sort keys, once a condition on them was estimated.
@@ -121,6 +123,7 @@ impl Columns {
     pub fn add(&mut self, name: &str, ty: SqlType) -> ColumnId {
         limits::check();
         self.facts.push(ColumnFacts {
+            computed_from: None,
             sampled: Default::default(),
             key_statistics: Default::default(),
             name: name.to_owned(),
@@ -140,6 +143,7 @@ impl Columns {
         self.facts.reserve(relation.columns.len() + SYSTEM_COLUMNS.len());
         for column in &relation.columns {
             self.facts.push(ColumnFacts {
+                computed_from: None,
                 sampled: Default::default(),
                 key_statistics: Default::default(),
                 name: column.name.clone(),
@@ -151,6 +155,7 @@ impl Columns {
         }
         for (name, ty, _) in SYSTEM_COLUMNS {
             self.facts.push(ColumnFacts {
+                computed_from: None,
                 sampled: Default::default(),
                 key_statistics: Default::default(),
                 name: name.to_owned(),

@@ -143,8 +143,16 @@ pub fn is_alike(one: &Statement, other: &Statement) -> bool {
     shape(one) == shape(other)
 }
 
+/// The cost of the costliest plan node, which is not the root if a LIMIT expects to stop early.
+pub(crate) fn highest_cost(statement: &Statement) -> f64 {
+    let mut highest = 0.0;
+    each_node(statement, &mut |plan, _| highest = plan.estimate.total_cost.max(highest));
+    highest
+}
+
 fn shape(statement: &Statement) -> u64 {
     let mut hasher = DefaultHasher::new();
+    statement.speculative.as_deref().map(shape).hash(&mut hasher);
     each_node(statement, &mut |plan, _| {
         std::mem::discriminant(&plan.operator).hash(&mut hasher);
         if let Some(scan) = scan_of(plan) {

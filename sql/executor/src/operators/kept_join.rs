@@ -2,6 +2,7 @@
 //! [`HashJoinMode::KeepsTable`].
 //!
 //! Most operators are created anew for each run, so the table belongs to the statement's context.
+//! In the mode [`HashJoinMode::OnDemand`], it belongs to one run.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -82,10 +83,19 @@ impl KeptJoinState {
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
-        let HashJoinMode::KeepsTable { direct } = &join.mode else {
-            return Err(internal("a hash join does not keep its table"));
+        let (shared, direct) = match &join.mode {
+            HashJoinMode::KeepsTable { direct } => {
+                (self.rows.get_or_insert_with(|| subplan::kept_rows(join, context)), direct)
+            }
+            HashJoinMode::OnDemand => {
+                let own = || Arc::new(Mutex::new(KeptRows::new(join, context)));
+                (self.rows.get_or_insert_with(own), &None)
+            }
+            HashJoinMode::Plain | HashJoinMode::RightSemi | HashJoinMode::RightAnti => {
+                return Err(internal("a hash join does not keep its table"));
+            }
         };
-        let shared = Arc::clone(self.rows.get_or_insert_with(|| subplan::kept_rows(join, context)));
+        let shared = Arc::clone(shared);
         let mut rows = shared.lock().unwrap_or_else(PoisonError::into_inner);
         if !std::mem::replace(&mut self.is_started, true) {
             rows.runs += 1;

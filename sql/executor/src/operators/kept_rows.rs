@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use planner::plan::{HashJoin, Plan};
+use planner::plan::{HashJoin, HashJoinMode, Plan};
 use protocol::threshold::Threshold;
 use types::{Datum, SqlError, SqlResult};
 
@@ -23,6 +23,8 @@ const SAMPLE_ROWS: Threshold = Threshold::new(16, 1..=4);
 /// A sorted run holds at least the share `1 / SMALLEST_RUN_DIVISOR` of the memory budget, which
 /// limits the number of files.
 const SMALLEST_RUN_DIVISOR: usize = 4;
+/// The size of the first batch of an input that is read again in each run.
+const FIRST_ROWS: usize = 4;
 
 pub(crate) struct KeptRows {
     /// The right input, until it has been read to its end.
@@ -74,8 +76,12 @@ impl Search {
 
 impl KeptRows {
     pub fn new(join: &HashJoin, context: &Context) -> KeptRows {
+        let mut input = Input::new(&join.right);
+        if matches!(join.mode, HashJoinMode::OnDemand) {
+            input.expect_rows(&join.right, FIRST_ROWS);
+        }
         KeptRows {
-            input: Some(Input::new(&join.right)),
+            input: Some(input),
             values: Vec::new(),
             width: join.right_keys.len() + join.right.columns.len(),
             entries: Vec::new(),

@@ -436,7 +436,7 @@ impl Writer {
         match join.mode {
             HashJoinMode::RightSemi => "Hash Right Semi Join".clone_into(&mut node.name),
             HashJoinMode::RightAnti => "Hash Right Anti Join".clone_into(&mut node.name),
-            HashJoinMode::Plain | HashJoinMode::KeepsTable { .. } => {}
+            HashJoinMode::Plain | HashJoinMode::KeepsTable { .. } | HashJoinMode::OnDemand => {}
         }
         node
     }

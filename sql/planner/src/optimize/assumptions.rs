@@ -53,6 +53,8 @@ pub struct Assumptions {
     estimates: Vec<(Vec<Expr>, f64)>,
     /// The columns to which `estimates` refer.
     facts: Vec<ColumnFacts>,
+    /// What the statement's speculative plan assumes.
+    pub(super) speculative: Option<Box<Assumptions>>,
 }
 
 impl Assumptions {
@@ -70,7 +72,7 @@ impl Assumptions {
             });
         }
         let (fixed, partitions, estimates, facts) = Default::default();
-        Assumptions { uses: uses.found, fixed, partitions, estimates, facts }
+        Assumptions { uses: uses.found, fixed, partitions, estimates, facts, speculative: None }
     }
 
     /// Records the conditions of a tree that has been rewritten, and prunes its partitions.
@@ -181,7 +183,8 @@ impl Assumptions {
                 && self.uses.iter().zip(values).all(is_allowed)
                 && self.encode_fixed(values) == self.fixed
                 && self.partitions.iter().all(has_partitions)
-                && self.estimates.iter().all(is_similar))
+                && self.estimates.iter().all(is_similar)
+                && self.speculative.as_ref().map_or(Ok(true), |own| own.hold(values, catalog))?)
         })
     }
 }

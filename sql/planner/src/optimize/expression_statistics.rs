@@ -1,5 +1,5 @@
-//! Estimates the selectivity of `expression = value` for an expression that has statistics from
-//! CREATE STATISTICS.
+//! Estimates for computed values: the selectivity of `expression = value` from CREATE STATISTICS, and
+//! the number of values of a computed column.
 
 use std::cell::Cell;
 
@@ -7,9 +7,37 @@ use catalog::statistics::GroupStatistics;
 
 use super::selectivity::{Comparison, Estimator, stripped};
 use crate::expression::Expr;
+use crate::logical::{ColumnFacts, ColumnId, Logical};
 use crate::walk;
 
+/// Sets [`ColumnFacts::computed_from`] for the columns that the tree computes.
+pub(super) fn note_sources(node: &mut Logical, facts: &mut [ColumnFacts]) {
+    node.inputs_mut().into_iter().for_each(|input| note_sources(input, facts));
+    let items = match node {
+        Logical::Project { items, .. } => items,
+        Logical::Aggregate(groups) => &mut groups.keys,
+        // Other columns keep the default estimate.
+        _ => return,
+    };
+    for (id, value) in items.iter().filter(|item| !walk::has_effects(&item.1)) {
+        let last = Cell::new(None);
+        if walk::all_columns(value, &|id| last.replace(Some(id)).is_none_or(|other| other == id)) {
+            facts[*id].computed_from = last.get().map(|id| facts[id].computed_from.unwrap_or(id));
+        }
+    }
+}
+
 impl Estimator<'_> {
+    /// An upper bound on the distinct values of a computed column, from the statistics of its source.
+    pub(super) fn distinct_of_source(&self, id: ColumnId) -> f64 {
+        let source = self.facts.get(id).and_then(|facts| facts.computed_from);
+        let known = source.and_then(|id| {
+            let distinct = self.column(id, |column| column.distinct)?;
+            Some(if distinct < 0.0 { -distinct * self.table_rows(id)? } else { distinct })
+        });
+        known.filter(|distinct| *distinct >= 1.0).unwrap_or(f64::INFINITY)
+    }
+
     pub(super) fn of_expression(&self, expr: &Expr, kind: Comparison, other: &Expr) -> Option<f64> {
         if !matches!(kind, Comparison::Equal | Comparison::NotEqual) {
             return None;

@@ -7,6 +7,7 @@ use functions::{CastPath, FunctionDef, leakproof};
 use types::{Datum, oid};
 
 use super::selectivity::Comparison;
+use super::speculation;
 use crate::explain::deparse::operator_name;
 use crate::expression::{Aggregate, Call, Cast, Expr, SubPlan, SubPlanKind};
 use crate::logical::{ColumnId, Logical};
@@ -277,10 +278,7 @@ pub fn may_compute_early(expr: &Expr) -> bool {
 
 /// Whether this expression node is known to take no more time than the size of its operands implies.
 pub fn has_bounded_cost(part: &Expr) -> bool {
-    let converts_number = matches!(part, Expr::Cast(cast)
-        if is_exact(&walk::type_of(&cast.operand).oid) && is_number(&cast.ty.oid)
-            && cast.path.user_defined_function().is_none());
-    arithmetic(part).is_some() || converts_number || is_safe_in_practice(part)
+    arithmetic(part).is_some() || converts_number(part) || is_safe_in_practice(part)
 }
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
@@ -348,8 +346,8 @@ fn is_builtin(function: &FunctionDef) -> bool {
 /// Whether this expression node cannot raise an error, whatever values its children have.
 fn is_total(expr: &Expr) -> bool {
     match expr {
-        Expr::Call(call) => is_total_call(call),
-        Expr::Cast(cast) => is_total_cast(cast),
+        Expr::Call(call) => is_total_call(call) || is_assumed_to_fit(expr),
+        Expr::Cast(cast) => is_total_cast(cast) || is_assumed_to_fit(expr),
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
@@ -381,6 +379,28 @@ fn is_total(expr: &Expr) -> bool {
         | Expr::RowCompare { .. } => true,
         Expr::Subscript(_) | Expr::Let { .. } | Expr::DomainCheck(_) | Expr::Assign(_) => false,
     }
+}
+
+/// Whether this expression node fails only by overflow, and is part of a [speculative](speculation) plan.
+fn is_assumed_to_fit(part: &Expr) -> bool {
+    let is_divisor = |value: &Expr| {
+        matches!(value, Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
+    };
+    let only_overflows = match arithmetic(part) {
+        Some(("/" | "%", call)) => call.arguments.last().is_some_and(is_divisor),
+        Some(_) => true,
+        None => shifts_time(part) || converts_number(part),
+    };
+    let varies = |value: &Expr| {
+        matches!(value, Expr::Column { .. } | Expr::ExecParameter { .. } | Expr::SubPlan(_))
+    };
+    only_overflows && walk::any(part, &varies) && speculation::ignores_overflow()
+}
+
+fn converts_number(part: &Expr) -> bool {
+    matches!(part, Expr::Cast(cast)
+        if is_exact(&walk::type_of(&cast.operand).oid) && is_number(&cast.ty.oid)
+            && cast.path.user_defined_function().is_none())
 }
 
 fn is_comparison(function: &FunctionDef) -> bool {

@@ -37,6 +37,8 @@ pub(super) const SORTED_FROM_GROWTH: f64 = 4.0;
 /// that side has more than `LAZY_RIGHT_ROWS_MAX` rows.
 const LAZY_LEFT_ROWS_MAX: f64 = 16.0;
 const LAZY_RIGHT_ROWS_MAX: f64 = 100_000.0;
+/// The same for a right side that differs in each run. One left row without a match reads all of it.
+const ON_DEMAND_LEFT_ROWS_MAX: f64 = 2.0;
 
 /// A right side that runs once per left row must be the cheaper choice for this many rows.
 const KEYED_RUNS_MIN: f64 = 4.0;
@@ -143,6 +145,11 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     if pair.keeps_table(planner, &inner.right) || pair.hashes_in_order(planner, &inner.right, rows)
     {
         return pair.kept_join(planner, inner.right, rows);
+    }
+    if pair.hashes_on_demand(planner, &inner.right) {
+        let conditions = Conditions { keys: pair.keys, residual: pair.residual };
+        let (sides, mode) = ((pair.left, inner.right), HashJoinMode::OnDemand);
+        return kept_joins::join(planner, pair.kind, sides, conditions, rows, mode);
     }
     let settings = planner.settings;
     if !pair.keys.is_empty() && !pair.is_sooner_in_order(planner, &inner.right, rows, f64::MAX) {
@@ -406,6 +413,19 @@ impl Pair {
             }
     }
 
+    /// Whether each run of a repeated join needs so few rows that it may not have to read its whole
+    /// right side.
+    fn hashes_on_demand(&self, planner: &Planner<'_>, right: &Physical) -> bool {
+        kept_joins::may_keep(planner)
+            && !planner.columns.effects.is_volatile
+            && self.left_goal.is_some_and(|goal| goal <= ON_DEMAND_LEFT_ROWS_MAX)
+            && !self.keys.is_empty()
+            && index_joinable(self.kind)
+            && right.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64
+            && self.allows_kept_table()
+            && self.swapped(right).is_none()
+    }
+
     /// Whether the join should keep the hash table of its invariant side for all its runs.
     fn keeps_table(&self, planner: &Planner<'_>, right: &Physical) -> bool {
         let is_own = |side: &Physical, key: &Expr| {
@@ -437,7 +457,8 @@ impl Pair {
         if is_left_invariant {
             swap_sides(&mut sides, &mut keys);
         }
-        kept_joins::join(planner, kind, sides, Conditions { keys, residual }, rows, None)
+        let mode = HashJoinMode::KeepsTable { direct: None };
+        kept_joins::join(planner, kind, sides, Conditions { keys, residual }, rows, mode)
     }
 
     /// If a hash join should hash its left side, because that is the smaller one, returns the kind

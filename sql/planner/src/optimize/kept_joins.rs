@@ -221,7 +221,8 @@ fn search(
 ) -> SqlResult<Physical> {
     let left = planner.plan(Logical::one_row(), &Need::default())?;
     let order = right.order.clone();
-    let joined = join(planner, JoinKind::Inner, (left, right), conditions, rows, direct)?;
+    let mode = HashJoinMode::KeepsTable { direct: direct.map(Box::new) };
+    let joined = join(planner, JoinKind::Inner, (left, right), conditions, rows, mode)?;
     Ok(Physical { order, ..joined })
 }
 
@@ -234,21 +235,25 @@ pub(super) fn is_worth_keeping(planner: &Planner<'_>, kept: &Physical, other: &P
         && (kept.rows <= other.rows * 1.5 || planner.runs >= LARGER_SIDE_FROM_RUNS)
 }
 
-/// Builds the join with the invariant input `right`. It yields `rows` rows, in the left order.
+/// Builds the join that reads `right` only as far as needed. It yields `rows` rows, in the left order.
 pub(super) fn join(
     planner: &mut Planner<'_>,
     kind: JoinKind,
     (left, right): (Physical, Physical),
     conditions: Conditions,
     rows: f64,
-    direct: Option<Plan>,
+    mode: HashJoinMode,
 ) -> SqlResult<Physical> {
     let (probe, build) = (left.plan.estimate, right.plan.estimate);
     let pairs = if conditions.keys.is_empty() { probe.rows * build.rows } else { rows };
     let both = [&left.layout[..], &right.layout].concat();
     let condition = finish_condition(planner, conditions.residual, &both)?;
     let (left_keys, right_keys) = finish_keys(planner, conditions.keys, &left, &right)?;
-    let scans = if direct.is_some() { SCANS_WITH_DIRECT_RUNS } else { 2.0 };
+    let scans = match &mode {
+        HashJoinMode::KeepsTable { direct: Some(_) } => SCANS_WITH_DIRECT_RUNS,
+        HashJoinMode::KeepsTable { direct: None } => 2.0,
+        _ => planner.runs,
+    };
     let building = build.total_cost * (scans / planner.runs).min(1.0);
     let estimate = Estimate {
         startup_cost: probe.startup_cost,
@@ -257,7 +262,6 @@ pub(super) fn join(
         width: 0,
     };
     let layout = output_layout(kind, &left, &right);
-    let mode = HashJoinMode::KeepsTable { direct: direct.map(Box::new) };
     let node = HashJoin {
         left: left.plan,
         right: right.plan,

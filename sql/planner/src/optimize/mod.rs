@@ -58,6 +58,7 @@ mod semi_join;
 pub mod shaping;
 mod shared_filters;
 mod simplify;
+pub(crate) mod speculation;
 mod stable_values;
 pub mod sublinks;
 pub mod system_catalogs;

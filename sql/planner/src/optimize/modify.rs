@@ -78,6 +78,7 @@ pub fn plan_statement(
         needs_values: planner.columns.needs_values,
         effects: planner.columns.effects,
         assumptions,
+        speculative: None,
     };
     if !statement.is_trivial && !planner.settings.is_reference {
         // The planner shares the plans of uncorrelated subqueries, which prevents changes to them.

@@ -231,6 +231,7 @@ impl<'a> Planner<'a> {
         sublinks::flatten(&mut node, &mut self.columns);
         simplify::propagate_constants(&mut node, self.columns.effects, context);
         let mut node = push::push(node, Vec::new());
+        super::expression_statistics::note_sources(&mut node, &mut self.columns.facts);
         if let Some(mut assumptions) = self.assumptions.take() {
             assumptions.add_tree(self, &mut node)?;
             self.assumptions = Some(assumptions);

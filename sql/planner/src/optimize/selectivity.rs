@@ -257,7 +257,7 @@ impl Estimator<'_> {
         match known {
             Some(distinct) if distinct < 0.0 => (-distinct * rows).max(1.0),
             Some(distinct) if distinct > 0.0 => distinct,
-            _ => rows.clamp(1.0, 200.0),
+            _ => rows.clamp(1.0, 200.0).min(self.distinct_of_source(id)),
         }
     }
 

@@ -56,6 +56,8 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on a.k + b.k > 50 and 100 / a.k > b.v", "0", None),
     ("select count(*) from a join b on a.v < b.v and 100 / (a.id - 250) > b.v", "ERROR 22012", None),
     // Only the first rows.
+    ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
+    ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where x.v > a.v and y.id > a.id and x.t < y.t)", "292", None),
     ("select a.id, abs(a.v), b.id from a, b order by 1, 2, 3 limit 2", "1|7|1 ; 1|7|2", Some(5_000)),
     ("select a.v, b.id from a join b on a.k <> b.k order by 1, 2 limit 2", "0|1 ; 0|1", Some(3_000)),
     ("select 3 in (select id from a), 1000 not in (select id from a), null::int in (select id from a where id < 0)", "t|t|f", None),
@@ -461,4 +463,14 @@ async fn join_with_a_key_is_not_quadratic_if_its_left_rows_are_underestimated() 
     let plan =
         rows(&client, "explain select * from few join t on t.k = few.k and t.id > few.k").await;
     assert!(plan[0].starts_with("Hash Join"), "{plan:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn computed_column_has_no_more_values_than_its_source() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let query = "explain select * from (select distinct id, k + 1 n from a) x join b on b.k = x.n";
+    let plan = rows(&client, query).await;
+    assert!(plan[0].contains("rows=18000 "), "{plan:#?}");
 }

@@ -34,6 +34,7 @@ mod row_security;
 mod run_as_owner;
 mod scan_costs;
 mod shared_state;
+mod speculative_plans;
 mod statistics;
 mod stored_values;
 mod system_columns;
