@@ -10,6 +10,7 @@ use super::{Node, State, is_data_error};
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::evaluate::direct::{Test, test_of};
+use crate::operators::kept_join::KeptJoinState;
 use crate::operators::key_filter::JoinFilter;
 
 /// An input with fewer estimated rows may be started early. Its scan then gets no key filter, and
@@ -166,6 +167,10 @@ impl Node {
         // A catalog is better read once a join has given it its keys.
         Ok(!matches!(input.operator, Operator::VirtualScan { .. })
             && node.is_known_empty(input, budget, context)?)
+    }
+
+    pub(crate) fn kept_join(&mut self) -> Option<&mut KeptJoinState> {
+        if let State::KeptJoin(state) = &mut self.state { Some(state) } else { None }
     }
 
     /// Pushes a hash join's Bloom filter of keys down towards a scan. This plan node may then omit rows

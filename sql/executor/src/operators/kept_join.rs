@@ -7,12 +7,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use functions::Volatility;
-use planner::plan::{HashJoin, HashJoinMode, JoinKind, Plan};
+use planner::plan::{HashJoin, HashJoinMode, JoinKind, Operator, Plan};
 use planner::walk::volatility;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::kept_rows::{KeptRows, Search};
+use super::key_filter::{JoinFilter, KEYS_MAX};
 use super::memo::Memo;
 use crate::batch::Batch;
 use crate::context::{Context, internal};
@@ -24,8 +25,11 @@ use crate::node::{BatchSize, Input, Node};
 /// The number of runs that use the direct plan. Together they cost about as much as the table.
 const DIRECT_RUNS: Threshold = Threshold::new(8, 1..=2);
 
-/// A semi- or anti-join remembers its results once its condition has rejected this many pairs.
+/// A join remembers which left rows have a match once it has rejected this many pairs.
 const MEMOIZED_FROM_PAIRS: Threshold = Threshold::new(4_096, 1..=2);
+
+/// Once this many left rows had no match, the keys filter the joins that make these rows.
+const FILTERED_FROM_MISSES: Threshold = Threshold::new(1_024, 1..=4);
 
 pub struct KeptJoinState {
     left: Input,
@@ -36,10 +40,14 @@ pub struct KeptJoinState {
     current: Option<Probe>,
     expected_rows: Option<usize>,
     size: BatchSize,
-    /// For a semi- or anti-join, whether earlier left rows had a match, by their `tested_columns`.
+    /// Whether earlier left rows had a match, by their `tested_columns`.
     memo: Option<Memo<bool>>,
     tested_columns: Vec<usize>,
     rejected_pairs: usize,
+    /// The left rows of this run that had no match; `None` once the keys have been passed down.
+    misses: Option<usize>,
+    /// The keys of joins above, which this run's left and right rows must have.
+    filters: [Vec<JoinFilter>; 2],
 }
 
 /// A left row whose matches are being read.
@@ -63,6 +71,8 @@ impl KeptJoinState {
             memo: None,
             tested_columns: Vec::new(),
             rejected_pairs: 0,
+            misses: Some(0),
+            filters: Default::default(),
         }
     }
 
@@ -80,6 +90,7 @@ impl KeptJoinState {
         (self.is_started, self.rows, self.direct, self.current) = (false, None, None, None);
         (self.expected_rows, self.size) = (None, BatchSize::default());
         (self.memo, self.rejected_pairs) = (None, 0);
+        (self.misses, self.filters) = (Some(0), Default::default());
     }
 
     pub fn next(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Batch>> {
@@ -137,21 +148,27 @@ impl KeptJoinState {
     }
 
     fn next_probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<Option<Probe>> {
-        let Some(row) = self.left.next_row(&join.left, context)? else { return Ok(None) };
-        if let Some(has_matched) = self.known_match(join, &row, context) {
+        let row = loop {
+            match self.left.next_row(&join.left, context)? {
+                Some(row) if passes(&self.filters[0], &row, context)? => break row,
+                Some(_) => {}
+                None => return Ok(None),
+            }
+        };
+        if let Some(has_matched) = self.known_match(join, &row, context)
+            && !(has_matched && returns_pairs(join))
+        {
             return Ok(Some(Probe { row, search: None, has_matched }));
         }
         let search = Some(Search::new(key_of(&join.left_keys, &row, &context.scope())?));
         Ok(Some(Probe { row, search, has_matched: false }))
     }
 
-    /// Whether the left row of a semi- or anti-join has a match, if an earlier row was alike.
+    /// Whether the left row has a match, if an earlier row was alike.
     fn known_match(&mut self, join: &HashJoin, row: &Row, context: &Context) -> Option<bool> {
         if self.memo.is_none() {
             let tests = || join.left_keys.iter().chain(&join.condition);
-            if self.rejected_pairs < MEMOIZED_FROM_PAIRS.get()
-                || !matches!(join.kind, JoinKind::Semi | JoinKind::Anti)
-            {
+            if self.rejected_pairs < MEMOIZED_FROM_PAIRS.get() {
                 return None;
             }
             self.rejected_pairs = 0;
@@ -172,7 +189,6 @@ impl KeptJoinState {
         rows: &mut KeptRows,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        let returns_pairs = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
         let needs_match = needs_match(join, context);
         let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
         while output.len() < size {
@@ -190,12 +206,14 @@ impl KeptJoinState {
             if let Some(search) = &mut probe.search
                 && let Some(right) = rows.next_match(search, join, context)?
             {
-                if !satisfies(join, &mut probe.row, &right, context)? {
+                if !passes(&self.filters[1], &right, context)?
+                    || !satisfies(join, &mut probe.row, &right, context)?
+                {
                     self.rejected_pairs += 1;
                     continue;
                 }
                 probe.has_matched = true;
-                if returns_pairs {
+                if returns_pairs(join) {
                     output.push_pair(&probe.row, &right);
                     continue;
                 }
@@ -216,10 +234,59 @@ impl KeptJoinState {
                     return Err(internal("unsupported join type for a kept hash table"));
                 }
             }
+            if needs_match && !probe.has_matched {
+                self.count_miss(join, rows, context);
+            }
             self.current = None;
         }
         Ok((!output.is_empty()).then_some(output))
     }
+
+    /// A plan for the first rows expects them soon. If this join drops them instead, the joins below
+    /// should not go on multiplying rows in vain.
+    fn count_miss(&mut self, join: &HashJoin, rows: &KeptRows, context: &Context) {
+        let Some(misses) = &mut self.misses else { return };
+        *misses += 1;
+        if *misses >= FILTERED_FROM_MISSES.get()
+            && let Some(keys) = rows.bloom_filter(KEYS_MAX.get().min(*misses))
+        {
+            self.misses = None;
+            if !join.left_keys.is_empty() && JoinFilter::allows(&join.left_keys) {
+                self.filter_left(join, &JoinFilter::new(keys, &join.left_keys, context));
+            }
+        }
+    }
+
+    /// Passes a filter of the left rows to the joins of this kind that make them. Other operators take
+    /// no filter once they have started.
+    fn filter_left(&mut self, join: &HashJoin, filter: &JoinFilter) {
+        limits::check();
+        let (Some(state), Operator::HashJoin(below)) =
+            (self.left.node.kept_join(), &join.left.operator)
+        else {
+            return;
+        };
+        let width = below.left.columns.len();
+        if let Some(filter) = filter.for_side(0..width) {
+            state.filter_left(below, &filter);
+            state.filters[0].push(filter);
+        } else if below.kind == JoinKind::Inner {
+            state.filters[1].extend(filter.for_side(width..usize::MAX));
+        }
+    }
+}
+
+fn passes(filters: &[JoinFilter], row: &[Datum], context: &Context) -> SqlResult<bool> {
+    for filter in filters {
+        if !filter.passes(row, &context.scope())? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn returns_pairs(join: &HashJoin) -> bool {
+    matches!(join.kind, JoinKind::Inner | JoinKind::Left)
 }
 
 /// Whether the left side need not be read if the right side is empty.

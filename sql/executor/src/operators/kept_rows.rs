@@ -10,6 +10,7 @@ use planner::plan::{HashJoin, HashJoinMode, Plan};
 use protocol::threshold::Threshold;
 use types::{Datum, SqlError, SqlResult};
 
+use super::key_filter::KeyBloomFilter;
 use super::memo::may_keep;
 use super::sort::RowMerge;
 use crate::context::{Context, internal};
@@ -134,6 +135,13 @@ impl KeptRows {
             && self.input.is_none()
             && self.entries.is_empty()
             && self.file.is_none()
+    }
+
+    /// A Bloom filter of all keys, if they are in memory and at most `keys_max`.
+    pub(super) fn bloom_filter(&self, keys_max: usize) -> Option<KeyBloomFilter> {
+        let is_complete = self.error.is_none() && self.input.is_none() && self.file.is_none();
+        (is_complete && self.chains.len() <= keys_max)
+            .then(|| KeyBloomFilter::new(self.chains.len(), self.chains.keys().copied()))
     }
 
     /// Ends the input if it turns out to be empty at an estimated cost below `budget`. Call it before

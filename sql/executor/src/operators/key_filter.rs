@@ -19,6 +19,7 @@ use types::{Datum, SqlResult, oid};
 
 use crate::batch::Batch;
 use crate::context::Context;
+use crate::evaluate::Scope;
 use crate::inspect::{expression_type, is_pure};
 use crate::integer_columns::IntegerKind;
 use crate::keys::{borrowed_keys, hash_all, plain_columns};
@@ -188,12 +189,16 @@ impl JoinFilter {
             return Ok(());
         }
         let scope = context.scope();
-        batch.retain(|row| match borrowed_keys(&self.values, row, &scope) {
+        batch.retain(|row| self.passes(row, &scope))
+    }
+
+    pub fn passes(&self, row: &[Datum], scope: &Scope<'_>) -> SqlResult<bool> {
+        match borrowed_keys(&self.values, row, scope) {
             Ok(values) => Ok(self.keys.passes(values.iter().map(|value| &**value))),
             // The join raises this error if the row gets that far.
             Err(error) if is_data_error(&error) => Ok(true),
             Err(error) => Err(error),
-        })
+        }
     }
 }
 

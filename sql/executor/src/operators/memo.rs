@@ -45,7 +45,7 @@ pub(crate) struct Memo<T> {
 
 impl<T: Clone> Memo<T> {
     pub fn new(plan: &Plan, context: &Context) -> Memo<T> {
-        let cheap_runs = (UNRECORDED_COST / plan.estimate.total_cost) as usize;
+        let cheap_runs = (UNRECORDED_COST / plan.cost_without_match()) as usize;
         Memo {
             entries: FastMap::default(),
             key: Vec::new(),

@@ -66,7 +66,7 @@ impl Planner<'_> {
 
     /// Whether the results of a deterministic plan are worth keeping for repeated outer values.
     pub(super) fn is_worth_memoizing(&self, plan: &Plan) -> bool {
-        !self.settings.is_reference && plan.estimate.total_cost >= MEMOIZED_FROM_COST
+        !self.settings.is_reference && plan.cost_without_match() >= MEMOIZED_FROM_COST
     }
 }
 

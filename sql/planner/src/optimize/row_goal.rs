@@ -15,7 +15,7 @@ use super::push::{renamed, substituted};
 use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::{Expr, SortKey};
 use crate::logical::{Aggregation, Join, Logical, SetOperation, Table};
-use crate::plan::{EqualTo, Estimate, JoinKind, SetKind};
+use crate::plan::{EqualTo, Estimate, JoinKind, Operator, Plan, SetKind};
 use crate::walk;
 
 /// The maximum row goal of a cursor. The client waits only for a cursor's first rows, so the goal
@@ -246,4 +246,23 @@ pub fn is_fixed(expr: &Expr, table: &Table) -> bool {
             if as_column(left) == Some(id) && is_outside(right)
                 || as_column(right) == Some(id) && is_outside(left))
     })
+}
+
+impl Plan {
+    /// The cost of one run if no row passes the filter below a LIMIT, which then saves nothing.
+    pub fn cost_without_match(&self) -> f64 {
+        let mut plan = self;
+        loop {
+            plan = match &plan.operator {
+                Operator::Limit { input, .. }
+                | Operator::TopN { input, .. }
+                | Operator::Project { input, .. }
+                | Operator::Filter { input, one_time: true, .. } => input,
+                Operator::Aggregate(node) => &node.input,
+                Operator::Scan(scan) if scan.filter.is_none() => return self.estimate.total_cost,
+                // Any other operator may drop rows.
+                _ => return self.estimate.total_cost.max(plan.estimate.total_cost),
+            };
+        }
+    }
 }

@@ -474,3 +474,24 @@ async fn computed_column_has_no_more_values_than_its_source() {
     let plan = rows(&client, query).await;
     assert!(plan[0].contains("rows=18000 "), "{plan:#?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_for_first_rows_stay_cheap_if_matches_come_late() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table x as select g id, (g - 1) / 100 k from generate_series(1, 1000) g;
+        create table y as select g id, g % 10 k, g % 10 + 100 v from generate_series(1, 1000) g;
+        create table z as select g id, g % 10 + 109 v from generate_series(1, 1000) g; analyze";
+    client.batch_execute(setup).await.expect("the setup");
+    let joined = "select x.id from x join y on y.k = x.k join z on z.v = y.v order by 1 limit 2";
+    let repeated = "select count((select y.id from y where y.v < x.k / 100 limit 1)) from x";
+    check_cases(&client, &[(joined, "901 ; 901"), (repeated, "0")]).await;
+    for query in [joined, repeated] {
+        let plan = rows(&client, &format!("explain (analyze, costs off) {query}")).await;
+        let count = |line: &String| {
+            let (_, rest) = line.split_once("rows=").or(line.split_once("Total Rows Read: "))?;
+            rest.split(' ').next()?.parse::<u64>().ok()
+        };
+        assert!(plan.iter().filter_map(count).max().is_some_and(|most| most < 20_000), "{plan:#?}");
+    }
+}
