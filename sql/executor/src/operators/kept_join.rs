@@ -113,7 +113,7 @@ impl KeptJoinState {
             if let Some(direct) = direct {
                 self.start_search(join, direct, rows.runs, context)?;
             } else if rows.runs == 1 && needs_match(join, context) {
-                rows.peek(&join.right, join.left.estimate.startup_cost, context)?;
+                rows.peek(join, context)?;
             }
         }
         match (&mut self.direct, direct) {

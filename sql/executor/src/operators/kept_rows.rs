@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use planner::plan::{HashJoin, HashJoinMode, Plan};
+use planner::plan::{HashJoin, HashJoinMode};
 use protocol::threshold::Threshold;
 use types::{Datum, SqlError, SqlResult};
 
@@ -144,12 +144,15 @@ impl KeptRows {
             .then(|| KeyBloomFilter::new(self.chains.len(), self.chains.keys().copied()))
     }
 
-    /// Ends the input if it turns out to be empty at an estimated cost below `budget`. Call it before
+    /// Ends the input if it turns out to be empty, so that the left side need not be read. Call it before
     /// the first search.
-    pub(super) fn peek(&mut self, plan: &Plan, budget: f64, context: &Context) -> SqlResult<()> {
-        if let Some(input) = &mut self.input
-            && input.node.is_known_empty(plan, budget, context).map_err(|error| self.fail(error))?
-        {
+    pub(super) fn peek(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
+        let Some(Input { node, .. }) = &mut self.input else { return Ok(()) };
+        let is_empty = match matches!(join.mode, HashJoinMode::OnDemand) {
+            true => node.is_empty(&join.right, context),
+            false => node.is_known_empty(&join.right, join.left.estimate.startup_cost, context),
+        };
+        if is_empty.map_err(|error| self.fail(error))? {
             self.input = None;
         }
         Ok(())

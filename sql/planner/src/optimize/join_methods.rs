@@ -414,10 +414,11 @@ impl Pair {
     }
 
     /// Whether each run of a repeated join needs so few rows that it may not have to read its whole
-    /// right side.
+    /// right side. The keys then cannot filter the left side, so that must be cheap and must not fail.
     fn hashes_on_demand(&self, planner: &Planner<'_>, right: &Physical) -> bool {
         kept_joins::may_keep(planner)
-            && !planner.columns.effects.is_volatile
+            && planner.is_infallible
+            && self.left.plan.estimate.total_cost <= right.plan.estimate.total_cost * 2.0
             && self.left_goal.is_some_and(|goal| goal <= ON_DEMAND_LEFT_ROWS_MAX)
             && !self.keys.is_empty()
             && index_joinable(self.kind)

@@ -46,6 +46,8 @@ use crate::walk;
 const UNPLANNED_ROWS: f64 = 100.0;
 /// Before a condition without columns is tested, this share of its cost may go to a look at its input.
 const PEEKED_SHARE: f64 = 0.5;
+/// That cost allows for an EXISTS that finds its row this many times later than estimated.
+const LATE_MATCH_FACTOR: f64 = 4.0;
 
 /// A plan with the ids of its columns and the order of its rows.
 pub struct Physical {
@@ -140,7 +142,7 @@ pub struct Planner<'a> {
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
     /// Whether the tree that is being planned does not fail in practice.
-    is_infallible: bool,
+    pub(super) is_infallible: bool,
     pub(super) unread: super::unread::Unread,
     pub(super) enclosing_limit: Option<EnclosingLimit>,
     /// The estimated rows of each WITH query.
@@ -599,7 +601,8 @@ impl<'a> Planner<'a> {
             let mut estimate = current.plan.estimate;
             let subqueries = subquery_cost(&condition, if one_time { 1.0 } else { estimate.rows });
             let may_peek = one_time && self.is_infallible && !self.is_repeated();
-            let peek_budget = if may_peek { subqueries * PEEKED_SHARE } else { 0.0 };
+            let at_risk = || highest_cost(&condition).min(subqueries * LATE_MATCH_FACTOR);
+            let peek_budget = if may_peek { at_risk() * PEEKED_SHARE } else { 0.0 };
             estimate.total_cost += estimate.rows * self.settings.cpu_operator + subqueries;
             if !one_time {
                 estimate.rows *= selectivity;
@@ -673,16 +676,16 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// The cost of one run of the planned subqueries of an expression, if no EXISTS finds a row.
+fn highest_cost(expr: &Expr) -> f64 {
+    let mut cost = if let Expr::SubPlan(plan) = expr { plan.plan.estimate.total_cost } else { 0.0 };
+    walk::children(expr, &mut |child| cost += highest_cost(child));
+    cost
+}
+
 /// Orders the terms of a planned conjunction by the cost of their subqueries, unless one may protect
 /// another from an error.
 fn test_cheapest_first(condition: &mut Expr) {
-    // An EXISTS may find no row, so it counts with its whole cost.
-    fn highest_cost(expr: &Expr) -> f64 {
-        let mut cost =
-            if let Expr::SubPlan(plan) = expr { plan.plan.estimate.total_cost } else { 0.0 };
-        walk::children(expr, &mut |child| cost += highest_cost(child));
-        cost
-    }
     if let Expr::And(terms) = condition
         && terms.iter().all(never_fails_outside_subqueries)
     {

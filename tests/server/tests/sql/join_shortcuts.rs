@@ -58,6 +58,8 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     // Only the first rows.
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where x.v > a.v and y.id > a.id and x.t < y.t)", "292", None),
+    ("select count(*) from s where s.id < 0 or exists (select from a x join a z on x.id < z.id join b y on y.id + 100 = x.k where x.id <> s.id and z.id <> s.id and y.id > s.id)", "0", Some(5_000)),
+    ("select count(*) from s where s.id < 0 or exists (select from a x join b y on x.t::int = y.k where x.id <> s.id and y.id > s.id + 900)", "0", None),
     ("select a.id, abs(a.v), b.id from a, b order by 1, 2, 3 limit 2", "1|7|1 ; 1|7|2", Some(5_000)),
     ("select a.v, b.id from a join b on a.k <> b.k order by 1, 2 limit 2", "0|1 ; 0|1", Some(3_000)),
     ("select 3 in (select id from a), 1000 not in (select id from a), null::int in (select id from a where id < 0)", "t|t|f", None),
