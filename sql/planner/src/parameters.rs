@@ -12,7 +12,7 @@ use crate::expression::{Expr, SortKey};
 use crate::logical::{Bound, Columns};
 use crate::optimize::effort::is_unique_lookup;
 use crate::optimize::selectivity;
-use crate::plan::{ConflictAction, EqualTo, Operator, Plan, Scan, Statement};
+use crate::plan::{ConflictAction, EqualTo, HashJoinMode, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
 /// The estimated costs from which a full scan and a range scan count as costly. If a costly scan
@@ -153,8 +153,17 @@ pub(crate) fn highest_cost(statement: &Statement) -> f64 {
 fn shape(statement: &Statement) -> u64 {
     let mut hasher = DefaultHasher::new();
     statement.speculative.as_deref().map(shape).hash(&mut hasher);
-    each_node(statement, &mut |plan, _| {
+    each_node(statement, &mut |plan, parts| {
         std::mem::discriminant(&plan.operator).hash(&mut hasher);
+        // These decide whether the executor may read an input early, or only in part.
+        if let Operator::HashJoin(join) = &plan.operator {
+            matches!(join.mode, HashJoinMode::OnDemand).hash(&mut hasher);
+        } else if let Operator::Filter { peek_budget, .. } = plan.operator {
+            (peek_budget > 0.0).hash(&mut hasher);
+        }
+        let may_fail = |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail);
+        let mut values = parts.deciding.iter().chain(&parts.others);
+        values.any(|value| walk::any(value, &may_fail)).hash(&mut hasher);
         if let Some(scan) = scan_of(plan) {
             let is_ascending = scan.direction == Direction::Ascending;
             let bitmap = scan.bitmap.as_ref().map(|bitmap| bitmap.source.first_index());

@@ -9,7 +9,9 @@ use types::{Datum, oid};
 use super::selectivity::Comparison;
 use super::speculation;
 use crate::explain::deparse::operator_name;
-use crate::expression::{Aggregate, Call, Cast, Expr, SubPlan, SubPlanKind};
+use crate::expression::{
+    Aggregate, Call, Cast, Expr, FrameBound, SubPlan, SubPlanKind, WindowCall,
+};
 use crate::logical::{ColumnId, Logical};
 use crate::walk;
 
@@ -197,11 +199,11 @@ fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
             !is_builtin(&call.function) || !call.direct.is_empty() || may_fail_to_accumulate(call)
         }),
         Logical::Limit(limit) => !limit.limit.iter().chain(&limit.offset).all(is_count),
+        Logical::Window { calls, .. } => !calls.iter().all(|call| only_counts_rows(&call.1)),
         Logical::Function { .. }
         | Logical::Cte { .. }
         | Logical::WorkingTable { .. }
         | Logical::ProjectSet { .. }
-        | Logical::Window { .. }
         | Logical::Recursive(_)
         | Logical::Lock { .. } => true,
     };
@@ -217,6 +219,16 @@ fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
     };
     node.expressions_mut(&mut |expr| fails = fails || walk::any(expr, &is_fallible));
     fails
+}
+
+/// Whether a window function ranks or counts rows, in a frame without an offset that could be invalid.
+fn only_counts_rows(call: &WindowCall) -> bool {
+    let has_offset =
+        |end: &FrameBound| matches!(end, FrameBound::Preceding(..) | FrameBound::Following(..));
+    is_builtin(&call.function)
+        && matches!(&*call.function.name, "row_number" | "rank" | "dense_rank" | "count")
+        && !has_offset(&call.frame.start)
+        && !has_offset(&call.frame.end)
 }
 
 /// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,

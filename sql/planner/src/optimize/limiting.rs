@@ -8,6 +8,7 @@ use super::failures::may_fail;
 use super::nearest::EnclosingLimit;
 use super::partitioned::plan_partitioned_table;
 use super::physical::{Need, Physical, Planner};
+use super::speculation::without_assumption;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{Limit, Logical};
 use crate::plan::{Estimate, Operator, Plan, SetKind};
@@ -154,7 +155,8 @@ fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };
     !expressions.iter().any(|value| walk::is_volatile(value) || walk::has_subplan(value))
-        && (expressions.iter().any(may_fail) || has_fallible_projection(&input.operator))
+        && (without_assumption(|| expressions.iter().any(may_fail))
+            || has_fallible_projection(&input.operator))
 }
 
 /// Builds a Limit operator, and places it below any projections that may raise an error.

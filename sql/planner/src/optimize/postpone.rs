@@ -7,6 +7,7 @@
 
 use super::failures::{may_fail, may_fail_in_practice};
 use super::push::substituted;
+use super::speculation::without_assumption;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
@@ -134,7 +135,8 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
-        found = found || items.iter().any(|item| may_fail(&item.1));
+        // A speculative plan moves them too, because that allows index joins and better estimates.
+        found = found || without_assumption(|| items.iter().any(|item| may_fail(&item.1)));
         node = input;
     }
     found && is_plain(node)

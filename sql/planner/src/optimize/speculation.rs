@@ -51,6 +51,12 @@ pub(super) fn ignores_overflow() -> bool {
     OVERFLOW.get() == Overflow::Ignored
 }
 
+/// Runs `test` as for the ordinary plan.
+pub(super) fn without_assumption(test: impl FnOnce() -> bool) -> bool {
+    let _restore = Restore(OVERFLOW.replace(Overflow::Unseen));
+    test()
+}
+
 /// Calls `plan` for the ordinary plan, and again for a speculative one if that may help.
 pub(crate) fn plan(
     is_cursor: bool,

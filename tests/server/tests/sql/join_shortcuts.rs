@@ -74,6 +74,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from (select nullif(2, 0) n, k from a group by id, k) x join s on x.n = s.id where nullif(1, 1) is null", "300", None),
     ("select count(*) from a, lateral (select b.v + 1 w from b where a.id in (select id * 2 from s union all select v + 0 from b)) x, s where x.w = s.id * 30", "882", Some(5_000)),
     // Conditions that have one value for all rows of a subquery.
+    ("select count(n) from (select rank() over (order by v + id) n from s where v > 5 and (select count(*) from a, b) > 0) x", "0", Some(100)),
     ("select count(*) from s where (select count(*) from a, b) > 0 and not exists (select from b)", "0", Some(100)),
     ("select count(*) from a where exists (select from (select k, count(*) from b group by k) x where a.v is null)", "3", Some(1_000)),
     ("select count(*) from a where not exists (select from (select distinct k from b) x where a.f limit 1)", "200", None),

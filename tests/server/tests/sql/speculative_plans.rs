@@ -94,3 +94,15 @@ async fn notices_of_the_second_plan_are_not_sent_again() {
         assert_eq!(answer.iter().filter(|message| message.kind == 'N').count(), 1, "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn computed_column_of_a_view_does_not_prevent_an_index_join() {
+    let (_server, client) = start().await;
+    let setup = "create table t (id int primary key, n int);
+        insert into t select g, g from generate_series(1, 10000) g; analyze t";
+    client.batch_execute(setup).await.expect("the setup");
+    let query =
+        "explain select * from t a left join (select id, n + 1 from t) b on b.id = a.n limit 1";
+    let plan = rows(&client, query).await.join("\n");
+    assert!(plan.contains("Index Cond: (id = a.n)"), "{plan}");
+}
