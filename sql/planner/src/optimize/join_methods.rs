@@ -210,7 +210,7 @@ impl Pair {
         let lateral = free.iter().filter(|id| left.makes(**id));
         let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
         let mut left_need = side_need(&both, &left).with(&lateral);
-        if !keeps_right(kind) {
+        if !keeps_right(kind) || kind == JoinKind::Full && need.order.is_empty() {
             left_need.order.clone_from(&need.order);
             left_need.limit = need.limit;
             left_need.keep_order_while(|key| is_key_of(key, &left, [&right].into_iter()));

@@ -185,11 +185,19 @@ fn push_through_projection(
 
 /// Returns the conditions that stay above a grouping, and the others. One that reads an outer value, and
 /// by which no index or hash table can search, stays. The grouping is then computed once for all runs.
+/// So does one whose subquery reads a key, which then runs for each group instead of each row.
 fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
     let reads_outer_value = |term: &Expr| {
         uses_any(term) && walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }))
     };
-    if !conditions.iter().any(reads_outer_value) {
+    let is_key = |id| groups.keys.iter().any(|key| key.0 == id);
+    let runs_for_key = |term: &Expr| {
+        walk::any(term, &|part| {
+            matches!(part, Expr::SubPlan(plan)
+                if plan.parameters.iter().any(|(_, value)| uses_any_of(value, &is_key)))
+        })
+    };
+    if !conditions.iter().any(|term| reads_outer_value(term) || runs_for_key(term)) {
         return (Vec::new(), conditions);
     }
     let mut filtered = Logical::Aggregate(Box::new(groups.clone())).filtered(conditions.clone());
@@ -212,7 +220,7 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
     };
     conditions.into_iter().partition(|term| {
         let sides = if let Expr::Or(sides) = term { sides } else { std::slice::from_ref(term) };
-        reads_outer_value(term) && sides.iter().any(is_unsearchable)
+        runs_for_key(term) || reads_outer_value(term) && sides.iter().any(is_unsearchable)
     })
 }
 

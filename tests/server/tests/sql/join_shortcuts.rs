@@ -498,3 +498,21 @@ async fn plans_for_first_rows_stay_cheap_if_matches_come_late() {
         assert!(plan.iter().filter_map(count).max().is_some_and(|most| most < 20_000), "{plan:#?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grouped_view_does_only_the_work_that_its_reader_needs() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table t as select g k, g % 7 v from generate_series(1, 3000) g; create index on t (k);
+        create table few as select generate_series(1, 9) k; analyze;
+        create view grouped as select k, max(v) v from t group by k";
+    client.batch_execute(setup).await.expect("the setup");
+    let first =
+        "select count(v) from (select v from grouped g full join few on few.k = g.k limit 3) x";
+    let none = "select count(*) from grouped g where v > 7 and k > (select count(*) from few where few.k <> g.k)";
+    check_cases(&client, &[(first, "3"), (none, "0")]).await;
+    for (query, shown) in [(first, "GroupAggregate"), (none, "never executed")] {
+        let plan = rows(&client, &format!("explain analyze {query}")).await.join("\n");
+        assert!(plan.contains(shown), "{plan}");
+    }
+}
