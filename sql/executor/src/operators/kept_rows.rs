@@ -1,4 +1,4 @@
-//! The hash table of a join that keeps it for the whole statement.
+//! The hash table of a join that keeps it for the whole statement, or fills it on demand in each run.
 //!
 //! The right input is read only as far as searches need, and at most once. A search returns its
 //! matches in input order. If the rows outgrow their memory, the rest of the input is read, and all

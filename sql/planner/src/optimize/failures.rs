@@ -1,7 +1,8 @@
 //! Determines which expressions can raise an error. A rewrite must not cause such an expression to
 //! be evaluated for rows that the query excludes.
 //!
-//! An expression counts as fallible unless it is known to succeed for all values.
+//! An expression counts as fallible unless it is known to succeed for all values. While a speculative
+//! plan is made, all tests here also ignore overflow.
 
 use functions::{CastPath, FunctionDef, leakproof};
 use types::{Datum, oid};
