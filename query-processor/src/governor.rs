@@ -99,16 +99,26 @@ impl Supervisor for Interrupts {
         if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
             return;
         }
-        // Hand this runtime's other tasks to another thread. `block_in_place` offers the tokio
-        // scheduler to another thread, but takes it back on return if no thread has accepted it
-        // yet. So wait here until a newly spawned task has run. The runtime has only one worker, so
-        // that task can only run once another thread has taken over.
-        tokio::task::block_in_place(|| {
-            let (ran, wait) = sync_channel(1);
-            runtime.spawn(async move { ran.send(()) });
-            let _ = wait.recv_timeout(HANDOFF_TIMEOUT);
-        });
+        hand_off(&runtime);
     }
+}
+
+/// Moves the other tasks of a single-worker runtime to another thread, for good.
+///
+/// `block_in_place` offers the tokio scheduler to another thread. On return it takes the scheduler
+/// back if no thread holds it: either none has accepted it yet, or the one that did has offered it
+/// again. So a task occupies the new thread from before the return until after it.
+fn hand_off(runtime: &Handle) {
+    let (started, has_started) = sync_channel(1);
+    let (returned, has_returned) = sync_channel::<()>(0);
+    tokio::task::block_in_place(|| {
+        runtime.spawn(async move {
+            let _ = started.send(());
+            let _ = has_returned.recv();
+        });
+        let _ = has_started.recv_timeout(HANDOFF_TIMEOUT);
+    });
+    drop(returned);
 }
 
 /// The resource limits of one session.
@@ -195,4 +205,30 @@ pub fn release_commit(request: &CommitRequest) {
         .chain(request.ranges.iter().flat_map(|range| [&range.start, &range.end]));
     let sizes = keys.map(|key| key.len() + KEY_OVERHEAD_BYTES).chain([written]);
     limits::release(SPARE_CAPACITY_FACTOR * sizes.sum::<usize>() + TASK_BYTES);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handoff_holds_while_other_tasks_block_in_place() {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
+        let runtime = runtime.expect("a runtime");
+        runtime.spawn(async {
+            loop {
+                tokio::task::block_in_place(std::thread::yield_now);
+                tokio::task::yield_now().await;
+            }
+        });
+        for round in 0..500 {
+            let others_run = runtime.spawn(async {
+                hand_off(&Handle::current());
+                let (ran, has_run) = sync_channel(1);
+                tokio::spawn(async move { ran.send(()) });
+                has_run.recv_timeout(Duration::from_secs(60)).is_ok()
+            });
+            assert!(runtime.block_on(others_run).expect("no panic"), "round {round}");
+        }
+    }
 }
