@@ -40,9 +40,12 @@ pub fn signal_session(
     process_id: i32,
     signal: Signal,
 ) -> SqlResult<bool> {
+    // Through the node, a signal could reach a query processor process after this statement.
+    if process_id == environment.interrupts.process_id() {
+        signal.deliver(&environment.services.registry, process_id);
+        return environment.check_interrupts_now().map(|()| true);
+    }
     let replies = ask_cluster_and_warn(environment, Request::Signal { process_id, signal })?;
-    // Check for interrupts at once, because the session may have sent the signal to itself.
-    environment.check_interrupts_now()?;
     Ok(replies.responses.iter().any(|response| matches!(response, Response::Signalled(true))))
 }
 

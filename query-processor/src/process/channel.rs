@@ -3,12 +3,16 @@
 //!
 //! ```text
 //! to the child:  length (4) │ node progress │ the client's bytes             (the first frame holds the session's state)
+//!                1 (4)      │ stop reason (1)                                (the last frame, if the node releases the session)
 //! to the node:   length (4) │ kind (1)      │ messages for the client                OUTPUT
 //!                                           │ length (4) │ state update │ messages   STATE
 //!                                           │ nothing                                CLOSED
 //! ```
 //!
 //! *Node progress* is the node's watermark, clock and role when it sent the frame.
+//!
+//! The node *releases* an idle session when it moves or ends the session itself. Any other end of
+//! the input means that the client has disconnected.
 //!
 //! The node forwards the messages of a STATE frame only when it has the whole frame. So the node
 //! has the session's new state before the client learns that its statement has finished.
@@ -19,6 +23,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, BytesMut};
+use session::StopReason;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 
@@ -122,6 +127,10 @@ impl AsyncRead for Channel {
                 this.incoming.advance(count);
                 this.left -= count;
                 this.slot.add_received(count);
+                return Poll::Ready(Ok(()));
+            }
+            if let (0, &[1, 0, 0, 0, reason]) = (this.left, &this.incoming[..]) {
+                this.slot.release(StopReason::from_number(reason));
                 return Poll::Ready(Ok(()));
             }
             if this.left == 0
@@ -249,6 +258,11 @@ pub fn put_input(outgoing: &mut BytesMut, progress: NodeProgress, bytes: &[u8]) 
     outgoing.put_u32_le((PROGRESS_BYTES + bytes.len()) as u32);
     outgoing.put_slice(&progress.to_bytes());
     outgoing.put_slice(bytes);
+}
+
+/// Appends the frame that releases a session. The reason is `None` for a session that moves.
+pub fn put_release(outgoing: &mut BytesMut, reason: StopReason) {
+    put(outgoing, reason as u8, &[]);
 }
 
 #[cfg(test)]

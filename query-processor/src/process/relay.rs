@@ -20,7 +20,7 @@ use types::{Severity, SqlError, sqlstate};
 
 use crate::errors::{self, panicked};
 use crate::execution::temporary::TemporaryObjects;
-use crate::process::channel::{Frame, Frames, put_input};
+use crate::process::channel::{Frame, Frames, put_input, put_release};
 use crate::process::host::{Attempt, Child};
 use crate::process::messages::{Call, NodeProgress, Opening};
 use crate::process::rpc::encode;
@@ -254,16 +254,19 @@ impl Relay {
             if self.is_terminated {
                 return Ok(End::Closed);
             }
-            if is_idle && self.handle.stop_reason() != StopReason::None {
+            let reason = self.handle.stop_reason();
+            if is_idle && reason != StopReason::None {
                 wire::error(
                     &mut self.connection.output,
-                    &errors::stopped(self.handle.stop_reason()),
+                    &errors::stopped(reason),
                     "",
                     self.charset,
                 );
+                self.release(reason);
                 return Ok(End::Closed);
             }
             if is_idle && (*draining.borrow_and_update() || *self.child.ended.borrow()) {
+                self.release(StopReason::None);
                 return Ok(End::Moves);
             }
             let mailbox = match is_idle {
@@ -324,8 +327,19 @@ impl Relay {
             self.snapshot_pin = Some(storage.pin_snapshot(storage.watermark()));
         }
         put_input(&mut self.outgoing, NodeProgress::now(&self.child.services), &bytes);
-        // Try to write at once. The socket nearly always has room, so the query processor gets the
-        // input without waiting for the next iteration of the relay's loop.
+        self.try_write();
+    }
+
+    /// Tells the process why the idle session leaves it. Only `pg_stat_database` depends on that,
+    /// so the relay does not wait for a process that has stopped reading.
+    fn release(&mut self, reason: StopReason) {
+        put_release(&mut self.outgoing, reason);
+        self.try_write();
+    }
+
+    /// Writes to the process without waiting for the next iteration of the relay's loop. The socket
+    /// nearly always has room.
+    fn try_write(&mut self) {
         if let Some(writer) = &self.writer
             && let Ok(count) = writer.try_write(&self.outgoing)
         {

@@ -36,7 +36,7 @@ use crate::session::commit::{finish_implicit, roll_back};
 use crate::session::handover::{is_at_boundary, take_state};
 use crate::session::locking::settle_locks;
 use crate::session::output::{send_error, send_notifications, send_reports};
-use crate::session::state_sync::report_state;
+use crate::session::state_sync::{release_reason, report_state};
 use crate::statistics::database::Counter;
 use crate::wire;
 
@@ -122,8 +122,14 @@ fn has_expired(session: &Session, last_transaction: &mut Option<i64>) -> bool {
 
 async fn close_session(mut session: Session) -> Served {
     session.live.ended(session.services.now());
-    let is_abandoned = session.client.is_disconnected() && !session.client.is_terminated();
-    session.live.counters().add(Counter::SessionsAbandoned, is_abandoned.into());
+    if session.client.is_disconnected() && !session.client.is_terminated() {
+        let counters = session.live.counters();
+        match release_reason(&session) {
+            None => counters.add(Counter::SessionsAbandoned, 1),
+            Some(StopReason::None) => {}
+            Some(reason) => counters.add_error(&errors::stopped(reason)),
+        }
+    }
     roll_back(&mut session);
     if session.is_replication() {
         Box::pin(replication::end_session(&mut session)).await;

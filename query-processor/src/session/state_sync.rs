@@ -7,7 +7,9 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
-use session::{HeldCursor, LastStatement, PreparedStatement, SessionState, TemporaryState};
+use session::{
+    HeldCursor, LastStatement, PreparedStatement, SessionState, StopReason, TemporaryState,
+};
 use types::Oid;
 
 use crate::execution::prepared::Prepared;
@@ -206,9 +208,14 @@ pub struct Slot(Mutex<Inner>);
 struct Inner {
     update: Option<StateUpdate>,
     received: u64,
+    released: Option<StopReason>,
 }
 
 impl Slot {
+    pub fn release(&self, reason: StopReason) {
+        self.0.lock().released = Some(reason);
+    }
+
     pub fn put(&self, update: StateUpdate) {
         self.0.lock().update = Some(update);
     }
@@ -225,4 +232,10 @@ impl Slot {
     pub fn take(&self) -> Option<StateUpdate> {
         self.0.lock().update.take()
     }
+}
+
+/// Why the node has taken the idle session from this process, if it has. The reason is
+/// [`StopReason::None`] for a session that moves to another process.
+pub fn release_reason(session: &Session) -> Option<StopReason> {
+    session.reporter.as_ref()?.slot.0.lock().released
 }

@@ -46,7 +46,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    pub(super) fn deliver(&self, registry: &CancelRegistry, process_id: i32) -> bool {
+    pub(crate) fn deliver(&self, registry: &CancelRegistry, process_id: i32) -> bool {
         match self {
             Signal::Cancel => registry.cancel_by_process(process_id),
             Signal::Terminate => registry.terminate_by_process(process_id),

@@ -3,7 +3,7 @@
 use tests::connect::{connect, rows};
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
-use tests::wire::Wire;
+use tests::wire::{Wire, errors};
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
@@ -58,6 +58,37 @@ async fn pg_stat_database_counts_rows_temp_files_times_and_sessions() {
         run("select pg_stat_reset()").await;
         wait_until(&client, "tup_inserted = 0 and sessions = 0 and stats_reset <= now()").await;
         run("select pg_current_wal_lsn()").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_and_terminated_sessions_are_not_counted_as_abandoned() {
+    for server in servers(&["--qp-max-age", "1s"]) {
+        let client = connect(&server).await;
+        let idle = connect(&server).await;
+        let starts = || metric(&server, "quorate_query_processor_starts_total").unwrap_or(0.0);
+        let before = starts();
+        assert!(poll(LIMIT, || (starts() >= before + 3.0).then_some(())).is_some());
+        rows(&idle, "select 1").await;
+        wait_until(&client, "sessions_abandoned = 0").await;
+    }
+    for server in servers(&[]) {
+        let client = connect(&server).await;
+        let idle = connect(&server).await;
+        let id = rows(&idle, "select pg_backend_pid()").await.remove(0);
+        assert_eq!(rows(&client, &format!("select pg_terminate_backend({id})")).await, ["t"]);
+        wait_until(&client, "(sessions_killed, sessions_abandoned) = (1, 0)").await;
+    }
+}
+
+#[test]
+fn session_that_cancels_itself_fails_the_same_statement() {
+    for server in servers(&[]) {
+        let mut wire = Wire::start(&server);
+        for _ in 0..200 {
+            assert_eq!(errors(&wire.query("select pg_cancel_backend(pg_backend_pid())")), "57014");
+            wire.run("select 1");
+        }
     }
 }
 
