@@ -203,6 +203,13 @@ impl KeptJoinState {
                 self.current = self.next_probe(join, context)?;
             }
             let Some(probe) = &mut self.current else { break };
+            // The rows so far may be enough, and the next match may be far away.
+            if self.expected_rows.is_some()
+                && !output.is_empty()
+                && probe.search.as_ref().is_some_and(|search| rows.must_read(search))
+            {
+                break;
+            }
             if let Some(search) = &mut probe.search
                 && let Some(right) = rows.next_match(search, join, context)?
             {

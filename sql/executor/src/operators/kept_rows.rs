@@ -111,11 +111,7 @@ impl KeptRows {
             if let Some(file) = &self.file {
                 return Ok(file.next_match(search)?.map(Cow::Owned));
             }
-            let next = match search.last {
-                Some(last) => self.entries[last].next,
-                None => self.chains.get(&search.key.hash).map(|chain| chain.0),
-            };
-            if let Some(next) = next {
+            if let Some(next) = self.next_entry(search) {
                 (search.last, search.visited) = (Some(next), search.visited + 1);
                 if search.accepts(self.entry(next)) {
                     break next;
@@ -127,6 +123,18 @@ impl KeptRows {
             }
         };
         Ok(Some(Cow::Borrowed(&self.entry(found)[join.right_keys.len()..])))
+    }
+
+    fn next_entry(&self, search: &Search) -> Option<usize> {
+        match search.last {
+            Some(last) => self.entries[last].next,
+            None => self.chains.get(&search.key.hash).map(|chain| chain.0),
+        }
+    }
+
+    /// Whether the search can go on only by reading more of the input.
+    pub(super) fn must_read(&self, search: &Search) -> bool {
+        self.input.is_some() && !search.key.has_null() && self.next_entry(search).is_none()
     }
 
     /// Whether the input has been read to its end, and no search can find a row.
