@@ -14,6 +14,8 @@ use super::selectivity::{Comparison, comparison};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
+use crate::logical::{ColumnId, Logical};
+use crate::plan::JoinKind;
 use crate::walk;
 
 /// In a longer list of conditions or values, the items are not compared with each other.
@@ -147,11 +149,7 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
     }
     let is_contradicted = |term: &Expr| match term {
         Expr::Not(test) => terms.iter().any(|other| is_itself(test, other)),
-        // A composite value whose fields are NULL also passes this test.
-        Expr::IsNull { operand, negated: false } => matches!(**operand, Expr::Column { index, ty }
-            if Family::of(ty.oid).is_plainly_ordered()
-                && terms.iter().any(|other| may_drop(other) && rejects_nulls(other, &|id| id == index))),
-        _ => false,
+        other => null_column(other).is_some_and(|column| excludes_null(terms, column)),
     };
     if terms.iter().any(is_contradicted) || has_two_values(terms) {
         *terms = vec![boolean(Some(false))];
@@ -179,6 +177,32 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
     terms[lower] = equality;
     terms.remove(upper);
     true
+}
+
+/// The column that `term` requires to be NULL. A composite value whose fields are NULL also passes
+/// IS NULL, so it does not count.
+fn null_column(term: &Expr) -> Option<ColumnId> {
+    let Expr::IsNull { operand, negated: false } = term else { return None };
+    let Expr::Column { index, ty } = **operand else { return None };
+    Family::of(ty.oid).is_plainly_ordered().then_some(index)
+}
+
+fn excludes_null(terms: &[Expr], column: ColumnId) -> bool {
+    terms.iter().any(|term| may_drop(term) && rejects_nulls(term, &|id| id == column))
+}
+
+/// Whether a filter requires a column to be NULL, and an inner join in its `input` drops such rows.
+pub(super) fn contradicts_join(terms: &[Expr], input: &Logical) -> bool {
+    fn drops_null(node: &Logical, column: ColumnId) -> bool {
+        limits::check();
+        let Logical::Join(join) = node else { return false };
+        let keeps_left_values = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
+        let keeps_right_values = matches!(join.kind, JoinKind::Inner | JoinKind::Right);
+        join.kind == JoinKind::Inner && excludes_null(&join.on, column)
+            || keeps_left_values && drops_null(&join.left, column)
+            || keeps_right_values && drops_null(&join.right, column)
+    }
+    terms.iter().filter_map(null_column).take(COMPARED_MAX).any(|column| drops_null(input, column))
 }
 
 /// Whether two terms equate one value with different constants.

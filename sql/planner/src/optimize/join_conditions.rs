@@ -1,5 +1,6 @@
 //! Finds the conditions of a join that a hash or merge join can use as its keys.
 
+use super::fold::boolean;
 use super::join_order::{self, size};
 use super::kept_joins::Conditions;
 use super::physical::{Physical, Planner};
@@ -42,6 +43,11 @@ pub(super) fn split_conditions(
         }
     }
     conditions
+}
+
+/// Keys that match no row, with which `FULL JOIN … ON false` need not test each pair.
+pub(super) fn unmatched_keys() -> Conditions {
+    Conditions { keys: vec![(boolean(None), boolean(None))], residual: Vec::new() }
 }
 
 pub(super) fn swap_sides(sides: &mut (Physical, Physical), keys: &mut [(Expr, Expr)]) {

@@ -9,11 +9,12 @@ use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
 use super::failures::{may_fail_in_practice, ordered_conjunction};
 use super::index_joins::{Search, index_join, lookup};
-use super::join_conditions::{has_keys, split_conditions, swap_sides};
+use super::join_conditions::{has_keys, split_conditions, swap_sides, unmatched_keys};
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
 use super::join_order::{self, PAIR_COST, free_columns, lookup_cost, scan_size, search_cost, size};
 use super::kept_joins::{self, Conditions};
 use super::key_lists::hash_lists;
+use super::known_subqueries::never_holds;
 use super::nearest::is_key_of;
 use super::order::ascending;
 use super::physical::{Need, Physical, Planner};
@@ -233,6 +234,7 @@ impl Pair {
         };
         let Conditions { keys, residual } = match is_lateral || is_reference {
             true => Conditions { keys: Vec::new(), residual: on.clone() },
+            false if kind == JoinKind::Full && never_holds(&on) => unmatched_keys(),
             false => split_conditions(planner, &on, &left, &right),
         };
         let mut left = planner.plan(left, &left_need)?;
@@ -414,10 +416,10 @@ impl Pair {
     }
 
     /// Whether each run of a repeated join needs so few rows that it may not have to read its whole
-    /// right side. The keys then cannot filter the left side, so that must be cheap and must not fail.
+    /// right side. The keys then cannot filter the left side, so that must be cheap.
     fn hashes_on_demand(&self, planner: &Planner<'_>, right: &Physical) -> bool {
         kept_joins::may_keep(planner)
-            && planner.is_infallible
+            && !planner.columns.effects.is_volatile
             && self.left.plan.estimate.total_cost <= right.plan.estimate.total_cost * 2.0
             && self.left_goal.is_some_and(|goal| goal <= ON_DEMAND_LEFT_ROWS_MAX)
             && !self.keys.is_empty()

@@ -2,13 +2,15 @@
 //! rows, one under ANY or ALL that returns the same value in every row, and one that the outer values
 //! only switch on or off.
 
+use std::collections::BTreeSet;
+
 use types::Datum;
 
 use super::failures::{
     may_fail_for_moderate_values, may_fail_in_practice, never_fails, never_fails_in_practice,
     never_fails_outside_subqueries,
 };
-use super::fold::{equality, truth};
+use super::fold::{boolean, equality, truth};
 use super::push::{substituted, take_gates};
 use super::sublinks::uses_any_of;
 use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
@@ -29,6 +31,10 @@ pub(super) fn simplify(
         return None;
     }
     if !has_no_rows(&subquery.input) {
+        if !plan.parameters.is_empty() {
+            clear_empty_branches(&mut subquery.input, columns);
+            drop_unread_parameters(plan, &mut subquery.input);
+        }
         return as_existence_test(plan, subquery, columns)
             .or_else(|| without_gates(plan, subquery, columns));
     }
@@ -39,6 +45,25 @@ pub(super) fn simplify(
         SubPlanKind::Array { .. } => return None,
     };
     Some(Expr::Constant { value, ty: plan.ty })
+}
+
+/// Replaces the inputs of set operations that have no rows, which may be all that reads outer values.
+fn clear_empty_branches(node: &mut Logical, columns: &Columns) {
+    limits::check();
+    if let Logical::SetOperation(operation) = node {
+        for (input, own) in &mut operation.inputs {
+            // A column of a LATERAL join's left side must keep its value.
+            if !has_no_rows(input) || !own.iter().all(|id| input.makes(*id)) {
+                continue;
+            }
+            let null =
+                |id: usize| (id, Expr::Constant { value: Datum::Null, ty: columns.facts[id].ty });
+            let nulls =
+                own.iter().copied().collect::<BTreeSet<_>>().into_iter().map(null).collect();
+            *input = Logical::one_row().filtered(vec![boolean(Some(false))]).projected(nulls);
+        }
+    }
+    node.inputs_mut().into_iter().for_each(|input| clear_empty_branches(input, columns));
 }
 
 /// Drops the outer values that a folded subquery does not read, which may leave it uncorrelated.

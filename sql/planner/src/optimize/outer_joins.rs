@@ -300,11 +300,12 @@ pub(super) fn becomes_null(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
         Expr::InList { operand, .. } | Expr::NullIf { left: operand, .. } => {
             becomes_null(operand, of)
         }
-        Expr::Case { branches, otherwise: None, .. } => {
+        Expr::Case { branches, otherwise, .. } => {
             let is_null = |(condition, result): &(Expr, Expr)| {
                 rejects_nulls(condition, of) || becomes_null(result, of)
             };
             branches.iter().all(is_null)
+                && otherwise.as_deref().is_none_or(|result| becomes_null(result, of))
         }
         Expr::And(terms) | Expr::Or(terms) | Expr::Coalesce { arguments: terms, .. } => {
             terms.iter().all(|term| becomes_null(term, of))

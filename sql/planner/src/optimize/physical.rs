@@ -142,7 +142,7 @@ pub struct Planner<'a> {
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
     /// Whether the tree that is being planned does not fail in practice.
-    pub(super) is_infallible: bool,
+    is_infallible: bool,
     pub(super) unread: super::unread::Unread,
     pub(super) enclosing_limit: Option<EnclosingLimit>,
     /// The estimated rows of each WITH query.

@@ -7,7 +7,7 @@ use types::{Datum, SqlType, oid};
 use super::failures::{
     is_recoverable, may_fail_as_key, may_fail_in_practice, subquery_may_fail, tree_may_fail,
 };
-use super::fold::{equality, fold};
+use super::fold::{boolean, equality, fold};
 use super::outer_joins::rejects_nulls;
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
@@ -43,6 +43,12 @@ pub fn fold_tree(node: &mut Logical, columns: &mut Columns, context: &dyn EvalCo
     }
     for input in node.inputs_mut() {
         fold_tree(input, columns, context);
+    }
+    if let Logical::Filter { input, conditions: terms } = node
+        && !columns.effects.is_volatile
+        && conditions::contradicts_join(terms, input)
+    {
+        *terms = vec![boolean(Some(false))];
     }
     omit_empty_side(node, columns);
 }

@@ -27,6 +27,10 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on not (a.v <> b.id)", "294", None),
     ("select count(*), count(b.id) from a left join b on b.v between a.v and a.v", "888|882", None),
     ("select count(*) from a cross join b left join s on false where a.v * s.v not between b.k and b.v", "0", Some(2)),
+    ("select count(*) from a where v not in (select a.id from s where 1 < 1 union all select id + 50 from b)", "150", Some(1_000)),
+    ("select count(*) from a where (k, k) in (select v, v from s except select id, id from b where false and a.f)", "180", Some(1_000)),
+    ("select count(*) from a join b on a.id < b.v left join s on s.id = a.k where b.v is null", "0", Some(2)),
+    ("select count(*) from a join b on a.id = b.v right join s on s.id + 98 = a.id where b.v is null", "3", None),
     // Duplicates that make no difference.
     ("select distinct a.k from a left join b on b.k = a.k order by 1", "0 ; 1 ; 2 ; 3 ; 4", Some(400)),
     ("select max(a.v), count(distinct a.k) from a, b", "99|5", Some(700)),
@@ -55,7 +59,12 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on case when a.k = 0 then false else 100 / a.k > b.v end or a.v > b.v + 90", "36765", None),
     ("select count(*) from a join b on a.k + b.k > 50 and 100 / a.k > b.v", "0", None),
     ("select count(*) from a join b on a.v < b.v and 100 / (a.id - 250) > b.v", "ERROR 22012", None),
+    // Conditions that reach a scan below a join.
+    ("select count(*) from a left join b on a.k = b.k where case when b.k = 0 then b.t else b.t || 'x' end like '_'", "0", Some(700)),
+    ("select count(*) from a left join s on s.id = a.id where case when s.v = 0 then s.id else a.id end > 2", "298", None),
+    ("select sum(n) from (select a.id, count(*) n from a join b on a.k = b.k group by a.id) g where (select count(*) from s where s.id > g.id) > 2", "75", Some(3_000)),
     // Only the first rows.
+    ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.id <> x.id and a.id <> y.id and 1000 / y.id > 0)", "300", Some(15_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where x.v > a.v and y.id > a.id and x.t < y.t)", "292", None),
     ("select count(*) from s where s.id < 0 or exists (select from a x join a z on x.id < z.id join b y on y.id + 100 = x.k where x.id <> s.id and z.id <> s.id and y.id > s.id)", "0", Some(5_000)),
@@ -515,4 +524,14 @@ async fn grouped_view_does_only_the_work_that_its_reader_needs() {
         let plan = rows(&client, &format!("explain analyze {query}")).await.join("\n");
         assert!(plan.contains(shown), "{plan}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_join_without_matches_does_not_test_each_pair() {
+    let server = Server::start(Options::default().with(&["--query-memory", "1MiB"]));
+    let client = connect(&server).await;
+    let query = "select count(*), count(a), count(b) from generate_series(1, 40000) a full join generate_series(1, 50000) b on false";
+    let plan = rows(&client, &format!("explain {query}")).await.join("\n");
+    assert!(plan.contains("Hash Full Join"), "{plan}");
+    check_cases(&client, &[(query, "90000|40000|50000")]).await;
 }
