@@ -186,7 +186,7 @@ fn push_through_projection(
 /// Returns the conditions that stay above a grouping, and the others. One that reads an outer value, and
 /// by which no index or hash table can search, stays. The grouping is then computed once for all runs.
 /// So does one whose subquery reads a key, which then runs for each group instead of each row, unless
-/// it could remove rows before a join.
+/// it could remove rows before a join, and no condition on an aggregate removes groups.
 fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
     let reads_outer_value = |term: &Expr| {
         uses_any(term) && walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }))
@@ -205,7 +205,8 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
     if tree_may_fail(&mut filtered) {
         return (Vec::new(), conditions);
     }
-    let is_joined = super::duplicates::has_join(&mut filtered);
+    let filters_join = conditions.iter().all(|term| all_columns(term, &is_key))
+        && super::duplicates::has_join(&mut filtered);
     let is_unindexed_key = |operand: &Expr| {
         let key = groups.keys.iter().find(|key| Some(key.0) == as_column(operand));
         let column = key.and_then(|key| as_column(&key.1));
@@ -222,7 +223,7 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
     };
     conditions.into_iter().partition(|term| {
         let sides = if let Expr::Or(sides) = term { sides } else { std::slice::from_ref(term) };
-        runs_for_key(term) && !is_joined
+        runs_for_key(term) && !filters_join
             || reads_outer_value(term) && sides.iter().any(is_unsearchable)
     })
 }

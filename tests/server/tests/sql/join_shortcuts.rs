@@ -63,6 +63,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a left join b on a.k = b.k where case when b.k = 0 then b.t else b.t || 'x' end like '_'", "0", Some(700)),
     ("select count(*) from a left join s on s.id = a.id where case when s.v = 0 then s.id else a.id end > 2", "298", None),
     ("select sum(n) from (select a.id, count(*) n from a join b on a.k = b.k group by a.id) g where (select count(*) from s where s.id > g.id) > 2", "75", Some(3_000)),
+    ("select count(*) from (select from a left join s on s.id = a.id group by a.id having count(*) > 1 and (select max(v) from b where b.id < a.id or b.k = a.id) > 3) g", "0", Some(1_000)),
     // Only the first rows.
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.id <> x.id and a.id <> y.id and 1000 / y.id > 0)", "300", Some(15_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
