@@ -202,11 +202,13 @@ fn simulator_detects_each_omitted_rule_of_the_commit_crate() {
             Mutant::Commit(Mutation::WriteBeforeUndo) => 13,
             Mutant::Commit(Mutation::IgnoreRoleChange) => 11,
             Mutant::Commit(Mutation::IgnoreDeletedKeys) => 8,
-            Mutant::Commit(Mutation::IgnoreTableRows) => 6,
-            Mutant::Commit(Mutation::WriteBeforeResolve | Mutation::IgnoreLoggedDefinitions) => 3,
-            Mutant::Commit(Mutation::IgnoreLoggedLocks) => 2,
+            Mutant::Commit(Mutation::IgnoreTableRows | Mutation::StepAfterAbort) => 6,
+            Mutant::Commit(Mutation::WriteBeforeResolve) => 5,
+            Mutant::Commit(Mutation::IgnoreLoggedLocks | Mutation::IgnoreLoggedDefinitions) => 3,
             Mutant::Commit(
-                Mutation::StepAfterAbort
+                Mutation::IgnoreChangedKeys
+                | Mutation::IgnoreRanges
+                | Mutation::IgnoreGaps
                 | Mutation::IgnorePublishedLocks
                 | Mutation::ReclaimWithoutLock,
             ) => 1,
