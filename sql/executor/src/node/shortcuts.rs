@@ -40,6 +40,14 @@ fn cost_without_rows(mut plan: &Plan) -> f64 {
     }
 }
 
+/// Whether the plan is a nested left join, which has rows exactly if its left side has.
+fn is_left_loop(mut plan: &Plan) -> bool {
+    while let Operator::Project { input, .. } = &plan.operator {
+        plan = input;
+    }
+    matches!(&plan.operator, Operator::NestedLoop(join) if join.kind == JoinKind::Left)
+}
+
 /// The filter for the left side of an inner join, if the join's condition equates the filtered right
 /// columns with left ones.
 fn by_equal_columns(join: &NestedLoop, filter: &JoinFilter) -> Option<JoinFilter> {
@@ -115,7 +123,9 @@ impl Node {
     ) -> SqlResult<bool> {
         limits::check();
         if self.peeked.is_some()
-            || plan.estimate.rows < PEEKED_ROWS_MAX && cost_without_rows(plan) < budget
+            || !is_left_loop(plan)
+                && plan.estimate.rows < PEEKED_ROWS_MAX
+                && cost_without_rows(plan) < budget
         {
             return self.is_empty(plan, context);
         }

@@ -25,11 +25,16 @@ use crate::node::{BATCH_ROWS, BatchSize, Input, Node, is_data_error};
 use crate::spill::{BufferCursor, RowBuffer};
 
 const EARLY_RIGHT_FACTOR: f64 = 3.0;
+/// A left side that is estimated at this many rows is unlikely to be empty.
+const SURE_LEFT_ROWS: f64 = 16.0;
 
-/// Whether the right side costs less than the first left row, or far less than all left rows.
+/// Whether the right side costs less than the first left row, or far less than all left rows. One that
+/// may well be empty may cost somewhat more than they do.
 fn is_right_tried_first(join: &NestedLoop) -> bool {
-    let left = join.left.estimate;
-    join.right.estimate.total_cost < left.startup_cost.max(left.total_cost / EARLY_RIGHT_FACTOR)
+    let (left, right) = (join.left.estimate, join.right.estimate);
+    let is_likelier_empty = right.rows <= 1.0 && left.rows >= SURE_LEFT_ROWS;
+    let share = if is_likelier_empty { EARLY_RIGHT_FACTOR } else { 1.0 / EARLY_RIGHT_FACTOR };
+    right.total_cost < left.startup_cost.max(left.total_cost * share)
 }
 
 fn pair_filter(join: &NestedLoop, context: &Context) -> Option<PairFilter> {

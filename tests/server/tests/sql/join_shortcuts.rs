@@ -31,6 +31,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a where (k, k) in (select v, v from s except select id, id from b where false and a.f)", "180", Some(1_000)),
     ("select count(*) from a join b on a.id < b.v left join s on s.id = a.k where b.v is null", "0", Some(2)),
     ("select count(*) from a join b on a.id = b.v right join s on s.id + 98 = a.id where b.v is null", "3", None),
+    ("select count(b.id) from (select * from a where id <= 20) a left join b on a.v < b.v, (select max(x.v) m from a x, b y where x.id = y.id having max(x.v) > 100) z", "0", Some(1_300)),
     // Duplicates that make no difference.
     ("select distinct a.k from a left join b on b.k = a.k order by 1", "0 ; 1 ; 2 ; 3 ; 4", Some(400)),
     ("select max(a.v), count(distinct a.k) from a, b", "99|5", Some(700)),
