@@ -218,11 +218,20 @@ impl HashJoinState {
     fn build(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         // The right side is not read if there is nothing to join, as long as finding that out is
         // cheap. A subquery in a right key must not run then, because it may fail.
-        let left = &mut self.left.node;
+        let (left, right) = (&mut self.left.node, &mut self.right.node);
+        let (left_cost, right_cost) =
+            (join.left.estimate.total_cost, join.right.estimate.total_cost);
         let has_no_rows = match join.kind {
             JoinKind::Right | JoinKind::Full => false,
             _ if join.right_keys.iter().any(has_subplan) => left.is_empty(&join.left, context)?,
-            _ => left.is_known_empty(&join.left, join.right.estimate.total_cost, context)?,
+            // An input of the right side may be cheaper to try than the left side.
+            JoinKind::Inner | JoinKind::Semi
+                if left_cost < right_cost
+                    && right.is_known_empty(&join.right, left_cost / 2.0, context)? =>
+            {
+                true
+            }
+            _ => left.is_known_empty(&join.left, right_cost, context)?,
         };
         if has_no_rows {
             self.phase = Phase::Done;

@@ -15,8 +15,11 @@ use crate::plan::{Statement, StatementKind};
 /// A query is planned twice only if some node of its plan costs this much.
 const COST_MIN: Threshold = Threshold::new(100, 1..=2);
 /// The executor holds the whole result of a speculative plan, and gives it up if it is too large. So a
-/// plan with more than `FEW_ROWS` rows must be cheaper by the factor `GAIN`.
+/// plan with more than `FEW_ROWS` rows must be cheaper: by the factor `SMALL_GAIN` if its result has at
+/// most `SMALL_RESULT_BYTES`, and otherwise by `GAIN`.
 const FEW_ROWS: f64 = 10_000.0;
+const SMALL_RESULT_BYTES: f64 = 8e6;
+const SMALL_GAIN: f64 = 1.1;
 const GAIN: f64 = 2.0;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -82,8 +85,12 @@ pub(crate) fn plan(
         Err(error) if error.sqlstate().starts_with(['0', '2']) => return Ok(ordinary),
         Err(error) => return Err(error),
     };
-    let is_better = speculative.cost() * GAIN < ordinary.cost()
-        || speculative.root.estimate.rows <= FEW_ROWS && !is_alike(&ordinary, &speculative);
+    let root = &speculative.root;
+    let row_bytes =
+        root.estimate.width as f64 + (root.columns.len() * size_of::<types::Datum>()) as f64;
+    let gain = if root.estimate.rows * row_bytes <= SMALL_RESULT_BYTES { SMALL_GAIN } else { GAIN };
+    let is_better = speculative.cost() * gain < ordinary.cost()
+        || root.estimate.rows <= FEW_ROWS && !is_alike(&ordinary, &speculative);
     if is_better {
         if let Some(assumptions) = &mut ordinary.assumptions {
             assumptions.speculative = speculative.assumptions.take();

@@ -537,3 +537,14 @@ async fn full_join_without_matches_does_not_test_each_pair() {
     assert!(plan.contains("Hash Full Join"), "{plan}");
     check_cases(&client, &[(query, "90000|40000|50000")]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hash_join_tries_its_cheapest_input_first() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let query = "explain analyze select * from (select count(*) n from a group by t) g
+        join (select b.v from b join (select max(id) m from s having max(id) > 9) e on b.id = e.m) r on r.v = g.n";
+    let plan = rows(&client, query).await.join("\n");
+    assert!(plan.contains("Total Rows Read: 4\n"), "{plan}");
+}

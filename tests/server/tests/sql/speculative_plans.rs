@@ -106,3 +106,12 @@ async fn computed_column_of_a_view_does_not_prevent_an_index_join() {
     let plan = rows(&client, query).await.join("\n");
     assert!(plan.contains("Index Cond: (id = a.n)"), "{plan}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slightly_cheaper_plan_is_tried_if_its_many_rows_fit() {
+    let (_server, client) = start().await;
+    let query = format!(
+        "select x, g from ({FIRST_ROWS}) first (x), generate_series(1, 10000) g, (select count(*) from generate_series(1, 500000)) c"
+    );
+    assert!(sorts_before_join(&client, &query).await);
+}
