@@ -159,7 +159,7 @@ async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
     segments.sort_by_key(|path| std::fs::metadata(path).map(|m| m.len()).unwrap_or(0));
     let largest = segments.last().expect("a journal has files").clone();
     let bytes = std::fs::read(&largest).expect("readable");
-    let used = bytes.iter().rposition(|byte| *byte != 0).expect("not all zero") + 1;
+    let used = end_of_records(&bytes);
     let mut damaged = bytes.clone();
     for byte in &mut damaged[used / 2..used / 2 + 8] {
         *byte ^= 0x5a;
@@ -177,6 +177,19 @@ async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
     server.restart();
     let client = connect(&server).await;
     assert_eq!(rows(&client, "select count(*) from kept").await, ["20"]);
+}
+
+/// The offset after the last record of a new WAL segment. A record may end in zeros.
+fn end_of_records(segment: &[u8]) -> usize {
+    const RECORD_HEADER_BYTES: usize = 40;
+    let mut end = 4096;
+    while let Some(header) = segment.get(end..end + RECORD_HEADER_BYTES)
+        && header.iter().any(|byte| *byte != 0)
+    {
+        let length = u32::from_le_bytes(header[4..8].try_into().expect("four bytes"));
+        end += RECORD_HEADER_BYTES + (length as usize).next_multiple_of(8);
+    }
+    end
 }
 
 fn files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
