@@ -338,6 +338,7 @@ impl<'a> Planner<'a> {
             *limit /= kept_of(self, &input, size(self, &input).0, &conditions).max(f64::EPSILON);
         }
         let least = least_kept(self, &input, || size(self, &input).0, &conditions);
+        let is_grouped = matches!(input, Logical::Aggregate(_));
         let input = self.plan(input, &inner)?;
         let rows = input.plan.estimate.rows;
         let mut filtered = match is_invariant {
@@ -346,7 +347,11 @@ impl<'a> Planner<'a> {
         };
         let estimate = &mut filtered.plan.estimate;
         estimate.rows = estimate.rows.max((rows * least).round());
-        Ok(filtered)
+        if is_grouped {
+            super::unread::drop_large_values(self, filtered, need)
+        } else {
+            Ok(filtered)
+        }
     }
 
     fn recursive(&mut self, recursive: Recursive) -> SqlResult<Physical> {

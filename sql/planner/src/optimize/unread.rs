@@ -1,11 +1,11 @@
 //! Finds the columns that a scan returns although nothing reads their values, as for the target of
 //! an UPDATE, DELETE or MERGE. Their large values, which are stored apart from the row, need not be
-//! loaded.
+//! loaded. Also drops the aggregates that only HAVING reads.
 
-use types::oid;
 use types::vector::VectorType;
+use types::{SqlResult, oid};
 
-use super::physical::{Need, Planner};
+use super::physical::{Need, Physical, Planner};
 use crate::expression::Expr;
 use crate::logical::{
     BoundDelete, BoundMerge, BoundMergeAction, BoundUpdate, ColumnId, Logical, Table,
@@ -201,4 +201,21 @@ pub(super) fn tested_for_null(table: &Table, conditions: &[Expr], need: &Need) -
             && conditions.iter().all(ignores)
     };
     conditions.iter().filter_map(null_tested).filter(is_unread).map(|id| id - table.first).collect()
+}
+
+/// Drops each column that the parent does not need and that may be large, as the result of `string_agg`
+/// is. A join or a sort would otherwise count and spill it with each of its rows.
+pub(super) fn drop_large_values(
+    planner: &mut Planner<'_>,
+    input: Physical,
+    need: &Need,
+) -> SqlResult<Physical> {
+    const FIXED_WIDTH_MAX: u32 = 16;
+    let need = need.clone().with(need.order.iter().map(|key| &key.expression));
+    let is_kept = |id: &ColumnId| {
+        let ty = planner.columns.facts[*id].ty;
+        need.has(*id) || ty.oid == oid::NUMERIC || super::cost::type_width(ty) <= FIXED_WIDTH_MAX
+    };
+    let kept: Vec<ColumnId> = input.layout.iter().copied().filter(is_kept).collect();
+    planner.project_to(input, &kept)
 }

@@ -548,3 +548,14 @@ async fn hash_join_tries_its_cheapest_input_first() {
     let plan = rows(&client, query).await.join("\n");
     assert!(plan.contains("Total Rows Read: 4\n"), "{plan}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn aggregate_that_only_having_reads_is_not_joined() {
+    let server = Server::start(Options::default().with(&["--query-memory", "4MiB"]));
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let query = "select count(*), sum(a.id) from s left join (a cross join
+        (select from b having string_agg(repeat(t, 100), ',') <> '') g) on true";
+    let spilled = "select sum(temp_bytes) from pg_stat_database";
+    check_cases(&client, &[(query, "1200|180600"), (spilled, "0")]).await;
+}
