@@ -140,10 +140,17 @@ async fn only_lost_bytes_make_a_small_transaction_staged() {
 /// Stops the gateway's process once `CHANGE` is published. The task ends with the COMMIT.
 async fn stop_after_commit_point(client: &Client, gateway: &Server) -> JoinHandle<()> {
     let changer = connect(gateway).await;
-    let change = tokio::spawn(async move { drop(changer.batch_execute(CHANGE).await) });
-    let is_published =
-        || async { (value(client, "select n from t where id = 2").await != "0").then_some(()) };
-    assert!(poll_async(LIMIT, is_published).await.is_some(), "{}", gateway.log());
+    let change = tokio::spawn(async move {
+        let outcome = changer.batch_execute(CHANGE).await;
+        eprintln!("the change has ended: {outcome:?}");
+    });
+    let is_published = || async {
+        let has_ended = change.is_finished();
+        let is_changed = value(client, "select n from t where id = 2").await != "0";
+        (is_changed || has_ended).then_some(is_changed)
+    };
+    // With tiny thresholds, the change can take minutes on a busy machine.
+    assert_eq!(poll_async(LIMIT * 4, is_published).await, Some(true), "{}", gateway.log());
     gateway.signal(Signal::STOP);
     change
 }
