@@ -4,13 +4,15 @@
 //! equalities in disguise, such as `NOT (a <> b)`. The former spare the work below them, and the
 //! latter become join keys.
 
+use std::cmp::Ordering;
+
 use functions::{FunctionDef, tables};
 use types::Datum;
 
 use super::failures::{may_fail_for_moderate_values, may_fail_in_practice};
 use super::fold::{boolean, equality, is_null, logic, truth};
 use super::outer_joins::rejects_nulls;
-use super::selectivity::{Comparison, comparison};
+use super::selectivity::{Comparison, as_column, comparison, comparison_or_negation};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
@@ -135,7 +137,7 @@ fn simpler_comparison(test: &Expr, call: &Call, is_negated: bool) -> Option<Expr
         return Some(boolean(Some(kind.accepts(order))));
     }
     if is_itself(left, right) {
-        let holds = kind.accepts(std::cmp::Ordering::Equal);
+        let holds = kind.accepts(Ordering::Equal);
         return Some(if holds { not_null(left) } else { boolean(Some(false)) });
     }
     (is_negated && kind == Comparison::Equal && !fails(test)).then(|| with_operator(call, "="))?
@@ -151,7 +153,7 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
         Expr::Not(test) => terms.iter().any(|other| is_itself(test, other)),
         other => null_column(other).is_some_and(|column| excludes_null(terms, column)),
     };
-    if terms.iter().any(is_contradicted) || has_two_values(terms) {
+    if terms.iter().any(is_contradicted) || has_two_values(terms) || has_two_orders(terms) {
         *terms = vec![boolean(Some(false))];
         return true;
     }
@@ -226,6 +228,40 @@ fn has_two_values(terms: &[Expr]) -> bool {
                 && family.compare(constant, other.1).is_ne()
         })
     })
+}
+
+/// Whether two terms compare the same two values, and no order of these satisfies both.
+pub(super) fn has_two_orders(terms: &[Expr]) -> bool {
+    let excludes = |one: Comparison, other: Comparison| {
+        let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
+        !orders.into_iter().any(|order| one.accepts(order) && other.accepts(order))
+    };
+    let known = terms.iter().take(COMPARED_MAX).filter_map(plain_comparison);
+    known.clone().enumerate().any(|(place, (left, kind, right))| {
+        known.clone().take(place).any(|(first, other, second)| {
+            excludes(kind, other) && is_itself(left, first) && is_itself(right, second)
+                || excludes(kind.swapped(), other)
+                    && is_itself(left, second)
+                    && is_itself(right, first)
+        })
+    })
+}
+
+/// The column that `term` compares by `<`, `<=`, `>` or `>=` with a value that reads no column, in the
+/// order of `types::compare::compare`.
+pub fn limited_column(term: &Expr) -> Option<ColumnId> {
+    let (left, _, right) = plain_comparison(term)
+        .filter(|(_, kind, _)| !matches!(kind, Comparison::Equal | Comparison::NotEqual))?;
+    [(left, right), (right, left)].into_iter().find_map(|(column, value)| {
+        as_column(column).filter(|_| walk::all_columns(value, &|_| false))
+    })
+}
+
+/// Matches a comparison in a total order, or its negation.
+fn plain_comparison(term: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
+    let test = if let Expr::Not(test) = term { test } else { term };
+    Family::of_comparison(test).filter(|family| family.is_plainly_ordered())?;
+    comparison_or_negation(term)
 }
 
 /// Whether a comparison operator is one of a total order.

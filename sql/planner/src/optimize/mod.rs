@@ -6,7 +6,7 @@ mod append;
 pub mod assumptions;
 pub mod bitmap;
 mod booleans;
-mod conditions;
+pub mod conditions;
 pub mod cost;
 pub mod decorrelate;
 pub mod disjunctions;

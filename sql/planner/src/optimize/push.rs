@@ -417,6 +417,9 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
         }
     }
     if kind == JoinKind::Inner && stay.len() > 1 {
+        if super::conditions::has_two_orders(&stay) {
+            above.push(super::fold::boolean(Some(false)));
+        }
         equal_values::within_sides(&mut stay, &|term| {
             only(term, &left, &right) || only(term, &right, &left)
         });

@@ -579,8 +579,13 @@ impl Estimator<'_> {
         let mut product = 1.0;
         // For each column, the selectivities of its lower bound and of its upper bound.
         let mut bounds: Vec<(ColumnId, Option<f64>, Option<f64>)> = Vec::new();
-        // The columns that another column bounds. The two ends of such a range are rarely independent.
+        // The columns that another table bounds. The two ends of such a range are rarely independent.
         let mut joined = Vec::new();
+        // The columns of one table in FROM have consecutive numbers.
+        let source = |id: ColumnId| {
+            let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
+            Some((facts.table, id as i64 - i64::from(facts.attribute)))
+        };
         for term in terms {
             let this = self.of(term);
             let Some((id, lower)) = bound_of(self, term) else {
@@ -588,6 +593,12 @@ impl Estimator<'_> {
                 continue;
             };
             if !walk::all_columns(term, &|other| other == id) {
+                if walk::all_columns(term, &|other| source(other) == source(id))
+                    && source(id).is_some()
+                {
+                    product *= this;
+                    continue;
+                }
                 joined.push(id);
             }
             let place = match bounds.iter().position(|known| known.0 == id) {

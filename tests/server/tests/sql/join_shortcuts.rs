@@ -32,6 +32,10 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on a.id < b.v left join s on s.id = a.k where b.v is null", "0", Some(2)),
     ("select count(*) from a join b on a.id = b.v right join s on s.id + 98 = a.id where b.v is null", "3", None),
     ("select count(b.id) from (select * from a where id <= 20) a left join b on a.v < b.v, (select max(x.v) m from a x, b y where x.id = y.id having max(x.v) > 100) z", "0", Some(1_300)),
+    ("select count(*) from a full join b on a.v = b.v where not (b.v = a.v)", "0", Some(2)),
+    ("select count(*) from a where v < k and v >= k", "0", Some(2)),
+    ("select count(*) from a join b on a.v <= b.v where not (b.v > a.v)", "882", None),
+    ("select count(*) from a left join b on a.v = b.v and a.v < b.v", "300", None),
     // Duplicates that make no difference.
     ("select distinct a.k from a left join b on b.k = a.k order by 1", "0 ; 1 ; 2 ; 3 ; 4", Some(400)),
     ("select max(a.v), count(distinct a.k) from a, b", "99|5", Some(700)),
@@ -65,6 +69,10 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a left join s on s.id = a.id where case when s.v = 0 then s.id else a.id end > 2", "298", None),
     ("select sum(n) from (select a.id, count(*) n from a join b on a.k = b.k group by a.id) g where (select count(*) from s where s.id > g.id) > 2", "75", Some(3_000)),
     ("select count(*) from (select from a left join s on s.id = a.id group by a.id having count(*) > 1 and (select max(v) from b where b.id < a.id or b.k = a.id) > 3) g", "0", Some(1_000)),
+    // Repeated scans beyond the values of a column.
+    ("select count((select 1 from b where b.v >= 300 - a.id limit 1)), count((select 1 from b where not (150 - a.id <= -b.v) limit 1)) from a", "100|248", None),
+    ("select sum((select count(*) from b where b.v < a.id - 200 and b.k <> a.k)), count((select 1 from b where b.t > 't' || 999 - a.id limit 1)) from a", "11946|201", None),
+    ("select count((select 1 from b where b.v > 1000 + 1000 / (a.id - 250) limit 1)) from a", "ERROR 22012", None),
     // Only the first rows.
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.id <> x.id and a.id <> y.id and 1000 / y.id > 0)", "300", Some(15_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
@@ -558,4 +566,27 @@ async fn aggregate_that_only_having_reads_is_not_joined() {
         (select from b having string_agg(repeat(t, 100), ',') <> '') g) on true";
     let spilled = "select sum(temp_bytes) from pg_stat_database";
     check_cases(&client, &[(query, "1200|180600"), (spilled, "0")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subquery_does_not_repeat_scans_beyond_the_values_of_a_column() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let query = "explain analyze select (select b.id from b where b.v > 500 - a.id limit 1) from a";
+    let plan = rows(&client, query).await.join("\n");
+    assert!(plan.contains("Total Rows Read: 3000\n"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn range_between_values_of_the_same_row_is_not_taken_as_narrow() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table r as select g a, g % 7 b, g::text c from generate_series(1, 5000) g;
+        create index on r (a); analyze r";
+    client.batch_execute(setup).await.expect("the setup");
+    let query =
+        "explain select * from r where a between length(c) and greatest(a, b) order by a limit 40";
+    let plan = rows(&client, query).await.join("\n");
+    assert!(plan.contains("Index Scan"), "{plan}");
 }
