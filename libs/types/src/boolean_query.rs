@@ -7,6 +7,8 @@ use crate::{SqlError, SqlResult};
 
 /// The maximum number of terms in a condition. This limit also bounds the height of its tree.
 const MAX_TERMS: usize = 4_000;
+/// The maximum nesting of parentheses. Cancelling a parser that has used the whole stack is slow.
+const MAX_DEPTH: usize = 10_000;
 
 pub enum Condition<T> {
     Operand(T),
@@ -25,12 +27,13 @@ pub(crate) trait Tokens {
 
 /// Reads a condition, and leaves what follows it in `tokens`.
 pub(crate) fn parse<T: Tokens>(tokens: &mut T) -> SqlResult<Condition<T::Operand>> {
-    Parser { tokens, terms: 0 }.disjunction()
+    Parser { tokens, terms: 0, depth: 0 }.disjunction()
 }
 
 struct Parser<'a, T> {
     tokens: &'a mut T,
     terms: usize,
+    depth: usize,
 }
 
 impl<T: Tokens> Parser<'_, T> {
@@ -51,9 +54,11 @@ impl<T: Tokens> Parser<'_, T> {
     }
 
     fn term(&mut self) -> SqlResult<Condition<T::Operand>> {
-        limits::check();
+        limits::check_depth(self.depth, MAX_DEPTH);
         if self.tokens.symbol('(') {
+            self.depth += 1;
             let inner = self.disjunction()?;
+            self.depth -= 1;
             return if self.tokens.symbol(')') {
                 Ok(inner)
             } else {
