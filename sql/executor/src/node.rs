@@ -510,9 +510,11 @@ impl Node {
     }
 }
 
-/// Whether an error comes from the values of a row, and has had no other effect.
+/// Whether an error comes from the values of a row, and has had no other effect. A cast of NaN to an
+/// integer raises 0A000.
 pub(crate) fn is_data_error(error: &SqlError) -> bool {
-    error.sqlstate().starts_with('2') && error.fields().context.is_none()
+    (error.sqlstate().starts_with('2') || error.sqlstate() == "0A000")
+        && error.fields().context.is_none()
 }
 
 /// Wraps a node so that its batches can be read one row at a time.

@@ -224,9 +224,11 @@ impl HashJoinState {
         let has_no_rows = match join.kind {
             JoinKind::Right | JoinKind::Full => false,
             _ if join.right_keys.iter().any(has_subplan) => left.is_empty(&join.left, context)?,
-            // An input of the right side may be cheaper to try than the left side.
+            // An input of the right side may be cheaper to try than the left side. The error of a
+            // user-defined function there could not be deferred.
             JoinKind::Inner | JoinKind::Semi
                 if left_cost < right_cost
+                    && context.statement().routines.is_empty()
                     && right.is_known_empty(&join.right, left_cost / 2.0, context)? =>
             {
                 true

@@ -6,6 +6,7 @@
 
 use planner::expression::Expr;
 use planner::optimize::conditions::limited_column;
+use planner::optimize::failures::may_compute_early;
 use planner::plan::{Scan, ScanColumn, StatementKind};
 use planner::walk;
 use protocol::threshold::Threshold;
@@ -47,7 +48,7 @@ fn limits(scan: &Scan) -> impl Iterator<Item = (&Expr, usize, usize)> {
         let at = limited_column(term)?;
         let ScanColumn::Attribute(column) = scan.columns[at] else { return None };
         let is_correlated = walk::any(term, &|part| matches!(part, Expr::ExecParameter { .. }));
-        (is_correlated && is_pure(term)).then_some((term, at, column))
+        (is_correlated && is_pure(term) && may_compute_early(term)).then_some((term, at, column))
     })
 }
 
