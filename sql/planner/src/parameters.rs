@@ -158,8 +158,11 @@ fn shape(statement: &Statement) -> u64 {
         // These decide whether the executor may read an input early, or only in part.
         if let Operator::HashJoin(join) = &plan.operator {
             matches!(join.mode, HashJoinMode::OnDemand).hash(&mut hasher);
-        } else if let Operator::Filter { peek_budget, .. } = plan.operator {
-            (peek_budget > 0.0).hash(&mut hasher);
+        } else if let Operator::Filter { peek_budget, condition, .. } = &plan.operator {
+            (*peek_budget > 0.0).hash(&mut hasher);
+            if let Expr::And(terms) = condition {
+                terms.iter().position(walk::has_subplan).hash(&mut hasher);
+            }
         }
         let may_fail = |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail);
         let mut values = parts.deciding.iter().chain(&parts.others);

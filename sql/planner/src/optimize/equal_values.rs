@@ -8,7 +8,7 @@
 use super::failures::{may_fail_in_practice, never_fails};
 use super::fold::{equality, is_null};
 use super::push::substituted;
-use super::selectivity::{Comparison, comparison};
+use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::Expr;
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
@@ -84,6 +84,17 @@ pub fn between_inputs(terms: &mut [Expr], inputs: &[Logical]) {
     });
 }
 
+/// Replaces `b = x` with `b = a`, for each column `x` whose equality `a = x` is `known` to hold.
+pub fn bypass(terms: &mut [Expr], known: &[(ColumnId, Expr)]) {
+    for (column, equality) in known.iter().take(COMPARED_MAX) {
+        for term in terms.iter_mut().take(COMPARED_MAX) {
+            let mut pair = [equality.clone(), term.clone()];
+            shortcut(&mut pair, &|_, [_, x, _]| as_column(x) == Some(*column));
+            [_, *term] = pair;
+        }
+    }
+}
+
 /// Decides whether to replace a condition. It gets the conditions `a = x`, `b = x` and `a = b`, and then
 /// the operands `a`, `x` and `b`.
 type IsBetter<'f> = &'f dyn Fn([&Expr; 3], [&Expr; 3]) -> bool;
@@ -124,7 +135,7 @@ fn column_in(operand: &Expr) -> Option<&Expr> {
 
 /// Finds a condition `column = value` among `terms`, where the value is the same for all rows.
 pub fn among(terms: &[Expr], column: ColumnId) -> Option<Expr> {
-    let is_column = |operand: &Expr| super::selectivity::as_column(operand) == Some(column);
+    let is_column = |operand: &Expr| as_column(operand) == Some(column);
     let is_value = |operand: &Expr| {
         walk::all_columns(operand, &|_| false)
             && !walk::is_volatile(operand)

@@ -296,18 +296,19 @@ pub fn has_bounded_cost(part: &Expr) -> bool {
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
 /// that can raise an error keep their relative order, because an earlier one may exclude the rows
-/// for which a later one would fail. Correlated subqueries come last, because they are costly,
-/// unless they may protect another condition from an error.
+/// for which a later one would fail. Subqueries are costly, so they come last, and correlated ones after
+/// others, unless they may protect another condition from an error.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     if terms.len() > 1 {
-        let may_precede = |term: &Expr| {
-            walk::has_correlated_subplan(term)
-                || !walk::is_volatile(term) && never_fails_in_practice(term)
+        let is_safe = |term: &Expr| !walk::is_volatile(term) && never_fails_in_practice(term);
+        let may_move = |is_costly: fn(&Expr) -> bool| {
+            terms.iter().any(is_costly) && terms.iter().all(|term| is_costly(term) || is_safe(term))
         };
-        let moves_subqueries =
-            terms.iter().any(walk::has_correlated_subplan) && terms.iter().all(may_precede);
+        let moves_correlated = may_move(walk::has_correlated_subplan);
+        let moves_subqueries = may_move(walk::has_subplan);
         terms.sort_by_cached_key(|term| {
-            (!never_fails(term), moves_subqueries && walk::has_correlated_subplan(term))
+            let is_late = moves_subqueries && walk::has_subplan(term);
+            (!never_fails(term), is_late, moves_correlated && walk::has_correlated_subplan(term))
         });
     }
     walk::conjunction(terms)

@@ -14,7 +14,7 @@ use super::postpone::{self, Items};
 use super::push::{substituted, take_gates};
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::{extract, has_new_failures, may_fail_within, uses_any_of, uses_outer};
-use super::{booleans, conditions, lateral_values};
+use super::{booleans, conditions, equal_values, lateral_values};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::JoinKind;
@@ -78,25 +78,41 @@ pub fn flatten(node: &mut Logical, columns: &mut Columns) {
     flatten_tree(node, columns, &mut Tested::default());
 }
 
-fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Tested) {
+/// Equalities of inner joins that have moved into LATERAL subqueries, each with the subquery's column.
+type PassedKeys = Vec<(ColumnId, Expr)>;
+
+fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Tested) -> PassedKeys {
     let above = (tested.all.len(), tested.fallible.len());
     if !tested.all.is_empty() || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
         tested.add(node);
     }
+    let mut passed = PassedKeys::new();
     for input in node.inputs_mut() {
-        flatten_tree(input, columns, tested);
+        passed.extend(flatten_tree(input, columns, tested));
     }
-    flatten_join(node, columns, tested);
+    // Other inputs can then be joined before the subquery runs.
+    match node {
+        Logical::Join(join) => equal_values::bypass(&mut join.on, &passed),
+        Logical::Filter { conditions, .. } => equal_values::bypass(conditions, &passed),
+        _ => passed.clear(),
+    }
+    flatten_join(node, columns, tested, &mut passed);
     tested.all.truncate(above.0);
     tested.fallible.truncate(above.1);
+    passed
 }
 
-fn flatten_join(node: &mut Logical, columns: &mut Columns, tested: &Tested) {
+fn flatten_join(
+    node: &mut Logical,
+    columns: &mut Columns,
+    tested: &Tested,
+    passed: &mut PassedKeys,
+) {
     let Logical::Join(join) = node else { return };
     lateral_values::lift(join, &tested.fallible);
     let Some(Parts { mut plain, on, mut lifted }) = divide(join, &tested.all) else {
         inline_left_values(join);
-        pass_keys(join);
+        pass_keys(join, passed);
         return lateral_values::lift_above_join(node, &tested.fallible);
     };
     if join.kind == JoinKind::Left && !lifted.is_empty() {
@@ -139,8 +155,10 @@ fn inline_left_values(join: &mut Join) {
 
 /// Moves the equalities of a join into a LATERAL subquery that groups a table's rows, so that each
 /// run computes only the matching groups.
-fn pass_keys(join: &mut Join) {
-    let Join { kind: JoinKind::Inner | JoinKind::Left, left, right, on } = join else { return };
+fn pass_keys(join: &mut Join, passed: &mut PassedKeys) {
+    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = join else {
+        return;
+    };
     let is_left = |id| left.makes(id);
     if only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
         return;
@@ -163,6 +181,14 @@ fn pass_keys(join: &mut Join) {
             && key_of(term, right).is_some_and(|(column, _)| reaches_table(right, column, &is_left))
     };
     let keys: Vec<Expr> = on.extract_if(.., is_key).collect();
+    if *kind == JoinKind::Inner {
+        // An outer join above makes both operands NULL only if both are columns of this join.
+        let is_own = |operand: &Expr| as_column(operand).is_some_and(is_left);
+        let of_columns = keys
+            .iter()
+            .filter(|key| comparison(key).is_some_and(|(a, _, b)| is_own(a) || is_own(b)));
+        passed.extend(of_columns.filter_map(|key| Some((key_of(key, right)?.0, key.clone()))));
+    }
     *right = std::mem::replace(right, Logical::one_row()).filtered(keys);
 }
 

@@ -57,6 +57,9 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(x.w) from a left join lateral (select a.v + b.v w from b where b.v > a.id + 90) x on true", "400|87", Some(5_000)),
     ("select count(*) from a, lateral (select k, count(*) from b where a.id < 3 group by k) x", "8", Some(1_000)),
     ("select count(*) from a left join lateral (select 1 / a.k q from b where a.k <> 0 and b.id < 3) x on true where q = 1", "120", None),
+    ("select count(*), sum(w) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v join s on s.id = x.v where s.v - a.k <> a.id - a.k", "2|8", Some(400)),
+    ("select count(*), count(s.id) from a left join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v left join s on s.id + 20 = x.v", "300|3", None),
+    ("select count(*), count(s.id) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v full join s on s.id + 20 = x.v", "99|4", None),
     // Nested loops that compare operands of each side.
     ("select count(*) from a join b on a.t < b.t and (a.f or b.v is not distinct from a.v)", "12349", None),
     ("select count(*), count(b.id) from a left join b on a.f and not (a.v + 1 >= b.v) and a.id in (select id from s where s.v < a.k)", "509|210", None),
@@ -69,10 +72,13 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a left join s on s.id = a.id where case when s.v = 0 then s.id else a.id end > 2", "298", None),
     ("select sum(n) from (select a.id, count(*) n from a join b on a.k = b.k group by a.id) g where (select count(*) from s where s.id > g.id) > 2", "75", Some(3_000)),
     ("select count(*) from (select from a left join s on s.id = a.id group by a.id having count(*) > 1 and (select max(v) from b where b.id < a.id or b.k = a.id) > 3) g", "0", Some(1_000)),
+    ("select count(*) from (select avg(id) n, max(id) m from s group by v) g where m not in (select v from b where v > 9) and n + n = 70", "0", Some(20)),
     // Repeated scans beyond the values of a column.
     ("select count((select 1 from b where b.v >= 300 - a.id limit 1)), count((select 1 from b where not (150 - a.id <= -b.v) limit 1)) from a", "100|248", None),
     ("select sum((select count(*) from b where b.v < a.id - 200 and b.k <> a.k)), count((select 1 from b where b.t > 't' || 999 - a.id limit 1)) from a", "11946|201", None),
     ("select count((select 1 from b where b.v > 1000 + 1000 / (a.id - 250) limit 1)) from a", "ERROR 22012", None),
+    ("select sum((select count(*) from b where b.k + a.id < 0 and b.v > (case when a.id > 20 then 'NaN'::numeric else 1 end)::int)) from a", "0", None),
+    ("select sum((select count(*) from b where b.k + a.id < 0 and b.t > repeat('xx', a.id / 200 * 2000000000))) from a", "0", None),
     // Only the first rows.
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.id <> x.id and a.id <> y.id and 1000 / y.id > 0)", "300", Some(15_000)),
     ("select count(*) from a where a.id < 0 or exists (select from b x join b y on x.k = y.k where a.v <> x.v and a.id <> y.id)", "297", Some(10_000)),
@@ -589,4 +595,20 @@ async fn range_between_values_of_the_same_row_is_not_taken_as_narrow() {
         "explain select * from r where a between length(c) and greatest(a, b) order by a limit 40";
     let plan = rows(&client, query).await.join("\n");
     assert!(plan.contains("Index Scan"), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hash_join_with_an_empty_left_side_raises_no_error_of_its_right_side() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let setup = "create table w as select g id, g v from generate_series(1, 20000) g; analyze w;
+        create function inverse(x int) returns int stable language plpgsql cost 1 as 'begin return 1 / x; end'";
+    client.batch_execute(setup).await.expect("the setup");
+    for failing in ["inverse(s.id - 1)", "(s.id + 'NaN'::numeric)::int"] {
+        let query = format!(
+            "select count(*) from a where t like '%zz' and v in (select w.v from w join s on w.id = s.id where {failing} > 0)"
+        );
+        assert_eq!(rows(&client, &query).await, ["0"]);
+    }
 }
