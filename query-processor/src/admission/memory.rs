@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | a role with `quorate.max_role_memory` | it would keep more than that |
 //! | other roles, except superusers | their [lasting](Kept::Lasting) memory would exceed three times what is left of the pool |
+//! | such a role that keeps 1/8 of the pool | half of the pool is used, and the process's resident memory is above 7/8 of the limit |
 //! | a role that keeps 3/4 of the pool | the node is above 7/8 of its memory limit |
 //! | a role that keeps 1/8 of the pool, or 1 MiB if all roles together exceed the pool | the node is above its memory limit |
 //!
@@ -14,6 +15,7 @@
 //! harms others. Nothing is evicted, because drivers assume that prepared statements stay.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -37,6 +39,20 @@ const EXCESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Rounds down to a multiple of [`UNCOUNTED_BYTES`].
 pub fn coarse(bytes: usize) -> usize {
     bytes - bytes % UNCOUNTED_BYTES
+}
+
+/// A process's anonymous resident memory, which excludes the mapped binary.
+pub(crate) fn resident_bytes(pid: impl Display) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let own = text.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    let kibibytes: u64 = own.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes * 1_024)
+}
+
+/// The allocator's rounding and fragmentation can make resident memory a third larger than the heap.
+fn resident_memory_is_short() -> bool {
+    let limit = limits::Budget::installed().node_bytes as u64;
+    resident_bytes("self").is_some_and(|bytes| bytes > limit / 8 * 7)
 }
 
 /// How long memory is kept.
@@ -81,13 +97,19 @@ struct RoleEntry {
 /// The memory that the sessions of a process keep.
 pub(super) struct Ledger {
     pool_bytes: usize,
+    resident_memory_is_short: fn() -> bool,
     all: Counts,
     roles: Mutex<HashMap<Oid, RoleEntry>>,
 }
 
 impl Ledger {
     pub fn new(pool_bytes: usize) -> Ledger {
-        Ledger { pool_bytes, all: Counts::default(), roles: Mutex::default() }
+        Ledger {
+            pool_bytes,
+            resident_memory_is_short,
+            all: Counts::default(),
+            roles: Mutex::default(),
+        }
     }
 
     pub fn usage(&self) -> UsageByRole {
@@ -167,7 +189,13 @@ impl SessionMemory {
         }
         if limit == 0 && kept == Kept::Lasting && !self.is_superuser {
             let left = pool.saturating_sub(self.ledger.all.lasting() + growth);
-            if self.of_role.lasting() + growth > left.saturating_mul(SHARE_FACTOR).max(SMALL_BYTES)
+            let wanted = self.of_role.lasting() + growth;
+            // Resident memory is read only once for each mebibyte of growth.
+            let is_measured = left < pool / 2
+                && wanted > pool / 8
+                && wanted / SMALL_BYTES != (wanted - growth) / SMALL_BYTES;
+            if wanted > left.saturating_mul(SHARE_FACTOR).max(SMALL_BYTES)
+                || is_measured && (self.ledger.resident_memory_is_short)()
             {
                 return Err(refusal("exceed their share of --max-memory".to_owned()));
             }
@@ -302,6 +330,15 @@ mod tests {
         assert_eq!(charges.each_ref().map(|charge| charge.bytes() / MIB), [48, 0, 12, 3, 1, 1]);
         drop(charges);
         assert!(ledger.usage().is_empty() && ledger.all.total() == 0);
+    }
+
+    #[test]
+    fn roles_get_less_of_the_pool_while_resident_memory_is_short() {
+        let ledger =
+            Arc::new(Ledger { resident_memory_is_short: || true, ..Ledger::new(64 * MIB) });
+        let charges =
+            [1, 2].map(|role| fill(&SessionMemory::new(Arc::clone(&ledger), role, false)));
+        assert_eq!(charges.each_ref().map(|charge| charge.bytes() / MIB), [32, 8]);
     }
 
     #[test]

@@ -197,12 +197,8 @@ impl Child {
         );
     }
 
-    /// The process's anonymous resident memory, which excludes the mapped binary.
     fn memory_bytes(&self) -> Option<u64> {
-        let text = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
-        let own = text.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-        let kibibytes: u64 = own.split_whitespace().next()?.parse().ok()?;
-        Some(kibibytes * 1_024)
+        crate::admission::memory::resident_bytes(self.pid)
     }
 }
 
