@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use tests::wait::poll;
 use tests::{Server, forming};
 
+use super::outages::{BLOCKED, set_both_ways};
 use super::{Exit, REACTION_LIMIT, Scenario, all_serve, probe};
 use crate::authority::{Authority, FOUNDER};
 use crate::cluster::LocalNode;
@@ -85,11 +86,15 @@ pub(super) fn stranger(scenario: &mut Scenario<'_>) -> Result<(), String> {
     scenario.expect_others_commit(|scenario| {
         scenario.victim().server.kill();
         let LocalNode { spec, place, .. } = *scenario.victim();
+        // Until its first write, a new node 1 that the others reach rejoins them as a wiped member.
+        set_both_ways(scenario, &scenario.pairs(), BLOCKED);
         let mut stranger = scenario.cluster.start_node(
             NodeSpec { role: "full", share: None, ..spec },
             place,
             None,
         );
+        stranger.sql_target().iter().try_for_each(probe::await_commit)?;
+        scenario.links.heal();
         expect_unreachable(
             scenario,
             if scenario.number == FOUNDER { "another cluster" } else { "certificate" },

@@ -14,7 +14,8 @@ use crate::network::LinkState;
 /// The only SQLSTATEs that a node without a quorum may return.
 pub(crate) const NO_QUORUM: [&str; 2] = ["57P03", "08007"];
 const DISK_FULL: [&str; 1] = ["53100"];
-const BLOCKED: LinkState = LinkState { blocked: true, delay: Duration::ZERO, lost_per_mille: 0 };
+pub(super) const BLOCKED: LinkState =
+    LinkState { blocked: true, delay: Duration::ZERO, lost_per_mille: 0 };
 const LOSSY: LinkState = LinkState { blocked: false, delay: Duration::ZERO, lost_per_mille: 900 };
 
 /// Blocks all traffic from the victim, or all traffic to it.
@@ -110,7 +111,7 @@ fn lasting(
     }
 }
 
-fn set_both_ways(scenario: &Scenario<'_>, pairs: &[(usize, usize)], link: LinkState) {
+pub(super) fn set_both_ways(scenario: &Scenario<'_>, pairs: &[(usize, usize)], link: LinkState) {
     for (one, other) in pairs {
         scenario.links.set(*one, *other, link);
         scenario.links.set(*other, *one, link);
