@@ -7,8 +7,6 @@ use crate::{SqlError, SqlResult};
 
 /// The maximum number of terms in a condition. This limit also bounds the height of its tree.
 const MAX_TERMS: usize = 4_000;
-/// The maximum nesting of parentheses. Cancelling a parser that has used the whole stack is slow.
-const MAX_DEPTH: usize = 10_000;
 
 pub enum Condition<T> {
     Operand(T),
@@ -27,44 +25,53 @@ pub(crate) trait Tokens {
 
 /// Reads a condition, and leaves what follows it in `tokens`.
 pub(crate) fn parse<T: Tokens>(tokens: &mut T) -> SqlResult<Condition<T::Operand>> {
-    Parser { tokens, terms: 0, depth: 0 }.disjunction()
+    let mut parser = Parser { tokens, terms: 0 };
+    let first = parser.term()?;
+    parser.disjunction(first)
 }
 
 struct Parser<'a, T> {
     tokens: &'a mut T,
     terms: usize,
-    depth: usize,
 }
 
 impl<T: Tokens> Parser<'_, T> {
-    fn disjunction(&mut self) -> SqlResult<Condition<T::Operand>> {
-        let mut left = self.conjunction()?;
+    /// Reads the rest of a condition that begins with the term `first`.
+    fn disjunction(&mut self, first: Condition<T::Operand>) -> SqlResult<Condition<T::Operand>> {
+        let mut left = self.conjunction(first)?;
         while self.tokens.symbol('|') {
-            left = Condition::Or(Box::new([left, self.conjunction()?]));
+            let first = self.term()?;
+            left = Condition::Or(Box::new([left, self.conjunction(first)?]));
         }
         Ok(left)
     }
 
-    fn conjunction(&mut self) -> SqlResult<Condition<T::Operand>> {
-        let mut left = self.term()?;
+    fn conjunction(&mut self, mut left: Condition<T::Operand>) -> SqlResult<Condition<T::Operand>> {
         while self.tokens.symbol('&') {
             left = Condition::And(Box::new([left, self.term()?]));
         }
         Ok(left)
     }
 
+    /// Consecutive parentheses are counted, so that [`MAX_TERMS`] also bounds the recursion.
     fn term(&mut self) -> SqlResult<Condition<T::Operand>> {
-        limits::check_depth(self.depth, MAX_DEPTH);
-        if self.tokens.symbol('(') {
-            self.depth += 1;
-            let inner = self.disjunction()?;
-            self.depth -= 1;
-            return if self.tokens.symbol(')') {
-                Ok(inner)
-            } else {
-                Err(self.tokens.syntax_error())
-            };
+        let mut open = 0usize;
+        while self.tokens.symbol('(') {
+            limits::check();
+            open += 1;
         }
+        let mut inner = self.operand_or_negation()?;
+        for _ in 0..open {
+            limits::check();
+            inner = self.disjunction(inner)?;
+            if !self.tokens.symbol(')') {
+                return Err(self.tokens.syntax_error());
+            }
+        }
+        Ok(inner)
+    }
+
+    fn operand_or_negation(&mut self) -> SqlResult<Condition<T::Operand>> {
         self.terms += 1;
         limits::check_depth(self.terms, MAX_TERMS);
         if self.tokens.symbol('!') {

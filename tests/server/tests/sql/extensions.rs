@@ -27,7 +27,7 @@ const INTARRAY: &[Case] = &[
     ("select count(*) from tagged where tags && array[0, 29]", "11"),
     ("select '1&(2|!3)'::query_int, ' 1|2|3 '::query_int, '!(1&2)|!!-010'::query_int, '-2147483648&(2&3)'::query_int, array['1|2'::query_int]", "1 & ( 2 | !3 )|( 1 | 2 ) | 3|!( 1 & 2 ) | !( !-8 )|-2147483648 & 2 & 3|{\"1 | 2\"}"),
     ("select ''::query_int", "ERROR 42601"),
-    ("select (repeat('(', 20000) || 1 || repeat(')', 20000))::query_int", "ERROR 54001"),
+    ("select (repeat('(', 500000) || '1|2)&3)|4' || repeat(')', 499998))::query_int", "( 1 | 2 ) & 3 | 4"),
     ("select '1 2'::query_int", "ERROR 42601"),
     ("select '1&'::query_int", "ERROR 42601"),
     ("select '(1'::query_int", "ERROR 42601"),
