@@ -71,15 +71,17 @@ pub(crate) fn test_of(function: Oid) -> Option<Test> {
     })
 }
 
-/// As [`test_of`], for a comparison that is not sent to another node. It also knows the order of text by
-/// its bytes.
+/// As [`test_of`], for a comparison that is not sent to another node. It also knows timestamps, and the
+/// order of text by its bytes.
 #[inline]
 pub(crate) fn local_test_of(function: Oid) -> Option<Test> {
     match function {
-        740 => Some(Test::Less),
-        741 => Some(Test::LessOrEqual),
-        742 => Some(Test::Greater),
-        743 => Some(Test::GreaterOrEqual),
+        1152 | 2052 => Some(Test::Equal),
+        1153 | 2053 => Some(Test::NotEqual),
+        740 | 1154 | 2054 => Some(Test::Less),
+        741 | 1155 | 2055 => Some(Test::LessOrEqual),
+        742 | 1157 | 2057 => Some(Test::Greater),
+        743 | 1156 | 2056 => Some(Test::GreaterOrEqual),
         other => test_of(other),
     }
 }
@@ -91,7 +93,9 @@ pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
         (Datum::Int4(left), Datum::Int4(right)) | (Datum::Date(left), Datum::Date(right)) => {
             Some(left.cmp(right))
         }
-        (Datum::Int8(left), Datum::Int8(right)) => Some(left.cmp(right)),
+        (Datum::Int8(left), Datum::Int8(right))
+        | (Datum::Timestamp(left), Datum::Timestamp(right))
+        | (Datum::TimestampTz(left), Datum::TimestampTz(right)) => Some(left.cmp(right)),
         (Datum::Bool(left), Datum::Bool(right)) => Some(left.cmp(right)),
         (Datum::Uuid(left), Datum::Uuid(right)) => Some(left.cmp(right)),
         (Datum::Text(left), Datum::Text(right)) => Some(left.as_bytes().cmp(right.as_bytes())),
@@ -117,6 +121,8 @@ mod tests {
             types::oid::INT4 => [Datum::Int4(1), Datum::Int4(2)],
             types::oid::INT8 => [Datum::Int8(1), Datum::Int8(2)],
             types::oid::DATE => [Datum::Date(1), Datum::Date(2)],
+            types::oid::TIMESTAMP => [1, 2].map(Datum::Timestamp),
+            types::oid::TIMESTAMPTZ => [1, 2].map(Datum::TimestampTz),
             types::oid::BOOL => [Datum::Bool(false), Datum::Bool(true)],
             types::oid::UUID => [1, 2]
                 .map(|byte| types::io::receive(types::oid::UUID, &[byte; 16], -1).expect("a UUID")),
@@ -145,6 +151,6 @@ mod tests {
             }
             checked += 1;
         }
-        assert_eq!(checked, 34);
+        assert_eq!(checked, 46);
     }
 }

@@ -291,7 +291,10 @@ pub fn may_compute_early(expr: &Expr) -> bool {
 
 /// Whether this expression node is known to take no more time than the size of its operands implies.
 pub fn has_bounded_cost(part: &Expr) -> bool {
-    arithmetic(part).is_some() || converts_number(part) || is_safe_in_practice(part)
+    arithmetic(part).is_some()
+        || shifts_time(part)
+        || converts_number(part)
+        || is_safe_in_practice(part)
 }
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
