@@ -53,6 +53,8 @@ pub struct ColumnFacts {
     pub is_declared_not_null: bool,
     /// The only column from which this one is computed, for estimates.
     pub computed_from: Option<ColumnId>,
+    /// For a grouping key of a joined subquery, the estimated number of groups.
+    pub groups: Option<f64>,
     /// The first condition on this column that was tried on the values of its statistics.
     pub sampled: std::sync::OnceLock<Box<crate::optimize::selectivity::Sampled>>,
     /// The statistics of the column's sort keys, once a condition on them was estimated.
@@ -124,6 +126,7 @@ impl Columns {
         limits::check();
         self.facts.push(ColumnFacts {
             computed_from: None,
+            groups: None,
             sampled: Default::default(),
             key_statistics: Default::default(),
             name: name.to_owned(),
@@ -144,6 +147,7 @@ impl Columns {
         for column in &relation.columns {
             self.facts.push(ColumnFacts {
                 computed_from: None,
+                groups: None,
                 sampled: Default::default(),
                 key_statistics: Default::default(),
                 name: column.name.clone(),
@@ -156,6 +160,7 @@ impl Columns {
         for (name, ty, _) in SYSTEM_COLUMNS {
             self.facts.push(ColumnFacts {
                 computed_from: None,
+                groups: None,
                 sampled: Default::default(),
                 key_statistics: Default::default(),
                 name: name.to_owned(),

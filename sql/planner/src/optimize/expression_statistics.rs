@@ -5,6 +5,8 @@ use std::cell::Cell;
 
 use catalog::statistics::GroupStatistics;
 
+use super::join_order::{free_columns, size};
+use super::physical::Planner;
 use super::selectivity::{Comparison, Estimator, stripped};
 use crate::expression::Expr;
 use crate::logical::{ColumnFacts, ColumnId, Logical};
@@ -27,7 +29,31 @@ pub(super) fn note_sources(node: &mut Logical, facts: &mut [ColumnFacts]) {
     }
 }
 
+/// Sets [`ColumnFacts::groups`]. `is_joined` says that there is a join above the node.
+pub(super) fn note_groups(planner: &mut Planner<'_>, node: &mut Logical, is_joined: bool) {
+    let joins_inputs = is_joined || matches!(node, Logical::Join(_));
+    node.inputs_mut().into_iter().for_each(|input| note_groups(planner, input, joins_inputs));
+    if !is_joined || !matches!(node, Logical::Aggregate(_)) {
+        return;
+    }
+    // Each run of a LATERAL subquery has other groups.
+    let mut outer = Vec::new();
+    free_columns(node, &mut outer);
+    if let Logical::Aggregate(aggregation) = &*node
+        && outer.is_empty()
+    {
+        let groups = Some(size(planner, node).0);
+        aggregation.keys.iter().for_each(|key| planner.columns.facts[key.0].groups = groups);
+    }
+}
+
 impl Estimator<'_> {
+    /// The distinct values of a column by which tables are joined.
+    pub(super) fn distinct_in_join(&self, id: ColumnId) -> f64 {
+        let groups = self.facts.get(id).and_then(|facts| facts.groups);
+        self.distinct(id).min(groups.unwrap_or(f64::INFINITY))
+    }
+
     /// An upper bound on the distinct values of a computed column, from the statistics of its source.
     pub(super) fn distinct_of_source(&self, id: ColumnId) -> f64 {
         let source = self.facts.get(id).and_then(|facts| facts.computed_from);

@@ -36,23 +36,37 @@ pub fn sufficient_side<'j>(
 
 /// Whether at most one row of a join's input `side` satisfies `on` for a row of the other input.
 pub fn has_one_match(side: &Logical, on: &[Expr]) -> bool {
-    is_unique(side, equated_columns(on, side).collect())
-}
-
-/// The columns of `node` that the conditions equate with values from outside it.
-fn equated_columns<'a>(terms: &'a [Expr], node: &'a Logical) -> impl Iterator<Item = ColumnId> {
-    terms.iter().filter_map(|term| equated_column(term, &|id| !node.makes(id)))
+    let equated = on.iter().filter_map(|term| equated_column(term, &|id| !side.makes(id)));
+    is_unique(side, equated.collect())
 }
 
 /// The columns that have one value in each run of a LATERAL subquery.
 fn fixed_columns(node: &Logical) -> Vec<ColumnId> {
+    fixed_within(node, &|_| true)
+}
+
+/// `is_outer` rejects the columns of the joins above `node`, which a nested LATERAL subquery may read.
+fn fixed_within(node: &Logical, is_outer: &dyn Fn(ColumnId) -> bool) -> Vec<ColumnId> {
     limits::check();
+    let is_outside = |id| is_outer(id) && !node.makes(id);
+    let equated = |terms: &[Expr]| -> Vec<ColumnId> {
+        terms.iter().filter_map(|term| equated_column(term, &is_outside)).collect()
+    };
     match node {
-        Logical::Table(table) => equated_columns(&table.filter, node).collect(),
+        Logical::Table(table) => equated(&table.filter),
         Logical::Filter { input, conditions } => {
-            equated_columns(conditions, node).chain(fixed_columns(input)).collect()
+            [equated(conditions), fixed_within(input, is_outer)].concat()
         }
-        Logical::Barrier { input } | Logical::Project { input, .. } => fixed_columns(input),
+        Logical::Barrier { input } | Logical::Project { input, .. } => {
+            fixed_within(input, is_outer)
+        }
+        Logical::Join(join) if !matches!(join.kind, JoinKind::Right | JoinKind::Full) => {
+            let mut fixed = fixed_within(&join.left, &is_outside);
+            if join.kind == JoinKind::Inner {
+                fixed.extend(fixed_within(&join.right, &is_outside));
+            }
+            fixed
+        }
         // Without fixed columns, the join is at worst not removed.
         _ => Vec::new(),
     }
@@ -62,7 +76,7 @@ fn fixed_columns(node: &Logical) -> Vec<ColumnId> {
 /// the column. The equality must be a built-in one whose operands are in the same type family.
 fn equated_column(term: &Expr, is_outside: &dyn Fn(ColumnId) -> bool) -> Option<ColumnId> {
     let (left, Comparison::Equal, right) = comparison(term)? else { return None };
-    Family::of_comparison(term)?;
+    Family::of_comparison(term).filter(|_| !walk::is_volatile(term))?;
     [(left, right), (right, left)].into_iter().find_map(|(own, other)| {
         as_column(own).filter(|id| !is_outside(*id) && walk::all_columns(other, is_outside))
     })

@@ -234,6 +234,7 @@ impl<'a> Planner<'a> {
         simplify::propagate_constants(&mut node, self.columns.effects, context);
         let mut node = push::push(node, Vec::new());
         super::expression_statistics::note_sources(&mut node, &mut self.columns.facts);
+        super::expression_statistics::note_groups(self, &mut node, false);
         if let Some(mut assumptions) = self.assumptions.take() {
             assumptions.add_tree(self, &mut node)?;
             self.assumptions = Some(assumptions);

@@ -551,7 +551,7 @@ impl Estimator<'_> {
             },
             (Some(a), Some(b)) if kind == Comparison::Equal => {
                 (1.0 - self.nulls(a)) * (1.0 - self.nulls(b))
-                    / self.distinct(a).max(self.distinct(b)).max(1.0)
+                    / self.distinct_in_join(a).max(self.distinct_in_join(b)).max(1.0)
             }
             (Some(_), Some(_)) => self.compared(None, kind, None),
             (column @ Some(_), None) => self.compared(column, kind, self.value(right).as_deref()),
@@ -581,11 +581,7 @@ impl Estimator<'_> {
         let mut bounds: Vec<(ColumnId, Option<f64>, Option<f64>)> = Vec::new();
         // The columns that another table bounds. The two ends of such a range are rarely independent.
         let mut joined = Vec::new();
-        // The columns of one table in FROM have consecutive numbers.
-        let source = |id: ColumnId| {
-            let facts = self.facts.get(id).filter(|facts| facts.table != 0)?;
-            Some((facts.table, id as i64 - i64::from(facts.attribute)))
-        };
+        let source = |id| self.instance(id).map(|(first, _)| first);
         for term in terms {
             let this = self.of(term);
             let Some((id, lower)) = bound_of(self, term) else {

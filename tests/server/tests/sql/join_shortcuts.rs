@@ -60,6 +60,9 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), sum(w) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v join s on s.id = x.v where s.v - a.k <> a.id - a.k", "2|8", Some(400)),
     ("select count(*), count(s.id) from a left join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v left join s on s.id + 20 = x.v", "300|3", None),
     ("select count(*), count(s.id) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v full join s on s.id + 20 = x.v", "99|4", None),
+    ("select count(*) from s left join lateral (select k from b where id in (select a.v + s.v from a) group by k) x on x.k = s.id", "4", Some(10)),
+    ("select count(*) from s left join lateral (select y.k from a, lateral (select k from b where b.k = a.k offset 0) y where a.id <= s.id group by 1) x on true", "9", None),
+    ("select count(*) from s left join lateral (select b.k from a left join b on b.id = a.id and b.k = s.v group by 1) x on true", "8", None),
     // Nested loops that compare operands of each side.
     ("select count(*) from a join b on a.t < b.t and (a.f or b.v is not distinct from a.v)", "12349", None),
     ("select count(*), count(b.id) from a left join b on a.f and not (a.v + 1 >= b.v) and a.id in (select id from s where s.v < a.k)", "509|210", None),
@@ -579,9 +582,16 @@ async fn subquery_does_not_repeat_scans_beyond_the_values_of_a_column() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute(&SETUP.join(";")).await.expect("the setup");
-    let query = "explain analyze select (select b.id from b where b.v > 500 - a.id limit 1) from a";
-    let plan = rows(&client, query).await.join("\n");
-    assert!(plan.contains("Total Rows Read: 3000\n"), "{plan}");
+    let times =
+        "create table e as select id, timestamp '2020-01-01' + id * interval '1s' ts from a";
+    client.batch_execute(times).await.expect("the setup");
+    for query in [
+        "select (select b.id from b where b.v > 500 - a.id limit 1) from a",
+        "select (select y.id from e y where y.ts > x.ts + interval '1 day' limit 1) from e x",
+    ] {
+        let plan = rows(&client, &format!("explain analyze {query}")).await.join("\n");
+        assert!(plan.contains("Total Rows Read: 3000\n"), "{plan}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -611,4 +621,14 @@ async fn hash_join_with_an_empty_left_side_raises_no_error_of_its_right_side() {
         );
         assert_eq!(rows(&client, &query).await, ["0"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grouping_key_has_no_more_values_than_its_groups() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let query = "explain select * from a join (select id, count(*) from b where id in (1, 2, 3) group by id) g on g.id = a.k";
+    let plan = rows(&client, query).await;
+    assert!(plan[0].contains(" rows=180 "), "{plan:?}");
 }
