@@ -108,12 +108,13 @@ impl Links {
     }
 
     /// Sets the base latency between two nodes, in both directions. Healing the links does not
-    /// remove it.
+    /// remove it. A blocked link stays blocked.
     pub fn set_base_latency(&self, one: usize, other: usize, delay: Duration) {
         let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
         for (from, to) in [(one, other), (other, one)] {
             self.pairs[from][to].base_latency_micros.store(micros, Ordering::Relaxed);
-            self.set(from, to, LinkState::default());
+            let blocked = self.pairs[from][to].link.borrow().blocked;
+            self.set(from, to, LinkState { blocked, ..LinkState::default() });
         }
     }
 
