@@ -158,3 +158,9 @@ pub fn replaces_rows(statements: &str) -> bool {
     let inserts = statements.split("insert into ").skip(1).any(|rest| !rest.starts_with("filler"));
     statements.contains("set id") || (inserts && statements.contains("delete from"))
 }
+
+/// Whether these statements inserted into the table that a subquery of the `waiting` statement reads.
+/// Quorate sees such rows if it runs the statement again.
+pub fn adds_rows_to_subquery(statements: &str, waiting: &str) -> bool {
+    waiting.contains("(select v from rate") && statements.contains("insert into rate")
+}

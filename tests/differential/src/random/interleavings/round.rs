@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use super::differences::{Difference, replaces_rows};
+use super::differences::{Difference, adds_rows_to_subquery, replaces_rows};
 use super::history::History;
 use super::schedule::{Episode, Schedule, Step};
 use super::sessions::{Sessions, Status};
@@ -62,8 +62,8 @@ struct Round<'a> {
     waiter: Option<Waiter>,
     history: History,
     /// Sessions whose transaction waited for a lock while another transaction changed primary keys,
-    /// or deleted and reinserted rows. The waiting transaction may have matched different rows in
-    /// Quorate than in PostgreSQL.
+    /// deleted and reinserted rows, or inserted rows that its subquery reads. The waiting transaction
+    /// may have matched different rows in Quorate than in PostgreSQL.
     uncertain: BTreeSet<usize>,
     report: Report,
 }
@@ -186,7 +186,8 @@ impl Round<'_> {
     /// session.
     fn resume(&mut self) -> Result<Option<usize>, Stop> {
         let Some(Waiter { step, commits_before }) = self.waiter.clone() else { return Ok(None) };
-        if replaces_rows(&self.history.commits[commits_before..].concat()) {
+        let committed = self.history.commits[commits_before..].concat();
+        if replaces_rows(&committed) || adds_rows_to_subquery(&committed, &step.sql) {
             self.uncertain.insert(step.session);
         }
         let Status::Done(answer) = self.settle(&step, true)? else { return Ok(None) };
