@@ -128,8 +128,11 @@ fn unknown(name: &str) -> SqlError {
 
 /// Whether `name` is valid for a custom setting: identifiers separated by dots, as in PostgreSQL.
 pub fn is_custom(name: &str) -> bool {
-    let mut parts = name.split('.');
-    let valid = |part: &str| {
+    let mut parts = name.split('.').enumerate();
+    let valid = |(place, part): (usize, &str)| {
+        if (place + 1).is_multiple_of(1024) {
+            limits::check();
+        }
         !part.is_empty()
             && !part.starts_with(|c: char| c.is_ascii_digit())
             && part.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '$')
