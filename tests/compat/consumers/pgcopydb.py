@@ -75,6 +75,10 @@ class Pgcopydb:
 
             wait_for(is_copying, "pgcopydb to copy rows", PATIENCE_SECONDS)
             fault()
+        # The kill can leave a table's progress file empty, which pgcopydb then fails to parse.
+        for file in (self._folder / "run").rglob("[0-9]*"):
+            if file.is_file() and file.stat().st_size == 0:
+                file.unlink()
 
     def finish(self, snapshot: Snapshot, *options: str) -> None:
         connection, name = snapshot
