@@ -29,11 +29,12 @@ pub(super) fn note_sources(node: &mut Logical, facts: &mut [ColumnFacts]) {
     }
 }
 
-/// Sets [`ColumnFacts::groups`]. `is_joined` says that there is a join above the node.
+/// Sets [`ColumnFacts::groups`]. `is_joined` says that a join is above the node, with no grouping between.
 pub(super) fn note_groups(planner: &mut Planner<'_>, node: &mut Logical, is_joined: bool) {
-    let joins_inputs = is_joined || matches!(node, Logical::Join(_));
+    let is_grouping = matches!(node, Logical::Aggregate(_));
+    let joins_inputs = is_joined && !is_grouping || matches!(node, Logical::Join(_));
     node.inputs_mut().into_iter().for_each(|input| note_groups(planner, input, joins_inputs));
-    if !is_joined || !matches!(node, Logical::Aggregate(_)) {
+    if !is_joined || !is_grouping {
         return;
     }
     // Each run of a LATERAL subquery has other groups.
