@@ -3,7 +3,10 @@
 
 pub mod invariants;
 
+use std::cmp::Ordering;
+
 use functions::{EvalContext, FunctionBody, FunctionKind, FunctionRef, Volatility, apply_cast};
+use types::compare::compare_as;
 use types::{Datum, SqlType, oid};
 
 use crate::expression::{Call, Cast, ExecParameter, Expr};
@@ -192,20 +195,17 @@ fn fold_distinct(
     fold_equality(left, right, equal, context)?.map(|is_equal| !is_equal)
 }
 
-/// The value of GREATEST or LEAST of integer constants.
+/// The value of GREATEST or LEAST of constants. Of equal values, such as 1.0 and 1.00, it is the first.
 fn fold_extreme(greatest: bool, arguments: &[Expr], ty: SqlType) -> Option<Expr> {
-    let number = |argument: &Expr| match argument {
-        Expr::Constant { value: Datum::Int4(number), .. } => Some(*number),
-        _ => None,
-    };
-    let numbers = arguments
-        .iter()
-        .filter(|argument| !is_null(argument))
-        .map(number)
-        .collect::<Option<Vec<i32>>>()?
-        .into_iter();
-    let number = if greatest { numbers.max() } else { numbers.min() }?;
-    Some(Expr::Constant { value: Datum::Int4(number), ty })
+    let wanted = if greatest { Ordering::Greater } else { Ordering::Less };
+    let mut best = &Datum::Null;
+    for argument in arguments.iter().filter(|argument| !is_null(argument)) {
+        let Expr::Constant { value, .. } = argument else { return None };
+        if best.is_null() || compare_as(ty.oid, value, best) == wanted {
+            best = value;
+        }
+    }
+    Some(Expr::Constant { value: best.clone(), ty })
 }
 
 fn fold_call(call: &Call, context: &dyn EvalContext) -> Option<Expr> {

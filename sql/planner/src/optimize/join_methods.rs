@@ -2,9 +2,11 @@
 //! to run the right side once per left row, with that row's values as parameters. After that come a
 //! hash join, a merge join and a nested loop, in this order.
 
-use protocol::threshold::Threshold;
+mod hashed_side;
+
 use types::{SqlError, SqlResult, sqlstate};
 
+use self::hashed_side::SWAPPED_FROM_ROWS;
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
 use super::failures::{may_fail_in_practice, ordered_conjunction};
@@ -26,10 +28,6 @@ use crate::plan::{
     Estimate, HashJoin, HashJoinMode, JoinKind, MergeJoin, NestedLoop, Operator, Plan,
 };
 use crate::walk;
-
-/// An outer join, a semi- or anti-join, or a join with further conditions hashes its left side only
-/// if the right side has at least this many rows. A smaller join keeps its left order.
-const SWAPPED_FROM_ROWS: Threshold = Threshold::new(5_000, 1..=16);
 
 /// A join that multiplies its rows by this factor sorts its left side, if only the first rows in the
 /// order of that side are wanted.
@@ -56,11 +54,6 @@ const RANGE_SEARCH_MARGIN: f64 = 2.0;
 /// computed before. That holds for a right side of at most `COMPARED_ROWS_MAX` rows.
 const COMPARED_PAIR_COST: f64 = 0.003;
 const COMPARED_ROWS_MAX: f64 = 50_000.0;
-
-/// The side with more repeated values probes a hash table if each key has `REPEATED_KEY_ROWS` rows, and
-/// the join then does less work by the factor `REPEATS_GAIN`.
-const REPEATED_KEY_ROWS: f64 = 64.0;
-const REPEATS_GAIN: f64 = 4.0;
 
 /// A join whose left input has been planned, but whose algorithm has not been chosen yet.
 struct Pair {
@@ -464,52 +457,6 @@ impl Pair {
         kept_joins::join(planner, kind, sides, Conditions { keys, residual }, rows, mode)
     }
 
-    /// If a hash join should hash its left side, because that is the smaller one, returns the kind
-    /// and the mode of the join with exchanged sides.
-    fn swapped(&self, right: &Physical) -> Option<(JoinKind, HashJoinMode)> {
-        let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
-        let is_large = right_rows >= SWAPPED_FROM_ROWS.get() as f64
-            && right_rows > left_rows * 2.0
-            && (self.left_goal.is_none() || right_rows > left_rows * 10.0);
-        // With a further condition, a semi- or anti-join could not stop at a row's first match.
-        let has_only_keys = self.residual.is_empty();
-        let (is_better, kind, mode) = match self.kind {
-            JoinKind::Inner => {
-                let is_better = is_large || has_only_keys && right_rows > left_rows * 1.5;
-                (is_better, JoinKind::Inner, HashJoinMode::Plain)
-            }
-            JoinKind::Left => (is_large, JoinKind::Right, HashJoinMode::Plain),
-            JoinKind::Right => (is_large, JoinKind::Left, HashJoinMode::Plain),
-            JoinKind::Semi => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightSemi),
-            JoinKind::Anti => (is_large && has_only_keys, JoinKind::Right, HashJoinMode::RightAnti),
-            JoinKind::Full => (is_large, JoinKind::Full, HashJoinMode::Plain),
-            JoinKind::NullAwareAnti => return None,
-        };
-        is_better.then_some((kind, mode))
-    }
-
-    /// An inner hash join tests its further conditions once for probing rows that are alike in them.
-    /// Returns whether the right side should probe, if that decides the cost of the join.
-    fn probes_with_repeats(&self, planner: &Planner<'_>, right: &Physical) -> Option<bool> {
-        if self.kind != JoinKind::Inner || self.residual.is_empty() || self.left_goal.is_some() {
-            return None;
-        }
-        let rows = [&self.left, right].map(|side| side.plan.estimate.rows);
-        let estimator = planner.estimator(rows[0].max(rows[1]));
-        let keys = estimator.groups(self.keys.iter().map(|key| &key.0));
-        let keys = keys.max(estimator.groups(self.keys.iter().map(|key| &key.1)));
-        let used = Need::default().with(&self.on).columns;
-        let tested = |side: &Physical, other_rows: f64| {
-            let own = used.iter().filter(|id| side.layout.contains(id));
-            let own: Vec<Expr> = own.map(|id| planner.columns.column(*id)).collect();
-            planner.estimator(side.plan.estimate.rows).groups(own.iter()) * other_rows / keys
-        };
-        let (by_left, by_right) = (tested(&self.left, rows[1]), tested(right, rows[0]));
-        let is_decisive = rows[0].min(rows[1]) >= keys * REPEATED_KEY_ROWS
-            && by_left.max(by_right) > (by_left.min(by_right) + rows[0] + rows[1]) * REPEATS_GAIN;
-        is_decisive.then_some(by_right < by_left)
-    }
-
     /// The estimated rows of the join.
     fn rows(&self, planner: &Planner<'_>, right: &Physical) -> f64 {
         let (left_rows, right_rows) = (self.left.plan.estimate.rows, right.plan.estimate.rows);
@@ -559,6 +506,11 @@ impl Pair {
             None => self.swapped(&right),
         };
         let Pair { kind, left, mut keys, residual, .. } = self;
+        let mut sides = (left, right);
+        if swapped.is_some() {
+            swap_sides(&mut sides, &mut keys);
+        }
+        let ((left, right), (kind, mode)) = (sides, swapped.unwrap_or((kind, HashJoinMode::Plain)));
         let (probe, build, cpu_row) =
             (left.plan.estimate, right.plan.estimate, planner.settings.cpu_row);
         let work = (probe.rows + build.rows) * cpu_row + rows * cpu_row;
@@ -568,11 +520,6 @@ impl Pair {
             rows,
             width: 0,
         };
-        let mut sides = (left, right);
-        if swapped.is_some() {
-            swap_sides(&mut sides, &mut keys);
-        }
-        let ((left, right), (kind, mode)) = (sides, swapped.unwrap_or((kind, HashJoinMode::Plain)));
         let layout = [&left.layout[..], &right.layout].concat();
         let condition = finish_condition(planner, residual, &layout)?;
         let (left_keys, right_keys) = finish_keys(planner, keys, &left, &right)?;

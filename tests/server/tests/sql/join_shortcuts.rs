@@ -247,6 +247,14 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select (select count(*) from s group by id having id <> o.id and max(id * 600000000) > 1500000000) from s o where o.id = 4", "1", None),
     // A join condition that reads no left column is tested once for each right row.
     ("select count(*), count(t.id) from a left join (select id, v + 1 w from b) x on x.w = a.id left join s t on t.id = x.w where x.id is null", "201|0", None),
+    // An IN subquery rejects the NULLs of an outer join.
+    ("select count(*) from a cross join b right join s on s.v > 0 where abs(a.v) in (select abs(id) + 200 from s)", "0", Some(1_000)),
+    ("select count(*) from a right join s on s.id = a.v + 200 where coalesce(abs(a.v), 1) in (select id from s)", "4", None),
+    ("select count(*) from a right join s on s.id = a.v + 200 where abs(a.v) <> all (select id from s where id > 9)", "4", None),
+    ("select count(*) from s left join a on a.id = s.id where a.id * 10000000 <> any (select v from b)", "4", None),
+    // GREATEST and LEAST of constants.
+    ("select coalesce(least(-2.25, 0), a.v + b.v) from a, b order by 1 limit 2", "-2.25 ; -2.25", Some(1_000)),
+    ("select greatest(1.0, null, 1.00), least(2.50, 2.5), greatest('a '::char(2), 'a'::char(1)) || '.', least(null::date, null), greatest('NaN'::float8, 1)::text", "1.0|2.50|a.||NaN", None),
     // Double negations.
     ("select count(*) from a left join b on a.k = b.k where not (b.k is not null)", "60", Some(1_000)),
     ("select count(*) filter (where not (r is not null)), count(*) from (select row(v, k) r from a) x where not (r is not null)", "3|3", None),
@@ -631,4 +639,23 @@ async fn grouping_key_has_no_more_values_than_its_groups() {
     let query = "explain select * from a join (select id, count(*) from b where id in (1, 2, 3) group by id) g on g.id = a.k";
     let plan = rows(&client, query).await;
     assert!(plan[0].contains(" rows=180 "), "{plan:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn join_below_a_limit_does_not_hash_a_costly_left_side() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
+    let setup = "create table w as select g id from generate_series(1, 6000) g; analyze w";
+    client.batch_execute(setup).await.expect("the setup");
+    let query = "explain analyze select a.id from a left join w on w.id = a.id
+        where 0 not in (select case when x.id > 9 then a.id else x.id end from w x) limit 2";
+    let plan = rows(&client, query).await;
+    let returned: u64 = plan.iter().filter_map(|line| returned_rows(line)).sum();
+    assert!(plan.iter().any(|line| line.contains("Hash Left Join")), "{plan:#?}");
+    assert!(returned < 60_000, "{plan:#?}");
+    let large = "explain select a.id from a left join generate_series(1, 200000) g on g = a.id
+        where 0 not in (select case when x.id > 9 then a.id else x.id end from w x) limit 2";
+    let plan = rows(&client, large).await;
+    assert!(plan.iter().any(|line| line.contains("Hash Right Join")), "{plan:#?}");
 }
