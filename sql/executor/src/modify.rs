@@ -20,6 +20,7 @@ pub mod writer;
 use bytes::Bytes;
 use catalog::RelationKind;
 use planner::expression::Expr;
+use planner::optimize::failures::is_recoverable;
 use planner::plan::{
     Check, CheckedRow, ConflictAction, Delete, Insert, LockWait, Merge, MergeKind, MergeMatch,
     OnConflict, Operator, PolicyCheck, Target, Update,
@@ -126,7 +127,8 @@ impl<'a> Modification<'a> {
 
     /// Evaluates the built-in casts of constants in `values` in advance. As in PostgreSQL, a
     /// constant that does not fit its column's type is an error even if no row is written, and the
-    /// error comes before any column default calls `nextval`.
+    /// error comes before any column default calls `nextval`. Domain constraints, also those of an
+    /// array's elements, are checked only for rows.
     fn check_constants<'e>(&self, values: impl IntoIterator<Item = &'e Expr>) -> SqlResult<()> {
         for mut value in values {
             loop {
@@ -135,7 +137,7 @@ impl<'a> Modification<'a> {
                     Expr::Cast(cast) if !matches!(cast.operand, Expr::Constant { .. }) => {
                         &cast.operand
                     }
-                    Expr::Cast(cast) if cast.path.user_defined_function().is_none() => {
+                    Expr::Cast(_) if is_recoverable(value) => {
                         evaluate(value, &[], &self.context.scope())?;
                         break;
                     }

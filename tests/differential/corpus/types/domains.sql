@@ -56,3 +56,9 @@ select array['1', null]::text[]::nn[];
 select array[1, 2]::pd[] || 3;
 select array_append(array[1]::pd[], -1);
 drop table dd; drop table pt;
+-- The constraints of an array's elements are checked only for rows that are written.
+create table dd (id int, e pd[] default array[-1]);
+insert into dd (id) select 1 where false;
+update dd set e = array[-1];
+insert into dd (id) values (1);
+drop table dd;
