@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 
 use super::grammar::{self, Grammar};
 use super::{INTERNAL_ERROR, Servers, Side};
-use crate::wire::Answer;
+use crate::wire::{Answer, Diagnostic};
 
 /// A generator of scripts. Its grammar has the rules `setup`, `step` and `contents`.
 pub struct Kind {
@@ -100,10 +100,10 @@ impl Runner<'_> {
             client.send(&format!("create role {}", self.role))?;
         }
         let mut summary = Summary::default();
-        for step in steps {
+        for (position, step) in steps.iter().enumerate() {
             let sql = &step.replace(PART_MARKS, "");
             summary.steps += 1;
-            match self.step(&mut clients, sql) {
+            match self.step(&mut clients, sql, &steps[..position]) {
                 Ok(is_refused) => summary.refused += u64::from(is_refused),
                 Err(difference) => {
                     summary.difference = Some(format!("{sql};\n    {difference}"));
@@ -117,9 +117,14 @@ impl Runner<'_> {
 
     /// Runs one step on both servers, and returns whether PostgreSQL rejected it. If the servers
     /// differ, returns an error that describes the difference.
-    fn step(&self, [postgres, quorate]: &mut [Client; 2], sql: &str) -> Result<bool, String> {
+    fn step(
+        &self,
+        [postgres, quorate]: &mut [Client; 2],
+        sql: &str,
+        earlier: &[String],
+    ) -> Result<bool, String> {
         let expected = postgres.step(sql)?;
-        if expected.error.as_ref().is_some_and(|error| POSTGRES_LIMITS.contains(&&*error.code)) {
+        if expected.error.as_ref().is_some_and(|error| may_be_accepted(error, sql, earlier)) {
             return Ok(true);
         }
         self.compare("result", &expected, &quorate.step(sql)?)?;
@@ -194,6 +199,26 @@ impl Runner<'_> {
         }
         Err(describe(what, &without(&expected, &actual), &without(&actual, &expected)))
     }
+}
+
+/// Whether Quorate may accept a step that PostgreSQL refused with `error` after the `earlier` steps.
+/// See docs/reference/postgres-differences.md.
+fn may_be_accepted(error: &Diagnostic, sql: &str, earlier: &[String]) -> bool {
+    let follows = |text: &str| earlier.iter().any(|step| step.contains(text));
+    let depends_on_index_order =
+        error.message.starts_with("ON CONFLICT does not support deferrable")
+            && (follows(" alter id type ") || follows(" alter k type "));
+    let repeats_inherited_check = error.code == "42710"
+        && sql.split_once(" add constraint ").is_some_and(|(target, definition)| {
+            let definition = definition.trim_end().trim_end_matches("not valid");
+            definition.contains(" check ")
+                && ["alter table p", "alter table p2"].into_iter().any(|parent| {
+                    target != parent
+                        && target.starts_with(parent)
+                        && follows(&format!("{parent} add constraint {definition}"))
+                })
+        });
+    POSTGRES_LIMITS.contains(&&*error.code) || depends_on_index_order || repeats_inherited_check
 }
 
 /// Finds the first marked part that starts at or after `from`, with its marks and inner parts.
