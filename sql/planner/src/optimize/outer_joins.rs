@@ -95,17 +95,7 @@ fn usable<'t>(terms: &'t [Expr], on: &[Expr]) -> Cow<'t, [Expr]> {
                 || matches!(part, Expr::SubPlan(plan) if matches!(plan.kind, SubPlanKind::Quantified { .. }));
             is_opaque.then(|| boolean(Some(true)))
         };
-        let mut hide_within = |expr: &mut Expr| walk::replace(expr, &mut |part| hide(part));
-        for term in usable.to_mut() {
-            // PostgreSQL makes a semi-join of an uncorrelated IN, and then examines its operands.
-            if matches!(term, Expr::SubPlan(plan) if plan.parameters.is_empty()
-                && matches!(plan.kind, SubPlanKind::Quantified { hashable: true, .. }))
-            {
-                walk::children_mut(term, &mut hide_within);
-            } else {
-                hide_within(term);
-            }
-        }
+        usable.to_mut().iter_mut().for_each(|term| walk::replace(term, &mut |part| hide(part)));
     }
     usable
 }
