@@ -53,6 +53,7 @@ impl JoinService {
             let reason = "a reader needs cluster version 2; finish the upgrade first";
             return Err(ChangeError::Refused(reason.to_owned()));
         }
+        let nodes_on_arrival = membership.nodes();
         super::reachability::check(&self.network, identity.node_id, &request.node_addr).await?;
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
         // Refuse joins until this node has its own row in the membership table. The joining node
@@ -62,6 +63,7 @@ impl JoinService {
         }
         let assigned = self.changes.transact(|snapshot| {
             check_version(&request, self.versions.prepared())?;
+            check_not_joined_since(&nodes_on_arrival, snapshot, &request)?;
             let may_succeed =
                 identity.secure && membership.version().has(Feature::CertificateSuccession);
             let address = may_succeed.then_some(request.node_addr.as_str());
@@ -167,6 +169,26 @@ fn id_for_certificate(snapshot: &MembershipSnapshot, certified: u32, address: Op
         return node_id::successor(latest.node).unwrap_or(latest.node);
     }
     latest.node
+}
+
+/// Fails if the node has joined through another request while this one was waiting. It would
+/// otherwise be taken for a node that lost its data, and get a second id. A sender that still waits
+/// for this request retries.
+fn check_not_joined_since(
+    on_arrival: &[NodeRecord],
+    snapshot: &MembershipSnapshot,
+    request: &JoinRequest,
+) -> Result<(), ChangeError> {
+    let is_member =
+        |one: &&NodeRecord| one.state.is_established() && one.node_addr == request.node_addr;
+    let is_new =
+        |one: &&NodeRecord| !on_arrival.iter().filter(is_member).any(|old| old.node == one.node);
+    snapshot.nodes.iter().filter(is_member).find(is_new).map_or(Ok(()), |one| {
+        Err(ChangeError::Unavailable(format!(
+            "node {} has just joined from this address",
+            one.node
+        )))
+    })
 }
 
 /// Assigns an id to the joining node, and returns it with the writes that add the node's membership
@@ -365,6 +387,22 @@ mod tests {
             let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
             assert_eq!(assign_id(&snapshot, 1, None, &request()).map(|(_, id)| id), Ok(expected));
         }
+    }
+
+    #[test]
+    fn waiting_join_request_fails_once_its_node_has_joined() {
+        use NodeState::{Joining, Member};
+        let nodes = |state| vec![NodeRecord { state, ..request().record(2) }];
+        let check = |on_arrival: &[NodeRecord], state| {
+            let snapshot =
+                MembershipSnapshot { nodes: nodes(state), ..MembershipSnapshot::default() };
+            check_not_joined_since(on_arrival, &snapshot, &request())
+        };
+        for on_arrival in [Vec::new(), nodes(Joining)] {
+            assert_eq!(check(&on_arrival, Joining), Ok(()));
+            assert!(matches!(check(&on_arrival, Member), Err(ChangeError::Unavailable(_))));
+        }
+        assert_eq!(check(&nodes(Member), Member), Ok(()), "a wiped node may join again");
     }
 
     #[test]
