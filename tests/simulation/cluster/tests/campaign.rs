@@ -310,6 +310,10 @@ fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
         // outcome unknown. The commit was later found to have succeeded, and was acknowledged
         // without its commit wait. The next reader therefore missed it.
         259, 1169,
+        // A join request waited until its node had joined through another, and then added a second node.
+        1255,
+        // A commit after a reader's snapshot was taken for one that the reader had seen.
+        1473,
         // These seeds exposed a bug. The replica with the highest watermark stopped advancing. The
         // other replicas then garbage collected row versions that were needed for a read at that
         // watermark.

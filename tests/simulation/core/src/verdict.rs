@@ -149,6 +149,23 @@ pub struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
+    /// The client events, in which a read-only transaction is acknowledged at the last commit that it
+    /// could see. Its node reports only an upper bound of that timestamp.
+    fn events_at_commits(&self, commits: &[Commit]) -> Vec<ClientEvent> {
+        let mut times: Vec<u64> = commits.iter().map(|commit| commit.tau_commit).collect();
+        times.sort_unstable();
+        let mut events = self.client_events.to_vec();
+        for event in &mut events {
+            if let ClientEvent::Acknowledged { transaction, tau_commit } = event
+                && self.transactions[*transaction as usize].intents.only_reads()
+            {
+                let seen = &times[..times.partition_point(|time| time <= tau_commit)];
+                *tau_commit = seen.last().copied().unwrap_or(0);
+            }
+        }
+        events
+    }
+
     /// Runs all checkers on the client histories and the journals.
     pub fn judge(&self, faults: &mut Vec<Fault>, counters: &mut Counters) {
         let mut commits = self.commits();
@@ -176,7 +193,7 @@ impl Evidence<'_> {
             add(Checker::Reads, fault.to_string());
         }
         if self.strong {
-            for fault in oracle::check_real_time(self.client_events) {
+            for fault in oracle::check_real_time(&self.events_at_commits(&commits)) {
                 add(Checker::RealTime, fault.to_string());
             }
         }
