@@ -71,11 +71,9 @@ impl Job {
         let tau = services.storage.watermark();
         let catalogs = services.all_catalogs(tau)?;
         if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
-            let is_dropped = |oid: &Oid| catalogs.iter().all(|one| one.relation(*oid).is_none());
-            let dropped: Vec<Oid> = analyzed.into_iter().filter(is_dropped).collect();
-            if !dropped.is_empty() {
-                services.statistics.remove(services, &dropped).await?;
-            }
+            let is_missing = |oid: &Oid| catalogs.iter().all(|one| one.relation(*oid).is_none());
+            let missing = analyzed.into_iter().filter(is_missing).collect();
+            services.statistics.remove(services, missing).await?;
         }
         self.rounds += 1;
         if configured(services, "autovacuum") == "off" {

@@ -29,6 +29,9 @@ use crate::statistics::growth::{Table, TableGrowth};
 /// How long statistics are cached. After ANALYZE on another node, this process uses the new
 /// statistics within this time.
 pub const AGE: Duration = Duration::from_secs(10);
+/// The statistics of a relation that is in no catalog are kept for this long after its ANALYZE,
+/// because the transaction that creates the relation may still be open.
+const UNCOMMITTED_MICROSECONDS: i64 = 3_600_000_000;
 
 /// This process's cache of planner statistics.
 #[derive(Default)]
@@ -64,8 +67,8 @@ impl StatisticsCache {
                 None
             }
         };
-        self.known.insert(relation, found.clone());
-        found
+        // An ANALYZE that ended during the read has cached newer statistics.
+        self.known.entry(relation).or_insert(found).clone()
     }
 
     /// Stores the result of an ANALYZE, and waits for the commit.
@@ -137,8 +140,20 @@ impl StatisticsCache {
         Ok(stored.into_keys().collect())
     }
 
-    /// Deletes the statistics of dropped relations.
-    pub async fn remove(&self, services: &Services, relations: &[Oid]) -> SqlResult<()> {
+    /// Deletes the statistics of relations that are in no catalog, unless they are recent.
+    pub async fn remove(&self, services: &Services, missing: Vec<Oid>) -> SqlResult<()> {
+        let recent = services.now() - UNCOMMITTED_MICROSECONDS;
+        let mut relations = Vec::new();
+        for relation in missing {
+            self.known.remove(&relation);
+            if read(services, relation)?.is_none_or(|stored| stored.times.last < recent) {
+                relations.push(relation);
+            }
+            tokio::task::yield_now().await;
+        }
+        if relations.is_empty() {
+            return Ok(());
+        }
         let remove =
             |index, relation| Write { key: key(index, relation), value: None, class: None };
         services
@@ -152,11 +167,7 @@ impl StatisticsCache {
                 };
                 Ok((relations.iter().flat_map(of).collect(), ()))
             })
-            .await?;
-        for relation in relations {
-            self.known.remove(relation);
-        }
-        Ok(())
+            .await
     }
 }
 

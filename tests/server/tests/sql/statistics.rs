@@ -49,6 +49,10 @@ async fn analyze_statistics_survive_a_restart() {
 #[tokio::test]
 async fn auto_analyze_updates_statistics_and_plans() {
     let server = Server::start(Options::default());
+    // The job must not take a table that is not yet committed for a dropped one.
+    let creator = connect(&server).await;
+    let create = "begin; create table late as select generate_series(1, 20) n; analyze late";
+    creator.batch_execute(create).await.expect("valid");
     let client = connect(&server).await;
     client.batch_execute("create table t (id int primary key, kind int)").await.expect("valid");
     // This prepared statement must be replanned after the automatic ANALYZE.
@@ -72,4 +76,6 @@ async fn auto_analyze_updates_statistics_and_plans() {
     assert_eq!(rows(&client, changed).await, ["0"]);
     let counted: i64 = client.query_one(&prepared, &[&3]).await.expect("valid").get(0);
     assert_eq!(counted, 2000);
+    creator.batch_execute("commit").await.expect("valid");
+    assert_eq!(rows(&client, "select attname from pg_stats where tablename = 'late'").await, ["n"]);
 }

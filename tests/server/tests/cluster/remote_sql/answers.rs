@@ -9,10 +9,12 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use super::{Cluster, run};
 
 /// Equal values of `price`, `code` and `f` look different. Older rows lack the last column.
+/// The order of ties depends on the plan, so the statistics must not change during the test.
 const TABLES: &str = "
     create type mood as enum ('sad', 'fine');
     create table t (id int primary key, k int, g int, price numeric, code bpchar, f float8, m mood,
-                    word text, at timestamptz, doc jsonb, hits bigint not null with (merge = delta));
+                    word text, at timestamptz, doc jsonb, hits bigint not null with (merge = delta))
+        with (autovacuum_enabled = false);
     create index on t (k) include (price);
     insert into t select i * 1024, i / 7, nullif(i % 5, 3), round(i % 4, i % 3), rpad('c', 1 + i % 3),
         case i % 3 when 0 then '-0'::float8 else 0 end, case i % 2 when 0 then 'sad'::mood else 'fine' end,
