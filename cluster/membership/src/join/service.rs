@@ -179,11 +179,11 @@ fn check_not_joined_since(
     snapshot: &MembershipSnapshot,
     request: &JoinRequest,
 ) -> Result<(), ChangeError> {
-    let is_member =
-        |one: &&NodeRecord| one.state.is_established() && one.node_addr == request.node_addr;
+    let has_joined =
+        |one: &&NodeRecord| one.state != NodeState::Joining && one.node_addr == request.node_addr;
     let is_new =
-        |one: &&NodeRecord| !on_arrival.iter().filter(is_member).any(|old| old.node == one.node);
-    snapshot.nodes.iter().filter(is_member).find(is_new).map_or(Ok(()), |one| {
+        |one: &&NodeRecord| !on_arrival.iter().filter(has_joined).any(|old| old.node == one.node);
+    snapshot.nodes.iter().filter(has_joined).find(is_new).map_or(Ok(()), |one| {
         Err(ChangeError::Unavailable(format!(
             "node {} has just joined from this address",
             one.node
@@ -391,7 +391,7 @@ mod tests {
 
     #[test]
     fn waiting_join_request_fails_once_its_node_has_joined() {
-        use NodeState::{Joining, Member};
+        use NodeState::{Joining, Leaving, Member};
         let nodes = |state| vec![NodeRecord { state, ..request().record(2) }];
         let check = |on_arrival: &[NodeRecord], state| {
             let snapshot =
@@ -400,9 +400,12 @@ mod tests {
         };
         for on_arrival in [Vec::new(), nodes(Joining)] {
             assert_eq!(check(&on_arrival, Joining), Ok(()));
-            assert!(matches!(check(&on_arrival, Member), Err(ChangeError::Unavailable(_))));
+            for state in [Member, Leaving] {
+                assert!(matches!(check(&on_arrival, state), Err(ChangeError::Unavailable(_))));
+            }
         }
         assert_eq!(check(&nodes(Member), Member), Ok(()), "a wiped node may join again");
+        assert_eq!(check(&nodes(Member), Leaving), Ok(()), "an address may be used again");
     }
 
     #[test]
