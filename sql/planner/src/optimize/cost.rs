@@ -78,6 +78,12 @@ pub fn whole_rows(rows: f64) -> f64 {
     rows.max(1.0).round_ties_even()
 }
 
+/// Whether the values of a type are expected to be small in any column.
+pub fn is_narrow(ty: types::SqlType) -> bool {
+    const FIXED_WIDTH_MAX: u32 = 16;
+    ty.oid == types::oid::NUMERIC || type_width(ty) <= FIXED_WIDTH_MAX
+}
+
 /// Average bytes of a value of a type.
 pub fn type_width(ty: types::SqlType) -> u32 {
     use types::oid;

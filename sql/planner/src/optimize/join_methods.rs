@@ -403,7 +403,7 @@ impl Pair {
                     let work = rows.max(total_cost / (2.0 * planner.settings.cpu_row));
                     work >= SWAPPED_FROM_ROWS.get() as f64
                         && rows <= LAZY_RIGHT_ROWS_MAX
-                        && self.swapped(right).is_none()
+                        && self.swapped(planner, right).is_none()
                 }
             }
     }
@@ -419,7 +419,7 @@ impl Pair {
             && index_joinable(self.kind)
             && right.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64
             && self.allows_kept_table()
-            && self.swapped(right).is_none()
+            && self.swapped(planner, right).is_none()
     }
 
     /// Whether the join should keep the hash table of its invariant side for all its runs.
@@ -503,7 +503,7 @@ impl Pair {
     ) -> SqlResult<Physical> {
         let swapped = match self.probes_with_repeats(planner, &right) {
             Some(is_right) => is_right.then_some((JoinKind::Inner, HashJoinMode::Plain)),
-            None => self.swapped(&right),
+            None => self.swapped(planner, &right),
         };
         let Pair { kind, left, mut keys, residual, .. } = self;
         let mut sides = (left, right);

@@ -210,12 +210,9 @@ pub(super) fn drop_large_values(
     input: Physical,
     need: &Need,
 ) -> SqlResult<Physical> {
-    const FIXED_WIDTH_MAX: u32 = 16;
     let need = need.clone().with(need.order.iter().map(|key| &key.expression));
-    let is_kept = |id: &ColumnId| {
-        let ty = planner.columns.facts[*id].ty;
-        need.has(*id) || ty.oid == oid::NUMERIC || super::cost::type_width(ty) <= FIXED_WIDTH_MAX
-    };
+    let is_kept =
+        |id: &ColumnId| need.has(*id) || super::cost::is_narrow(planner.columns.facts[*id].ty);
     let kept: Vec<ColumnId> = input.layout.iter().copied().filter(is_kept).collect();
     planner.project_to(input, &kept)
 }

@@ -654,8 +654,21 @@ async fn join_below_a_limit_does_not_hash_a_costly_left_side() {
     let returned: u64 = plan.iter().filter_map(|line| returned_rows(line)).sum();
     assert!(plan.iter().any(|line| line.contains("Hash Left Join")), "{plan:#?}");
     assert!(returned < 60_000, "{plan:#?}");
-    let large = "explain select a.id from a left join generate_series(1, 200000) g on g = a.id
-        where 0 not in (select case when x.id > 9 then a.id else x.id end from w x) limit 2";
-    let plan = rows(&client, large).await;
-    assert!(plan.iter().any(|line| line.contains("Hash Right Join")), "{plan:#?}");
+    let setup = "create table texts as select id, 'x'::text short, repeat('x', 2000) long,
+        repeat('7', 4000)::numeric digits from w; analyze texts";
+    client.batch_execute(setup).await.expect("the setup");
+    for (right, join) in [
+        ("select id, short from texts", "Hash Left Join"),
+        ("select id, long from texts", "Hash Right Join"),
+        ("select id, digits from texts", "Hash Right Join"),
+        ("select id, repeat(short, 2000) from texts offset 0", "Hash Right Join"),
+        ("select id from generate_series(1, 200000) id", "Hash Right Join"),
+    ] {
+        let query = format!(
+            "explain select r.* from a left join ({right}) r on r.id = a.id
+            where 0 not in (select case when x.id > 9 then a.id else x.id end from w x) limit 2"
+        );
+        let plan = rows(&client, &query).await;
+        assert!(plan.iter().any(|line| line.contains(join)), "{right}: {plan:#?}");
+    }
 }

@@ -4,6 +4,7 @@ use protocol::threshold::Threshold;
 
 use super::{LAZY_RIGHT_ROWS_MAX, Pair};
 use crate::expression::Expr;
+use crate::optimize::cost;
 use crate::optimize::physical::{Need, Physical, Planner};
 use crate::plan::{HashJoinMode, JoinKind};
 
@@ -14,22 +15,41 @@ pub(super) const SWAPPED_FROM_ROWS: Threshold = Threshold::new(5_000, 1..=16);
 /// Hashing a large side costs up to this many times as much as reading it. A smaller left side is not
 /// hashed if a LIMIT saves more than that by leaving its later rows unread.
 const HASHING_COST_FACTOR: f64 = 4.0;
+/// The right side that is hashed instead has at most this many bytes.
+const SMALL_SIDE_BYTES: f64 = 8e6;
 
 /// The side with more repeated values probes a hash table if each key has `REPEATED_KEY_ROWS` rows, and
 /// the join then does less work by the factor `REPEATS_GAIN`.
 const REPEATED_KEY_ROWS: f64 = 64.0;
 const REPEATS_GAIN: f64 = 4.0;
 
+/// Whether `side` has few rows and bytes. A computed string or document may have any size.
+fn is_known_small(planner: &Planner<'_>, side: &Physical) -> bool {
+    let widths = side.layout.iter().map(|id| {
+        let facts = &planner.columns.facts[*id];
+        let statistics = (facts.table != 0).then(|| planner.statistics(facts.table)).flatten();
+        let measured = statistics.and_then(|table| Some(table.column(facts.attribute)?.width));
+        measured.or(cost::is_narrow(facts.ty).then(|| f64::from(cost::type_width(facts.ty))))
+    });
+    let rows = side.plan.estimate.rows;
+    rows <= LAZY_RIGHT_ROWS_MAX
+        && widths.sum::<Option<f64>>().is_some_and(|width| rows * width <= SMALL_SIDE_BYTES)
+}
+
 impl Pair {
     /// If a hash join should hash its left side, because that is the smaller one, returns the kind
     /// and the mode of the join with exchanged sides.
-    pub(super) fn swapped(&self, right: &Physical) -> Option<(JoinKind, HashJoinMode)> {
+    pub(super) fn swapped(
+        &self,
+        planner: &Planner<'_>,
+        right: &Physical,
+    ) -> Option<(JoinKind, HashJoinMode)> {
+        let is_right_small = || is_known_small(planner, right);
         let (left, right) = (self.left.plan.estimate, right.plan.estimate);
         let unread_share = self.left_goal.map_or(0.0, |goal| 1.0 - goal / left.rows);
         let unread_cost = (left.total_cost - left.startup_cost) * unread_share;
         // The cost may be overestimated, so it does not justify a hash table of any size.
-        if unread_cost > right.total_cost * HASHING_COST_FACTOR && right.rows <= LAZY_RIGHT_ROWS_MAX
-        {
+        if unread_cost > right.total_cost * HASHING_COST_FACTOR && is_right_small() {
             return None;
         }
         let (left_rows, right_rows) = (left.rows, right.rows);
