@@ -251,6 +251,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
     if let Command::Backup(_) | Command::Restore(_) | Command::Clone(_) = command_line.command {
         logging::start("warn");
     }
+    if !matches!(command_line.command, Command::Start(_)) {
+        server::memory::keep_freed_memory(server::memory::LONG_PURGE_DELAY);
+    }
     match command_line.command {
         Command::Start(options) => {
             let data_dir = options.data_dir.clone();

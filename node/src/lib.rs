@@ -24,13 +24,16 @@ mod sql;
 use std::mem::ManuallyDrop;
 use std::process::ExitCode;
 
+use server::memory::{SHORT_PURGE_DELAY, keep_freed_memory};
+
 /// The size limit of tokio's blocking thread pool. Background jobs, subscriptions and parallel scans
 /// share this pool.
 const BLOCKING_THREADS: usize = 512;
 
 /// Runs the command that the process's arguments name.
 pub fn run() -> ExitCode {
-    server::memory::keep_freed_memory(server::memory::LONG_PURGE_DELAY);
+    // A purge that is already scheduled keeps its delay, so a node starts with the short one.
+    keep_freed_memory(SHORT_PURGE_DELAY);
     let command_line = match cli::config::parse() {
         Ok(Some(command_line)) => command_line,
         Ok(None) => return ExitCode::SUCCESS,

@@ -28,7 +28,7 @@ const WRITE_SET_BYTES_MIN: u64 = 4 << 20;
 /// A bulk change frees and allocates large buffers all the time, and the kernel has to clear every page
 /// that it got back. So freed memory is kept for long, unless less than `AMPLE_BYTES` is beside the caches.
 pub const LONG_PURGE_DELAY: c_long = 10_000;
-const SHORT_PURGE_DELAY: c_long = 10;
+pub const SHORT_PURGE_DELAY: c_long = 10;
 const AMPLE_BYTES: u64 = 1 << 30;
 
 /// Lowers the caches and `--transaction-memory` so that they fit the node's memory limit.
