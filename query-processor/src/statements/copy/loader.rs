@@ -239,23 +239,30 @@ impl Loader {
         if !is_scattered.contains(&true) {
             return Ok(Some(run));
         }
-        self.buffer(&run, count, |index| is_scattered[index])?;
-        let mut others = RunBuilder::new();
-        let goes_ahead = |at: usize| !is_scattered[(at / count).min(self.pairs_per_row)];
-        for (_, write) in run.iter().enumerate().filter(|(at, _)| goes_ahead(*at)) {
-            others.push(write.key, write.value, None);
-        }
-        Ok((!others.is_empty()).then(|| others.finish()))
+        // The write set counts only its own slices of a run, but keeps the whole run in memory.
+        let [scattered, others] = [true, false].map(|wanted| {
+            let is_wanted =
+                |at: &usize| is_scattered[(at / count).min(self.pairs_per_row)] == wanted;
+            let writes = || (0..run.len()).filter(is_wanted).filter_map(|at| run.get(at));
+            let bytes = writes().map(|write| write.key.len() + write.value.map_or(0, <[u8]>::len));
+            let mut part = RunBuilder::with_capacity(writes().count(), bytes.sum());
+            part.extend(writes());
+            part.finish()
+        });
+        drop(run);
+        self.buffer(&scattered, count, |index| is_scattered[index])?;
+        Ok((!others.is_empty()).then_some(others))
     }
 
-    /// Adds the wanted indexes of `run`, which has `count` writes for each index, to the write set.
-    fn buffer(&self, run: &Run, count: usize, is_wanted: impl Fn(usize) -> bool) -> SqlResult<()> {
+    /// Adds `run` to the write set. It has `count` writes for each index that `is_present` accepts.
+    fn buffer(&self, run: &Run, count: usize, is_present: impl Fn(usize) -> bool) -> SqlResult<()> {
         // The records of large values count as a last index, of any length.
         let indexes = self.packer.table.unique_pairs().chain([false]).enumerate();
-        for (index, is_unique) in indexes.filter(|(index, _)| is_wanted(*index)) {
+        let mut writes = run.iter();
+        for (index, is_unique) in indexes.filter(|(index, _)| is_present(*index)) {
             let class = (index == 0 || is_unique).then_some(ConflictClass::Exclusive);
             let length = if index < self.pairs_per_row { count } else { usize::MAX };
-            for write in run.iter().skip(index * count).take(length) {
+            for write in writes.by_ref().take(length) {
                 let (key, value) =
                     (run.share(write.key), write.value.map(|value| run.share(value)));
                 self.environment.write(Write { key, value, class })?;

@@ -91,3 +91,24 @@ async fn duplicate_is_found_in_both_parts_of_a_scattered_index() {
         run(&client, "rollback").await;
     }
 }
+
+/// The rows stay in the write set, and their large values are committed ahead. The node has just
+/// started, when it must already return freed memory.
+#[tokio::test]
+async fn copy_of_scattered_rows_keeps_no_large_values_in_memory() {
+    let sizes = ["--max-memory=1GiB", "--cache=16MiB", "--row-cache=16MiB"];
+    let server = Server::start(Options::default().with(&sizes));
+    let (client, (before, _)) = (connect(&server).await, server.memory_bytes());
+    run(&client, "begin; create table t (id int primary key, title text, body text)").await;
+    let mut sink = std::pin::pin!(client.copy_in("copy t from stdin").await.expect("starts"));
+    let values = format!("{}\t{}", "t".repeat(400), "b".repeat(30_000));
+    for id in (0..10_000).map(tag_of) {
+        sink.send(Cursor::new(format!("{id}\t{values}\n"))).await.expect("sent");
+    }
+    sink.finish().await.expect("loads");
+    let grown_mib = (server.memory_bytes().1 - before) >> 20;
+    assert!(grown_mib < 300, "{grown_mib} MiB");
+    run(&client, "commit").await;
+    let bytes = "select sum(octet_length(title) + octet_length(body)) from t";
+    assert_eq!(value(&client, bytes).await, "304000000");
+}
