@@ -140,6 +140,12 @@ impl Keys<'_> {
         let Some(comparison) = restricting(comparison) else { return Vec::new() };
         let ty = walk::type_of(operand).oid;
         let exact = match Family::of_operator(operator) {
+            // Partition bounds order these types by their text, but the operators do not.
+            Some(Family::Single(oid::TSVECTOR | oid::TSQUERY))
+                if comparison != Comparison::Equal =>
+            {
+                None
+            }
             Some(_) => Some(value.clone()),
             None => families::converted(value, ty),
         };
