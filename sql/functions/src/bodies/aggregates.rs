@@ -97,11 +97,11 @@ macro_rules! ordered_aggregates {
 ordered_aggregates! {
     PERCENTILE_CONT: 'o' |_| Box::new(ordered::Percentile::new(true));
     PERCENTILE_DISC: 'o' |_| Box::new(ordered::Percentile::new(false));
-    MODE: 'o' |_| Box::<ordered::Mode>::default();
-    RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::Rank));
-    DENSE_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::DenseRank));
-    PERCENT_RANK: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::PercentRank));
-    CUME_DIST: 'h' |_| Box::new(ordered::Hypothetical::new(ordered::RankFunction::CumulativeDistribution));
+    MODE: 'o' |types| Box::new(ordered::Mode::new(types));
+    RANK: 'h' |types| Box::new(ordered::Hypothetical::new(ordered::RankFunction::Rank, types));
+    DENSE_RANK: 'h' |types| Box::new(ordered::Hypothetical::new(ordered::RankFunction::DenseRank, types));
+    PERCENT_RANK: 'h' |types| Box::new(ordered::Hypothetical::new(ordered::RankFunction::PercentRank, types));
+    CUME_DIST: 'h' |types| Box::new(ordered::Hypothetical::new(ordered::RankFunction::CumulativeDistribution, types));
 }
 
 fn selective(

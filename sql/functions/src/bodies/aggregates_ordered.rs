@@ -3,8 +3,8 @@
 //! The executor supplies the rows in WITHIN GROUP order. Each row starts with the direct arguments,
 //! which are those written before WITHIN GROUP.
 
-use types::compare::{compare, equal};
-use types::{Array, Datum, SqlError, SqlResult, datetime, oid, sqlstate};
+use types::compare::compare_as;
+use types::{Array, Datum, Oid, SqlError, SqlResult, datetime, oid, sqlstate};
 
 use crate::bodies::aggregates_collect::datum_bytes;
 use crate::bodies::arguments::{float, wrong_kind};
@@ -107,10 +107,17 @@ impl Accumulator for Percentile {
 /// values.
 #[derive(Default)]
 pub(super) struct Mode {
+    ty: Oid,
     best: Datum,
     best_count: u64,
     current: Datum,
     count: u64,
+}
+
+impl Mode {
+    pub(super) fn new(types: &[Oid]) -> Mode {
+        Mode { ty: types.first().copied().unwrap_or_default(), ..Mode::default() }
+    }
 }
 
 impl Accumulator for Mode {
@@ -119,7 +126,7 @@ impl Accumulator for Mode {
         if value.is_null() {
             return Ok(());
         }
-        if self.count > 0 && equal(value, &self.current) {
+        if self.count > 0 && compare_as(self.ty, value, &self.current).is_eq() {
             self.count += 1;
         } else {
             self.current = value.clone();
@@ -154,6 +161,8 @@ pub(super) enum RankFunction {
 /// encodes the sort order; see [`column_orders`].
 pub(super) struct Hypothetical {
     place: RankFunction,
+    /// Starts with the type of each column.
+    types: Vec<Oid>,
     orders: i64,
     direct: Vec<Datum>,
     rows: Vec<Vec<Datum>>,
@@ -170,8 +179,9 @@ pub fn column_orders(columns: impl Iterator<Item = (bool, bool)>) -> i64 {
 }
 
 impl Hypothetical {
-    pub(super) fn new(place: RankFunction) -> Hypothetical {
-        Hypothetical { place, orders: 0, direct: Vec::new(), rows: Vec::new(), bytes: 0 }
+    pub(super) fn new(place: RankFunction, types: &[Oid]) -> Hypothetical {
+        let types = types.to_vec();
+        Hypothetical { place, types, orders: 0, direct: Vec::new(), rows: Vec::new(), bytes: 0 }
     }
 }
 
@@ -198,10 +208,10 @@ impl Accumulator for Hypothetical {
                 .map(|(column, (item, direct))| {
                     let bits = self.orders >> (2 * column.min(31));
                     let (is_descending, nulls_first) = (bits & 1 != 0, bits & 2 != 0);
-                    // `compare` sorts ascending with NULL last. If exactly one of the two values is
+                    // The order is ascending with NULL last. If exactly one of the two values is
                     // NULL, only NULLS FIRST reverses the result. Otherwise only DESC reverses it.
                     let by_null = item.is_null() != direct.is_null();
-                    let order = compare(item, direct);
+                    let order = compare_as(self.types[column], item, direct);
                     if (by_null && nulls_first) || (!by_null && is_descending) {
                         order.reverse()
                     } else {
@@ -221,7 +231,8 @@ impl Accumulator for Hypothetical {
                 let mut last: Option<&Vec<Datum>> = None;
                 for row in self.rows.iter().filter(|row| order(row).is_lt()) {
                     let same = last.is_some_and(|last| {
-                        last.iter().zip(row).all(|(left, right)| equal(left, right))
+                        let mut columns = last.iter().zip(row).zip(&self.types);
+                        columns.all(|((left, right), ty)| compare_as(*ty, left, right).is_eq())
                     });
                     distinct += i64::from(!same);
                     last = Some(row);

@@ -451,9 +451,9 @@ pub(crate) fn width_bucket_array(_: &dyn EvalContext, arguments: &[Datum]) -> Sq
             "thresholds array must not contain NULLs",
         ));
     }
-    let below = thresholds
-        .elements
-        .partition_point(|threshold| types::compare::compare(threshold, &arguments[0]).is_le());
+    let below = thresholds.elements.partition_point(|threshold| {
+        types::compare::compare_as(thresholds.element, threshold, &arguments[0]).is_le()
+    });
     crate::bodies::arguments::int4_result(below)
 }
 pub(crate) fn derf(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {

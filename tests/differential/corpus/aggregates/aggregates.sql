@@ -91,3 +91,9 @@ select x, y from (select n + 1 x, n + 1 y from generate_series(1, 2) n) s group 
 select n x, n y from generate_series(1, 2) n group by x, rollup (y);
 select n + 1, n + 1, count(*) from generate_series(1, 2) n group by 1, rollup (2);
 select n x, n y from generate_series(1, 2) n group by x, y;
+-- Types whose order is not that of their text.
+select rank('ab') within group (order by v), cume_dist(1, 'b') within group (order by 1, v desc) from unnest(array['a b', 'ab', 'b', 'a:1', '']::tsvector[]) v;
+select cume_dist('b') within group (order by v), rank('b    ') within group (order by v) from unnest(array['a', 'b', 'c']::char(3)[]) v;
+select dense_rank('c') within group (order by v), (mode() within group (order by v))::text from unnest(array['a', 'a', 'b', 'b ', 'b  ']::bpchar[]) v;
+select width_bucket('ab'::tsvector, array['', 'b', 'ab', 'a:1', 'a b']::tsvector[]), width_bucket('a'::bpchar, array['a', 'b']::char(3)[]);
+select rank(1, 'a', null) within group (order by g, 'b'::text, g), rank(null) within group (order by null) from generate_series(1, 3) g;
