@@ -27,6 +27,9 @@ const MANIFEST: &str = "manifest.json";
 /// The loopback address of the nodes that write golden data. It differs from 127.0.0.1, so that no
 /// stored address equals the address of a node in a test.
 const WRITER_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 2, 1);
+/// The replication slots in golden data are as old as that data. This is the highest allowed age, so
+/// those of `0.3.0-feed` expire on 2027-12-29.
+const KEEP_SLOTS: &str = "--max-slot-age=365d";
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
 /// A temporary folder with the nodes' data directories. Drop the deployment's servers before the
@@ -129,7 +132,7 @@ impl Deployment {
                 more: serde_json::from_value(nodes[name]["arguments"].clone()).expect("strings"),
                 ..self.options()
             };
-            let server = Server::prepare(options.with(&["--reach", &reach]));
+            let server = Server::prepare(options.with(&["--reach", &reach, KEEP_SLOTS]));
             std::fs::rename(self.path(name), server.data_directory()).expect("it is unpacked");
             server
         });
