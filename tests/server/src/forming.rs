@@ -11,7 +11,8 @@ pub const PLACED_LIMIT: Duration = Duration::from_secs(180);
 
 /// Lengthens the election timeout and the lock leases, so that a machine stall of up to ten seconds
 /// causes no election and no lock expiry. Use it in tests that do not depend on elections or on
-/// lock expiry.
+/// lock expiry. Such a test must not kill a leader: if the early election fails, the next one takes
+/// over a minute.
 pub fn stall_tolerant(options: Options) -> Options {
     options.with(&[
         "--min-election-timeout=1min",

@@ -22,7 +22,7 @@ async fn key_is_rotated_while_nodes_change_their_options_one_at_a_time() {
     let command = format!("cat '{new}'; cat '{new}' >&2");
     let (with_old, with_new) = (["--archive-key-file", &old], ["--archive-key-command", &command]);
     let small = Options { adjudicators: Some(1), ..store.options() };
-    let mut nodes = forming::nodes(3, &forming::stall_tolerant(small.with(&with_old)));
+    let mut nodes = forming::nodes(3, &small.with(&with_old).with(&["--min-election-timeout=3s"]));
     sql(&nodes[0], "create table t as select 'before' as a").await;
     let before = archived(&nodes[0]).await;
     let mut clone = store.fork(&[&["clone"], &with_old[..]].concat(), options());
