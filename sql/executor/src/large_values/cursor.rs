@@ -15,6 +15,7 @@ use types::SqlResult;
 use super::{LargeValues, Wanted};
 use crate::environment::{Environment, ReadRequest};
 use crate::operators::parallel_scan::{RowReader, boxed};
+use crate::operators::pushed::PushedFilter;
 use crate::operators::scan::column_of;
 
 /// The tests that a scan operator applies to its rows.
@@ -23,7 +24,7 @@ pub(crate) struct ScanTests {
     /// The rows that this would discard are not loaded.
     pub reader: RowReader,
     /// The filter in storage, which keeps the rows that it cannot test before they are loaded.
-    pub filter: Option<Arc<dyn RowFilter>>,
+    pub filter: Option<Arc<PushedFilter>>,
     /// The request, if it has a limit. Rows that fail the filter only here have counted against it.
     pub limited: Option<(Arc<dyn Environment>, ReadRequest)>,
 }
@@ -89,6 +90,25 @@ impl LoadingCursor {
     fn note(&mut self, more: Result<bool, ReadError>) {
         self.has_more = more.as_ref().is_ok_and(|more| *more);
         self.failure = more.err();
+    }
+
+    /// Drops the waiting rows that sort too late among the others for a top-N sort above the scan.
+    fn keep_top_rows(&mut self) {
+        if let Some(ScanTests { reader, filter, limited: None }) = &self.tests
+            && let Some(bound) = &reader.top_bound
+            && reader.key_filters.is_empty()
+            && !self.waiting.is_empty()
+        {
+            let rows = &*self.waiting.make_contiguous();
+            let passes = |at: usize| {
+                let StoredRow { key, value } = &rows[at];
+                has_references(value)
+                    && filter.as_ref().is_none_or(|one| one.holds(key, value).unwrap_or(false))
+            };
+            let mut is_kept =
+                bound.select_unloaded(rows, (&reader.columns, &reader.codec), passes).into_iter();
+            self.waiting.retain(|_| is_kept.next() == Some(true));
+        }
     }
 
     /// Loads the first waiting rows, and passes up to `limit` of them to `emit`. Returns whether the
@@ -161,6 +181,7 @@ impl ScanCursor for LoadingCursor {
                 |row: &StoredRow| self.last_key.is_some() || self.wanted.affects(&row.value);
             if let Some(first) = rows[known..].iter().position(waits) {
                 self.waiting.extend(rows.drain(known + first..));
+                self.keep_top_rows();
             }
         }
         self.drain(limit, |row| {
@@ -185,6 +206,7 @@ impl ScanCursor for LoadingCursor {
             });
             looked_at = visited.as_ref().map_or(0, |visited| visited.looked_at);
             self.note(visited.map(|visited| visited.more));
+            self.keep_top_rows();
         }
         let more =
             self.drain(limit, |row| visitor(&row.key, &row.value).map_err(ReadError::Filter))?;

@@ -335,7 +335,7 @@ impl PushedFilter {
         }
     }
 
-    fn holds(&self, key: &[u8], value: &[u8]) -> SqlResult<bool> {
+    pub(crate) fn holds(&self, key: &[u8], value: &[u8]) -> SqlResult<bool> {
         let program = &*self.program;
         let view = RowView::new(value)?;
         let mut row = PartialRow::new();

@@ -205,7 +205,7 @@ impl ScanState {
             // storage evaluates the filter. A filter that the executor evaluates may be volatile,
             // so it must see every row.
             let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
-            prepared.reader.top_bound = self.top_bound.take().filter(|_| is_filtered_first);
+            prepared.reader.top_bound = self.top_bound.clone().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {
                 let (ranges, held) = bitmap_ranges(scan, bitmap, &prepared.reader.codec, context)?;
                 self.ranges = ranges.into();
@@ -314,8 +314,9 @@ impl ScanState {
                     None => return Ok(None),
                     Some(KeyRange::Point(_)) => {
                         let (keys, codec) = (self.take_points(), &reader.codec);
-                        let count = keys.len();
-                        let bytes = read_points(scan, codec, from_rows, keys, context, &mut batch)?;
+                        let (count, top) = (keys.len(), self.top_bound.as_deref());
+                        let bytes =
+                            read_points(scan, codec, from_rows, keys, top, context, &mut batch)?;
                         self.note_fetched(count, bytes);
                         self.unreported_rows += batch.len() as u64;
                     }
@@ -393,7 +394,7 @@ impl ScanState {
         let more = visited.map_err(read_error)?.more;
         self.unreported_rows += entries;
         if !keys.is_empty() {
-            let bytes = read_rows(scan, codec, &keys, context, batch)?;
+            let bytes = read_rows(scan, codec, &keys, self.top_bound.as_deref(), context, batch)?;
             self.note_fetched(keys.len(), bytes);
         }
         Ok(more)
@@ -435,7 +436,7 @@ impl ScanState {
             let more = cursor.next_batch(&mut rows, wanted).map_err(read_error)?;
             let bytes = match from_rows {
                 true => push_rows(scan, codec, &rows, context, batch)?,
-                false => read_entries(scan, codec, &rows, context, batch)?,
+                false => read_entries(scan, codec, &rows, None, context, batch)?,
             };
             self.note_fetched(rows.len(), bytes);
             self.unreported_rows += rows.len() as u64;
@@ -508,10 +509,8 @@ impl ScanState {
         let Some(KeyRange::Range { start, end }) = self.ranges.pop_front() else {
             return Ok(());
         };
-        let filter = pushed.map(|program| {
-            let filter: Arc<dyn RowFilter> = Arc::new(PushedFilter::new(program, context));
-            filter
-        });
+        let pushed = pushed.map(|program| Arc::new(PushedFilter::new(program, context)));
+        let filter = pushed.clone().map(|filter| filter as Arc<dyn RowFilter>);
         let complete = scan.filter.is_none() || filter.is_some();
         let limit = if complete && from_rows || scan.filter.is_none() {
             scan.limit.map(|limit| limit - self.yielded.min(limit))
@@ -521,7 +520,9 @@ impl ScanState {
         let request = ReadRequest { start, end, direction: scan.direction, filter, limit };
         self.looked_at = request.limit.is_none().then_some(0);
         let cursor = self.cursor.insert(match &self.prepared {
-            Some(prepared) if from_rows => open_rows(scan, &prepared.reader, request, context)?,
+            Some(prepared) if from_rows => {
+                open_rows(scan, &prepared.reader, request, pushed, context)?
+            }
             _ => context.scan(request)?,
         });
         if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared) {
@@ -540,6 +541,7 @@ fn open_rows(
     scan: &Scan,
     reader: &RowReader,
     request: ReadRequest,
+    filter: Option<Arc<PushedFilter>>,
     context: &Context,
 ) -> SqlResult<Box<dyn ScanCursor>> {
     let is_read = |column: &usize| scan.columns.contains(&ScanColumn::Attribute(*column));
@@ -548,7 +550,7 @@ fn open_rows(
     }
     let limited = (request.filter.is_some() && request.limit.is_some())
         .then(|| (Arc::clone(context.shared_env()), request.clone()));
-    let tests = ScanTests { reader: reader.clone(), filter: request.filter.clone(), limited };
+    let tests = ScanTests { reader: reader.clone(), filter, limited };
     let wanted = Wanted::Only { columns: Arc::clone(&reader.columns), unread: scan.unread.clone() };
     let rows = context.scan(request)?;
     Ok(context.env().large_values(false).tested_cursor(rows, wanted, tests))

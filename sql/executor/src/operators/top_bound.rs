@@ -5,6 +5,9 @@
 //! bound. The bound only tightens, and it comes from a row that precedes all unread rows in scan
 //! order. The scan therefore discards only rows that the sort would discard itself, and ties keep
 //! their order.
+//!
+//! Rows with large values are also compared with each other before those values are loaded, so a
+//! batch loads no more of them than the sort can return.
 
 use std::cmp::Ordering;
 use std::sync::atomic::{self, AtomicU64};
@@ -13,11 +16,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use encoding::RowView;
 use planner::expression::{Expr, SortKey};
 use planner::plan::{Operator, Plan, ScanColumn};
-use types::{Datum, SqlResult};
+use protocol::storage::StoredRow;
+use types::{Datum, Row, SqlResult};
 
 use crate::context::Context;
 use crate::integer_columns::{IntegerColumn, integer_of};
 use crate::keys::{SortOrder, plain_columns};
+use crate::operators::scan::column_of;
 use crate::rows::RowCodec;
 
 pub struct TopBound {
@@ -26,6 +31,8 @@ pub struct TopBound {
     input_columns: Vec<usize>,
     /// The positions of the top-N sort's keys in the rows that the scan outputs.
     scan_columns: Vec<usize>,
+    /// The sum of the limit and the offset.
+    count: usize,
     with_ties: bool,
     /// The addresses of the plan nodes that a discarded row skips: the scan, and the projections
     /// between the scan and the top-N sort.
@@ -61,7 +68,7 @@ impl TopBound {
     /// Creates the bound with which a top-N sort lets the scan below it discard rows. Returns
     /// `None` unless the sort keys are plain columns of that scan, and no expression is computed
     /// between the scan and the sort.
-    pub fn new(input: &Plan, keys: &[SortKey], with_ties: bool) -> Option<TopBound> {
+    pub fn new(input: &Plan, keys: &[SortKey], count: usize, with_ties: bool) -> Option<TopBound> {
         let column_of = |key: &SortKey| plain_columns(std::slice::from_ref(&key.expression))?.pop();
         let input_columns: Vec<usize> = keys.iter().map(column_of).collect::<Option<_>>()?;
         let (mut plan, mut scan_columns, mut nodes) = (input, input_columns.clone(), Vec::new());
@@ -84,6 +91,7 @@ impl TopBound {
             order: SortOrder::over_keys(keys),
             input_columns,
             scan_columns,
+            count,
             with_ties,
             nodes,
             keys: Mutex::new(None),
@@ -137,6 +145,42 @@ impl TopBound {
             }
         }
         Ok(!self.with_ties)
+    }
+
+    /// Returns whether each of `rows`, which are in scan order, may be in the result. A row is kept if
+    /// a sort key is a large value, or unless `passes` is certain that it passes the scan's filter.
+    pub(crate) fn select_unloaded(
+        &self,
+        rows: &[StoredRow],
+        (columns, codec): (&[ScanColumn], &RowCodec),
+        passes: impl Fn(usize) -> bool,
+    ) -> Vec<bool> {
+        let (mut is_kept, bound) = (vec![true; rows.len()], self.keys());
+        if rows.len() <= self.count && bound.is_none() {
+            return is_kept;
+        }
+        let keys_of = |row: &StoredRow| -> SqlResult<Row> {
+            let view = RowView::new(&row.value)?;
+            let decode = |&column: &usize| column_of(columns[column], codec, &view, &row.key);
+            self.scan_columns.iter().map(decode).collect()
+        };
+        let passing = (0..rows.len()).filter(|at| passes(*at));
+        let mut ranked: Vec<(Row, usize)> =
+            passing.filter_map(|at| Some((keys_of(&rows[at]).ok()?, at))).collect();
+        ranked.sort_by(|left, right| self.order.compare(&left.0, &right.0));
+        // The number of ranked rows that sort before `keys`, with the ties that the sort returns.
+        let before = |keys: &[Datum]| {
+            ranked.partition_point(|(own, _)| {
+                let order = self.order.compare(own, keys);
+                order.is_lt() || order.is_eq() && self.with_ties
+            })
+        };
+        let last = self.count.checked_sub(1).and_then(|last| ranked.get(last));
+        let best = last.map_or(ranked.len(), |(keys, _)| before(keys).max(self.count));
+        let late = &ranked[bound.map_or(best, |keys| best.min(before(&keys)))..];
+        late.iter().for_each(|(_, at)| is_kept[*at] = false);
+        self.count_discarded(late.len() as u64);
+        is_kept
     }
 
     pub fn count_discarded(&self, rows: u64) {

@@ -23,7 +23,9 @@ use crate::keys::SortOrder;
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Node};
 
+/// The buffer is not truncated before it has this many rows, or [`SMALLEST_CUT_BYTES`].
 const SMALLEST_CUT: Threshold = Threshold::new(256, 1..=8);
+const SMALLEST_CUT_BYTES: usize = 128 << 10;
 
 pub struct TopNState {
     input: Node,
@@ -124,9 +126,10 @@ impl TopNState {
         &mut self,
         input: &Plan,
         keys: &[SortKey],
+        count: usize,
         with_ties: bool,
     ) -> Option<Arc<TopBound>> {
-        let bound = Arc::new(TopBound::new(input, keys, with_ties)?);
+        let bound = Arc::new(TopBound::new(input, keys, count, with_ties)?);
         self.input.streamed_scan(input)?.set_top_bound(&bound);
         Some(bound)
     }
@@ -143,7 +146,7 @@ impl TopNState {
         let scope = context.scope();
         let (mut rows, mut runs): (Vec<Keyed>, _) = (Vec::new(), Vec::new());
         let mut reservation = Reservation::new(context.memory());
-        let mut cut_at = count.saturating_mul(2).max(SMALLEST_CUT.get());
+        let mut cut_at = count.saturating_mul(2);
         // The `count`th smallest row so far. Any row that sorts after it can be discarded.
         let mut worst: Option<Keyed> = None;
         // If the input is already sorted by the first `presorted` sort keys, reading can stop
@@ -162,7 +165,7 @@ impl TopNState {
             scan.set_reduction(reduction);
         }
         let bound = match presorted {
-            0 => self.push_bound(input, keys, with_ties),
+            0 => self.push_bound(input, keys, count, with_ties),
             _ => None,
         };
         'input: while let Some(batch) = self.input.next(input, context)? {
@@ -191,7 +194,9 @@ impl TopNState {
                 reservation.grow(row_bytes(&key) + row_bytes(&row));
                 rows.push((key, row));
                 let spills = reservation.should_spill();
-                if spills || rows.len() >= cut_at {
+                let is_small =
+                    rows.len() < SMALLEST_CUT.get() && reservation.bytes() < SMALLEST_CUT_BYTES;
+                if spills || rows.len() >= cut_at && !is_small {
                     cut(&mut rows, &order, count, with_ties);
                     worst = count.checked_sub(1).and_then(|last| rows.get(last)).cloned().or(worst);
                     if let (Some(bound), Some((_, row))) = (&bound, &worst) {
@@ -203,7 +208,7 @@ impl TopNState {
                     reservation.clear();
                     reservation
                         .grow(rows.iter().map(|(key, row)| row_bytes(key) + row_bytes(row)).sum());
-                    cut_at = rows.len().max(count).saturating_mul(2).max(SMALLEST_CUT.get());
+                    cut_at = rows.len().max(count).saturating_mul(2);
                 }
             }
         }

@@ -184,6 +184,11 @@ fn index_access(
         read_pages * settings.sequential_page
     } else if index_only {
         0.0
+    } else if search.ranges.is_empty() && pages > rows {
+        // Most of the pages hold large values, which a full index scan reads as often as a
+        // sequential scan does.
+        read_pages * settings.sequential_page
+            + settings.round_trip * (read / cost::LOOKUP_BATCH).ceil()
     } else {
         let by_pages = read.min(pages.max(read * 0.5)) * settings.random_page * 0.75;
         by_pages.min(read * fetch_cost(planner, table))

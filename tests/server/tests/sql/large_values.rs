@@ -234,3 +234,57 @@ async fn index_scan_loads_a_bounded_batch_after_rows_that_fail_its_filter() {
         ["120000000"]
     );
 }
+
+const POSTS: &str = "
+    create table post (id int primary key, author int, score int, body text) with (autovacuum_enabled = false);
+    create index on post (author);
+    insert into post select n, n % 2, nullif(n * 37 % 101, 0), case when n % 9 <> 0 then long(n) else 'short' end
+    from generate_series(1, 400) n;
+    analyze post";
+/// Filters that lead to a sequential scan, an index scan, point lookups and a bitmap scan.
+const POST_FILTERS: [&str; 5] = [
+    "true",
+    "id % 3 > 0",
+    "author = 1 and id % 3 > 0",
+    "id = any (array(select generate_series(1, 150)))",
+    "(author = 1 or id < 9)",
+];
+
+#[tokio::test]
+async fn top_n_sort_loads_few_large_values() {
+    let (server, client) = start(&[], POSTS).await;
+    let read = || metric(&server, "quorate_storage_read_bytes_total").expect("counted");
+    for filter in POST_FILTERS {
+        let before = read();
+        let sql = format!("select body from post where {filter} order by score desc, id limit 2");
+        assert_eq!(rows(&client, &sql).await.len(), 2);
+        let values = (read() - before) / 20_000.0;
+        assert!((1.0..20.0).contains(&values), "{sql} read as much as {values} values");
+    }
+    let plan = rows(&client, "explain select sum(score) from post").await.join("\n");
+    assert!(plan.contains("Seq Scan"), "{plan}");
+}
+
+#[tokio::test]
+async fn top_n_sort_of_large_values_returns_the_rows_of_a_full_sort() {
+    for options in [&[][..], &["--tiny-thresholds=1"]] {
+        let (_server, client) = start(options, POSTS).await;
+        let on_value = ["body like '2%'", "author = 1 and (id < 30 or body like '3%')"];
+        for filter in POST_FILTERS.into_iter().chain(on_value) {
+            for (order, limit, ranks) in [
+                ("score, id", "limit 3 offset 2", "3 and 5"),
+                ("score desc", "fetch first 5 rows with ties", "1 and 5"),
+                ("score nulls first, body desc", "fetch first row with ties", "1 and 1"),
+            ] {
+                let ids = "select id, body = long(id) from";
+                let top = format!("select * from post where {filter} order by {order} {limit}");
+                let all =
+                    format!("select *, rank() over (order by {order}) from post where {filter}");
+                let expected = format!("{ids} ({all}) s where rank between {ranks} order by id");
+                let found = rows(&client, &format!("{ids} ({top}) s order by id")).await;
+                assert!(!found.is_empty(), "{top}");
+                assert_eq!(found, rows(&client, &expected).await, "{top}");
+            }
+        }
+    }
+}

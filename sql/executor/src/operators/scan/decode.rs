@@ -18,6 +18,7 @@ use crate::context::{Context, internal};
 use crate::evaluate::is_true;
 use crate::inspect::is_pushable;
 use crate::large_values::{Wanted, needs_loading};
+use crate::operators::top_bound::TopBound;
 use crate::rows::{RowCodec, split_entry};
 
 /// Decodes and filters the rows of one batch.
@@ -31,6 +32,7 @@ pub(crate) struct Decoder<'a> {
     order: SmallVec<[(usize, usize); 16]>,
     /// The row that is being tested.
     row: Row,
+    top_bound: Option<&'a TopBound>,
 }
 
 impl<'a> Decoder<'a> {
@@ -58,7 +60,12 @@ impl<'a> Decoder<'a> {
             }
             order.sort_unstable();
         }
-        Decoder { scan, codec, context, conditions, order, row: Row::new() }
+        Decoder { scan, codec, context, conditions, order, row: Row::new(), top_bound: None }
+    }
+
+    /// Makes [`Decoder::push_stored`] omit rows with large values that a top-N sort would discard.
+    pub fn with_top_bound(self, top_bound: Option<&'a TopBound>) -> Decoder<'a> {
+        Decoder { top_bound, ..self }
     }
 
     /// Adds a stored row to `batch` if it passes the filter, and returns whether it did.
@@ -86,6 +93,7 @@ impl<'a> Decoder<'a> {
         mut passed: impl FnMut(usize),
     ) -> SqlResult<usize> {
         let (mut waiting, mut positions, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut has_passed = Vec::new();
         for (position, (key, value)) in rows.enumerate() {
             let is_incomplete = needs_loading(value, &self.scan.columns);
             if waiting.is_empty() && !is_incomplete {
@@ -93,13 +101,25 @@ impl<'a> Decoder<'a> {
                 if self.push_row(key, value, batch)? {
                     passed(position);
                 }
-            } else if !is_incomplete || !self.fails_before_loading(key, value) {
+                continue;
+            }
+            let passes = if is_incomplete { self.passes_before_loading(key, value) } else { None };
+            if passes == Some(false) {
+                // The size of the next batch must allow for such rows being loaded.
+                bytes += referenced_bytes(value);
+            } else {
                 waiting.push(StoredRow { key: key.clone(), value: value.clone() });
                 positions.push(position);
-            } else {
-                // The size of the next batch must allow for such rows passing the filter.
-                bytes += referenced_bytes(value);
+                has_passed.push(passes.is_some());
             }
+        }
+        if let Some(bound) = self.top_bound.filter(|_| !waiting.is_empty()) {
+            let format = (self.scan.columns.as_slice(), self.codec);
+            let is_kept = bound.select_unloaded(&waiting, format, |at| has_passed[at]);
+            let late = waiting.iter().zip(&is_kept).filter(|(_, is_kept)| !**is_kept);
+            bytes += late.map(|(row, _)| referenced_bytes(&row.value)).sum::<usize>();
+            let all = waiting.into_iter().zip(positions).zip(is_kept);
+            (waiting, positions) = all.filter_map(|(row, is_kept)| is_kept.then_some(row)).unzip();
         }
         let mut done = 0;
         while done < waiting.len() {
@@ -118,11 +138,13 @@ impl<'a> Decoder<'a> {
         Ok(bytes)
     }
 
-    /// Whether the filter rejects a row by the columns that are stored in it.
-    fn fails_before_loading(&mut self, key: &[u8], value: &[u8]) -> bool {
-        !self.conditions.is_empty()
-            && self.conditions.iter().all(is_pushable)
-            && matches!(self.push_row(key, value, &mut Batch::new()), Ok(false))
+    /// Whether a row passes the filter, if the columns that are stored in it decide that.
+    fn passes_before_loading(&mut self, key: &[u8], value: &[u8]) -> Option<bool> {
+        if !self.conditions.iter().all(is_pushable) {
+            return None;
+        }
+        let (codec, view) = (self.codec, RowView::new(value).ok()?);
+        self.test(false, |column, slot| decode_into(column, codec, &view, key, slot)).ok()
     }
 
     /// As [`Decoder::push_row`], for an entry of an index-only scan.
@@ -153,10 +175,25 @@ impl<'a> Decoder<'a> {
             batch.push_with(|values| append_decoded(columns, values, decode))?;
             return Ok(true);
         }
+        let passes = self.test(true, decode)?;
+        if passes {
+            batch.push_drained(&mut self.row);
+        }
+        Ok(passes)
+    }
+
+    /// Tests the conditions on a row. If it passes and `decodes_all` is set, `self.row` is complete.
+    #[inline]
+    fn test(
+        &mut self,
+        decodes_all: bool,
+        decode: impl Fn(ScanColumn, &mut Datum) -> SqlResult<()>,
+    ) -> SqlResult<bool> {
+        let columns = &self.scan.columns;
         // Values of a rejected row stay behind, but each is replaced before it is read.
         self.row.resize_with(columns.len(), || Datum::Null);
         let (scope, mut undecoded) = (self.context.scope(), self.order.as_slice());
-        for position in 0..=self.conditions.len() {
+        for position in 0..self.conditions.len() + usize::from(decodes_all) {
             while let [(first, column), rest @ ..] = undecoded
                 && *first == position
             {
@@ -170,7 +207,6 @@ impl<'a> Decoder<'a> {
                 return Ok(false);
             }
         }
-        batch.push_drained(&mut self.row);
         Ok(true)
     }
 }

@@ -11,6 +11,7 @@ use crate::batch::Batch;
 use crate::context::Context;
 use crate::environment::Environment;
 use crate::lookahead;
+use crate::operators::top_bound::TopBound;
 use crate::rows::{RowCodec, split_entry};
 
 /// The buffers of a [`BytePool`] double in size between these two.
@@ -67,6 +68,7 @@ pub(crate) fn read_points(
     codec: &RowCodec,
     from_rows: bool,
     keys: Vec<Bytes>,
+    top_bound: Option<&TopBound>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
@@ -78,12 +80,13 @@ pub(crate) fn read_points(
     if !from_rows {
         let found = keys.into_iter().zip(values);
         let found = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
-        return read_entries(scan, codec, &found.collect::<Vec<_>>(), context, batch);
+        return read_entries(scan, codec, &found.collect::<Vec<_>>(), top_bound, context, batch);
     }
     batch.reserve(count, scan.columns.len());
     let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
     lookahead::scan_filter(scan, codec, found.clone(), context)?;
-    Decoder::new(scan, codec, scan.filter.as_ref(), context).push_stored(found, batch, drop)
+    let decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    decoder.with_top_bound(top_bound).push_stored(found, batch, drop)
 }
 
 /// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
@@ -92,11 +95,19 @@ pub(crate) fn read_entries(
     scan: &Scan,
     codec: &RowCodec,
     entries: &[StoredRow],
+    top_bound: Option<&TopBound>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
     if !scan.index_only {
-        return read_rows(scan, codec, &row_keys(codec, entries.iter())?, context, batch);
+        return read_rows(
+            scan,
+            codec,
+            &row_keys(codec, entries.iter())?,
+            top_bound,
+            context,
+            batch,
+        );
     }
     batch.reserve(entries.len(), scan.columns.len());
     let stored = entries.iter().map(|entry| (&entry.key, &entry.value));
@@ -113,14 +124,15 @@ pub(super) fn read_rows(
     scan: &Scan,
     codec: &RowCodec,
     keys: &[Bytes],
+    top_bound: Option<&TopBound>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
     batch.reserve(keys.len(), scan.columns.len());
     let values = fetch_rows(scan, keys, context)?;
     lookahead::scan_filter(scan, codec, keys.iter().zip(&values), context)?;
-    let mut decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
-    decoder.push_stored(keys.iter().zip(&values), batch, drop)
+    let decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    decoder.with_top_bound(top_bound).push_stored(keys.iter().zip(&values), batch, drop)
 }
 
 /// Appends rows whose large values are loaded. Returns their size.
