@@ -40,7 +40,6 @@ impl SourceFile {
         let name = self.path.rsplit('/').next().unwrap_or(&self.path);
         self.path.starts_with("tests/") && !self.path.starts_with("tests/simulation/")
             || self.path.contains("/tests/")
-            || self.path.contains("/benches/")
             || name == "tests.rs"
             || name == "conformance.rs"
             || name == "test_support.rs"
