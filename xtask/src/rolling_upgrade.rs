@@ -8,6 +8,8 @@ use launch::workspace::{cargo, release_program, root, step, target_folder};
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Release {
+    #[value(name = "0.4.0")]
+    V0_4_0,
     #[value(name = "0.3.0")]
     V0_3_0,
     #[value(name = "0.2.0")]
@@ -19,6 +21,7 @@ enum Release {
 impl Release {
     fn commit(self) -> &'static str {
         match self {
+            Release::V0_4_0 => "7d4f4c4b5288895741871cf35611aaeed460d673",
             Release::V0_3_0 => "bcac4b4a25439bce2f5677ed6bf89296d8d4acd4",
             Release::V0_2_0 => "4fd209b97b1858b6a96394decdc764f302370105",
             Release::V0_1_0 => "1cf666c99c2514af0916da09293c88ba596b49bf",
@@ -29,7 +32,7 @@ impl Release {
 #[derive(clap::Args)]
 pub struct Options {
     /// The release to upgrade from. It is built once, into target/releases.
-    #[arg(long, value_name = "RELEASE", default_value = "0.3.0")]
+    #[arg(long, value_name = "RELEASE", default_value = "0.4.0")]
     from: Release,
     /// Upgrade from this binary instead.
     #[arg(long, value_name = "PATH", conflicts_with = "from")]
@@ -68,9 +71,10 @@ fn build(commit: &str) -> Result<PathBuf, String> {
     }
     export(commit, &source)?;
     let mut build = cargo();
-    build.args(["build", "--release", "--locked", "--bin", "quorate", "--target-dir", "target"]);
-    step(build.current_dir(&source))?;
-    let built = source.join("target/release/quorate");
+    build.args(["build", "--locked", "--bin", "quorate", "--target-dir", "target"]);
+    // The test measures no speed, so the `dev` profile suffices. Nothing is built here twice.
+    step(build.current_dir(&source).env("CARGO_INCREMENTAL", "0"))?;
+    let built = source.join("target/debug/quorate");
     std::fs::rename(&built, &program).map_err(|error| failed(&built, &error))?;
     std::fs::remove_dir_all(&source).map_err(|error| failed(&source, &error))?;
     Ok(program)

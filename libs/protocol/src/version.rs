@@ -30,11 +30,13 @@ impl ClusterVersion {
     pub const V3: ClusterVersion = ClusterVersion(3);
     /// The formats and messages that release 0.4.0 adds.
     pub const V4: ClusterVersion = ClusterVersion(4);
+    /// The formats and messages that release 0.5.0 adds.
+    pub const V5: ClusterVersion = ClusterVersion(5);
 
     /// The oldest version this binary can run at.
     pub const OLDEST: ClusterVersion = ClusterVersion::V1;
     /// The newest version this binary can run at. New clusters start here.
-    pub const LATEST: ClusterVersion = ClusterVersion::V4;
+    pub const LATEST: ClusterVersion = ClusterVersion::V5;
 
     /// Whether a cluster at this version may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
