@@ -208,8 +208,8 @@ fn merged(queues: &[VecDeque<Step>], random: &mut StdRng) -> Vec<(u64, JournalId
 /// Checks: I2 — the merged order depends on the journals' contents, not on arrival order.
 #[test]
 fn merged_history_is_independent_of_arrival_order() {
-    let seed = rand::rng().random();
-    eprintln!("seed {seed}");
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a number"));
+    eprintln!("SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     for _ in 0..100 {
         let count = random.random_range(1..6);

@@ -245,8 +245,8 @@ fn compare(random: &mut StdRng, views: &[(Box<dyn KvView>, Box<dyn KvView>, Mode
 
 #[test]
 fn both_engines_agree_with_a_map_under_random_operations() {
-    let seed = rand::rng().random();
-    eprintln!("seed {seed}");
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a number"));
+    eprintln!("SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let folder = tempfile::tempdir().expect("a folder");
     let (memory, disk) = (MemoryEngine::new(), disk(&folder));

@@ -1,6 +1,6 @@
-//! The consistency tests that CI runs: every workload under the faults that are most likely to
-//! reveal bugs, each injected a fixed number of times. `cargo xtask blackbox` runs all faults, for
-//! longer.
+//! The short consistency tests: every workload under the faults that are most likely to reveal
+//! bugs, each injected a fixed number of times. `SEED` chooses the operations and the faults.
+//! `cargo xtask blackbox` runs all faults, for longer.
 //!
 //! Checks: L1, I1, I2, I3, D1, D2, A1, S2
 
@@ -26,7 +26,7 @@ fn plan(nemesis: Nemesis, faults: u64, workloads: &[Workload]) -> Plan {
         length: Length::Counts { faults, commits },
         clients: 4,
         pause: Duration::ZERO,
-        seed: rand::random::<u32>().into(),
+        seed: tests::seed(),
     }
 }
 

@@ -26,6 +26,7 @@
 //! | [`postgres`] | a PostgreSQL server |
 //! | [`upgrades`] | for upgrade tests: other binaries, nodes that `quorate` itself starts, and clients that reconnect |
 //! | [`rollback`] | disk snapshots of a running node, and rollbacks to them |
+//! | [`seed()`] | the seed of a randomized test |
 //! | [`setup`] | external programs and root privileges |
 //! | [`wait`] | polling with a deadline |
 //! | [`waits`] | scripts whose steps wait for locks |
@@ -53,6 +54,7 @@ pub mod pgbench;
 pub mod postgres;
 pub mod rollback;
 pub mod script;
+mod seed;
 pub mod server;
 pub mod setup;
 pub mod upgrades;
@@ -61,4 +63,5 @@ pub mod waits;
 pub mod wire;
 pub mod writers;
 
+pub use seed::seed;
 pub use server::{Options, Server};

@@ -1,4 +1,4 @@
-//! The shapes that CI runs. Together they have every value of every dimension, at a size that a debug
+//! The small shapes. Together they have every value of every dimension, at a size that a debug
 //! build finishes in seconds. `cargo xtask shapes` runs the full sizes.
 
 use shapes::Setup;

@@ -321,8 +321,7 @@ impl World {
 
 #[test]
 fn paged_engine_matches_the_memory_engine_through_conversion_and_crashes() {
-    let seed: u64 = std::env::var("SEED")
-        .map_or_else(|_| rand::rng().random(), |seed| seed.parse().expect("a number"));
+    let seed: u64 = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
     eprintln!("replay: SEED={seed} cargo test -p storage --lib paged_engine_matches");
     for (round, cache_bytes) in [0, 8 << 10, 1 << 20].into_iter().enumerate() {
         let options = PageOptions { cache_bytes, fanout: 2 + round, ..PageOptions::tiny() };

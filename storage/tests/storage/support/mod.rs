@@ -22,10 +22,7 @@ use storage::{
 use uuid::Uuid;
 
 pub fn seed() -> u64 {
-    let seed = match std::env::var("SEED") {
-        Ok(seed) => seed.parse().expect("SEED is a number"),
-        Err(_) => rand::rng().random(),
-    };
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a number"));
     eprintln!("SEED={seed}");
     seed
 }

@@ -129,7 +129,7 @@ async fn campaign(
     homes: [&str; 2],
     instants: u64,
 ) {
-    let seed = variable("SEED", rand::random());
+    let seed = tests::seed();
     eprintln!("replay with: SEED={seed} cargo test -p tests --test backup campaign");
     let (random, rounds) = (&mut StdRng::seed_from_u64(seed), variable("BACKUP_ROUNDS", 1));
     poll_async(LIMIT, || async { bank::create(&nodes[0]).await.ok() })

@@ -1,7 +1,7 @@
 //! Kills the node at random moments while sixteen clients write, and restarts it on the same data
 //! directory each time.
 //!
-//! `CRASH_ROUNDS` is the number of kills (default 10). `CRASH_SEED` replays a failed run's
+//! `CRASH_ROUNDS` is the number of kills (default 10). `SEED` or `CRASH_SEED` chooses the
 //! accounts, amounts and delays; what a kill interrupts still depends on scheduling. Checks: D1,
 //! D2, S1.
 
@@ -29,9 +29,9 @@ fn number(name: &str, otherwise: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn random_kills_lose_no_acknowledged_commit() {
     let rounds = number("CRASH_ROUNDS", 10);
-    let seed = number("CRASH_SEED", rand::random::<u32>().into());
+    let seed = number("CRASH_SEED", tests::seed());
     println!(
-        "replay: CRASH_SEED={seed} CRASH_ROUNDS={rounds} cargo test -p tests --test operations crash"
+        "replay: SEED={seed} CRASH_ROUNDS={rounds} cargo test -p tests --test operations crash"
     );
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start(Options::adjudicators(4));

@@ -7,6 +7,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 use tests::connect::{config, connect, failure, rows, sqlstate};
 use tests::server::{processors, program};
@@ -172,9 +174,10 @@ async fn processor_crashes_never_misreport_commit_outcomes() {
     };
     let killing = async {
         more_commits().await?;
+        let mut random = StdRng::seed_from_u64(tests::seed());
         for _ in 0..KILLS {
             // Sleep for a random time, so that the kill interrupts different work each time.
-            tokio::time::sleep(Duration::from_millis(rand::random_range(0..100))).await;
+            tokio::time::sleep(Duration::from_millis(random.random_range(0..100))).await;
             tokio::task::block_in_place(|| kill_serving(&server));
             more_commits().await?;
         }

@@ -1,5 +1,7 @@
 //! Tests that exclusion constraints hold under concurrent inserts.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tests::connect::{connect, rows, sqlstate};
 use tests::{Options, Server};
 
@@ -33,18 +35,16 @@ async fn concurrent_random_inserts_leave_no_overlapping_rows() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute(TABLE).await.expect("created");
-    let seed: u64 = std::env::var("SEED")
-        .map_or_else(|_| rand::random::<u32>().into(), |seed| seed.parse().expect("a number"));
+    let seed = tests::seed();
     let mut tasks = Vec::new();
     for by in 0..6_u64 {
         let client = connect(&server).await;
         tasks.push(tokio::spawn(async move {
-            let mut state = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(by);
+            let mut random = StdRng::seed_from_u64(seed.wrapping_add(by));
             let mut inserted = 0;
             for _ in 0..60 {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let (room, start, length) =
-                    (state >> 62, (state >> 33) % 200, 1 + (state >> 50) % 9);
+                let room = random.random_range(0..4);
+                let (start, length) = (random.random_range(0..200), random.random_range(1..10));
                 let insert = format!(
                     "insert into b values ({room}, int4range({start}, {}), {by})",
                     start + length

@@ -1,8 +1,8 @@
 //! Row-level security with random policies. Several roles use every access path, and the results
 //! are compared with a model of the rows that each role may read, change and insert.
 //!
-//! `POLICY_SEED` replays the random choices of a failed run, `POLICY_ROUNDS` says how many sets of
-//! policies are tried. The test also passes on PostgreSQL 16 (`QUORATE_TEST_URL`).
+//! `SEED` or `POLICY_SEED` determines the random choices, and `POLICY_ROUNDS` says how many sets
+//! of policies are tried. The test also passes on PostgreSQL 16 (`QUORATE_TEST_URL`).
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -360,7 +360,7 @@ async fn deviations(session: &Client, model: &Model, role: usize, new: Record) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_policies_match_the_model_on_every_access_path() {
-    let seed = number("POLICY_SEED", rand::random::<u32>().into());
+    let seed = number("POLICY_SEED", tests::seed());
     let rounds = number("POLICY_ROUNDS", 12);
     let mut random = StdRng::seed_from_u64(seed);
     let server = Server::start(Options::verifying_plans());
@@ -390,7 +390,7 @@ async fn random_policies_match_the_model_on_every_access_path() {
             let found = deviations(session, &model, role, new).await;
             assert!(
                 found.is_empty(),
-                "replay: POLICY_SEED={seed} POLICY_ROUNDS={} cargo test -p tests --test sql row_security\n{:#?}\n{}",
+                "replay: SEED={seed} POLICY_ROUNDS={} cargo test -p tests --test sql row_security\n{:#?}\n{}",
                 round + 1,
                 model.policies,
                 found.join("\n")

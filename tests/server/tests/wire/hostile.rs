@@ -249,8 +249,7 @@ fn queries_before_authentication_are_not_executed() {
 fn random_bytes_cause_no_panic() {
     use rand::{Rng, SeedableRng};
     let mut server = server();
-    let seed = rand::random();
-    println!("seed {seed}");
+    let seed = tests::seed();
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);
     for round in 0..300 {
         let mut bytes = vec![0; random.random_range(1..400)];

@@ -166,9 +166,7 @@ fn wrong_cancel_keys_have_no_effect_or_response() {
     let mut wire = Wire::start(&server);
     assert!(wire.secret.len() >= 4, "a key");
     wire.send(&frontend::query("select pg_sleep(3), 42"));
-    let seed = rand::random();
-    println!("seed {seed}");
-    let mut random = StdRng::seed_from_u64(seed);
+    let mut random = StdRng::seed_from_u64(tests::seed());
     let begun = Instant::now();
     for _ in 0..2_000 {
         let mut guess = wire.secret.clone();
@@ -216,8 +214,7 @@ fn mutated_messages_cause_no_panic() {
         frontend::query("copy (select * from c) to stdout (format binary); select 1"),
         [frontend::query("begin"), frontend::copy_fail("no"), frontend::flush()].concat(),
     ];
-    let first: u64 = rand::random::<u32>().into();
-    println!("seed {first}");
+    let first = tests::seed();
     let mut random = StdRng::seed_from_u64(first);
     let begun = Instant::now();
     let mut rounds = 0;

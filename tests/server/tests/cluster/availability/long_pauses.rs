@@ -259,8 +259,8 @@ async fn run_round(nodes: &mut [Server], round: u64, random: &mut StdRng) {
 /// Checks: D2
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_changes_are_atomic_when_a_node_pauses_beyond_all_leases() {
-    let setting = |name| std::env::var(name).map_or(1, |text| text.parse().expect("a number"));
-    let (seed, rounds): (u64, u64) = (setting("SEED"), setting("SILENCE_ROUNDS"));
+    let seed = tests::seed();
+    let rounds = std::env::var("SILENCE_ROUNDS").map_or(1, |text| text.parse().expect("a number"));
     eprintln!(
         "replay: SEED={seed} SILENCE_ROUNDS={rounds} cargo test -p tests --test cluster long_pauses"
     );

@@ -150,7 +150,7 @@ impl Run {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_and_kills() {
-    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let seed = tests::seed();
     eprintln!("replay: SEED={seed} cargo test -p tests --test cluster postgres_subscriber_ends");
     let tiny = format!("--tiny-thresholds={seed}");
     let options = [tiny.as_str(), "--version-retention=3s", "--large-commit-lease=20s"];

@@ -151,7 +151,7 @@ fn number(variable: &str) -> Option<usize> {
 async fn run_races() {
     let mut races: Vec<(usize, Race)> = all_races().into_iter().enumerate().collect();
     races.retain(|(id, _)| number("RACE").is_none_or(|only| only == *id));
-    races.shuffle(&mut StdRng::seed_from_u64(number("SEED").unwrap_or(1) as u64));
+    races.shuffle(&mut StdRng::seed_from_u64(tests::seed()));
     races.truncate(number("RACES").unwrap_or(SAMPLE));
     let pg_dump = find_pg_dump();
     let servers = forming::nodes(3, &Options::default());

@@ -107,7 +107,7 @@ struct Copies<'a> {
 
 /// Kills the first node during large commits, and checks atomicity on the last node.
 async fn campaign(mut nodes: Vec<Server>, copies: Copies<'_>, kills: u64) {
-    let (count, seed) = (row_count(), setting("SEED", 1));
+    let (count, seed) = (row_count(), tests::seed());
     let replay = format!(
         "replay: SEED={seed} LARGE_ROWS={count} LARGE_KILLS={kills} cargo test -p tests --test transactions size::crashes"
     );
