@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::server::{Options, Server, http_get};
-use crate::wait::poll;
+use crate::wait::{poll, poll_with_backoff};
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 pub const PLACED_LIMIT: Duration = Duration::from_secs(180);
@@ -102,7 +102,7 @@ pub fn wait_formed(server: &Server, voters: usize) {
 pub fn wait_placed(server: &Server) -> Vec<u64> {
     // A status lists the nodes before it asks the placer, so the last move may end in between.
     let mut was_placed = false;
-    let placed = poll(PLACED_LIMIT, || {
+    let placed = poll_with_backoff(PLACED_LIMIT, || {
         let status = status(server);
         let (nodes, redundancy) = (status["nodes"].as_array()?, &status["redundancy"]);
         let is_placed = status["is_rebalancing"] == false

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::connect::try_connect;
 use crate::server::{Options, Server, http_get};
-use crate::wait::{poll, poll_async};
+use crate::wait::{poll_async, poll_with_backoff};
 use crate::{command, forming};
 
 pub const LIMIT: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ pub fn topology(server: &Server) -> Value {
 
 /// Waits for a condition on [`status`], and returns that status.
 pub fn wait_status(server: &Server, condition: impl Fn(&Value) -> bool) -> Value {
-    let met = poll(LIMIT, || Some(status(server)).filter(&condition));
+    let met = poll_with_backoff(LIMIT, || Some(status(server)).filter(&condition));
     met.unwrap_or_else(|| panic!("the status stays {:#}; log:\n{}", status(server), server.log()))
 }
 

@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::namespace::Namespace;
-use crate::wait::poll;
+use crate::wait::poll_with_backoff;
 
 /// The maximum number of attempts to start a node. An attempt fails if another process takes a port
 /// after the test has chosen it but before the node has bound it.
@@ -315,7 +315,7 @@ pub fn starts(server: &Server) -> Option<f64> {
 pub fn wait_for_increase(server: &Server, name: &str, count: u32) {
     let value = || metric(server, name).unwrap_or(0.0);
     let wanted = value() + f64::from(count);
-    let risen = poll(Duration::from_secs(60), || (value() >= wanted).then_some(()));
+    let risen = poll_with_backoff(Duration::from_secs(60), || (value() >= wanted).then_some(()));
     assert!(risen.is_some(), "{name} stays at {}, below {wanted}", value());
 }
 

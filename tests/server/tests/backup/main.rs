@@ -16,7 +16,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tests::command::Finished;
 use tests::connect::{connect, rows};
-use tests::wait::poll;
+use tests::wait::poll_with_backoff;
 use tests::{Server, forming};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ async fn sql(server: &Server, statements: &str) -> Vec<String> {
 #[track_caller]
 fn status_when(server: &Server, condition: impl Fn(&Value) -> bool) -> Value {
     let status = || forming::status(server)["backup"].take();
-    let Some(status) = poll(LIMIT, || Some(status()).filter(&condition)) else {
+    let Some(status) = poll_with_backoff(LIMIT, || Some(status()).filter(&condition)) else {
         panic!("{:#}", status())
     };
     status

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tests::connect::{connect, rows, try_connect};
 use tests::forming;
-use tests::wait::{poll, poll_async};
+use tests::wait::{poll_async, poll_with_backoff};
 use tests::{Options, Server};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -22,7 +22,11 @@ fn ids(list: &serde_json::Value, id: fn(&serde_json::Value) -> Option<u64>) -> V
 
 fn wait_for_members(server: &Server, expected: &[u64]) {
     let members = || ids(&forming::status(server)["nodes"], |node| node["node_id"].as_u64());
-    assert!(poll(LIMIT, || (members() == expected).then_some(())).is_some(), "{:?}", members());
+    assert!(
+        poll_with_backoff(LIMIT, || (members() == expected).then_some(())).is_some(),
+        "{:?}",
+        members()
+    );
 }
 
 /// Waits until three nodes vote in every journal, none of `dead` does, and the rows have their copies.
@@ -33,7 +37,7 @@ fn wait_for_repair(server: &Server, dead: &[u64]) {
             && !voters.iter().any(|voter| dead.contains(voter))
             && journal["is_changing"] == false
     };
-    let repaired = poll(LIMIT, || {
+    let repaired = poll_with_backoff(LIMIT, || {
         forming::status(server)["journals"].as_array()?.iter().all(is_whole).then_some(())
     });
     assert!(repaired.is_some(), "{}\n{}", forming::status(server), server.log());
@@ -83,7 +87,7 @@ fn dead_reader_node_is_removed_automatically_only_if_started_as_ephemeral() {
     let mut ephemeral = Server::start(reader.with(&["--ephemeral"]));
     permanent.kill();
     ephemeral.kill();
-    let remaining = poll(LIMIT, || {
+    let remaining = poll_with_backoff(LIMIT, || {
         let members = ids(&forming::status(&first)["nodes"], |node| node["node_id"].as_u64());
         (members.len() == 2).then_some(members)
     });

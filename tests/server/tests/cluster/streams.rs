@@ -14,7 +14,7 @@ use tests::connect::connect;
 use tests::forming::{self, PLACED_LIMIT};
 use tests::global::{self, try_rows};
 use tests::server::metric;
-use tests::wait::{poll, poll_async};
+use tests::wait::{poll_async, poll_with_backoff};
 use tests::{Options, Server, copies};
 
 const WAL_BYTES: &str = "quorate_journal_written_bytes_total";
@@ -41,7 +41,7 @@ fn run(server: &Server, arguments: &[&str]) -> Finished {
 
 #[track_caller]
 fn wait_until(server: &Server, what: &str, condition: impl Fn() -> bool) {
-    let done = poll(PLACED_LIMIT, || condition().then_some(()));
+    let done = poll_with_backoff(PLACED_LIMIT, || condition().then_some(()));
     assert!(done.is_some(), "not {what}: {}\n{}", forming::status(server), server.log());
 }
 

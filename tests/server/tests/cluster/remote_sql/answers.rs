@@ -127,9 +127,7 @@ async fn answers(node: &Server, preparation: &str) -> Vec<Vec<String>> {
     all
 }
 
-#[tokio::test]
-async fn answers_equal_those_of_a_node_with_all_rows() {
-    let cluster = Cluster::start(&Options::default());
+pub(super) async fn assert_answers_equal_those_of_a_node_with_all_rows(cluster: &Cluster) {
     let client = connect(cluster.full()).await;
     run(&client, TABLES).await;
     for preparation in PREPARATIONS {

@@ -55,3 +55,12 @@ async fn run(client: &Client, sql: &str) {
         panic!("{sql}: {error:?}");
     }
 }
+
+/// The checks share a cluster, because dividing its rows takes seconds. The first one counts
+/// requests, so it runs while no other table has background jobs.
+#[tokio::test(flavor = "multi_thread")]
+async fn divided_cluster_places_rows_and_answers_like_a_node_with_all_rows() {
+    let cluster = Cluster::start(&Options::default());
+    placement::assert_placed_rows_are_read_from_one_node_and_keep_their_placement(&cluster).await;
+    answers::assert_answers_equal_those_of_a_node_with_all_rows(&cluster).await;
+}

@@ -75,9 +75,9 @@ async fn assert_answers(clients: &[Client], after: &str) {
     }
 }
 
-#[tokio::test]
-async fn placed_rows_are_read_from_one_node_and_keep_their_placement() {
-    let cluster = Cluster::start(&Options::default());
+pub(super) async fn assert_placed_rows_are_read_from_one_node_and_keep_their_placement(
+    cluster: &Cluster,
+) {
     let clients = [connect(cluster.remote()[0]).await, connect(cluster.remote()[1]).await];
     let gateway = &clients[1];
     run(gateway, TABLES).await;
@@ -89,7 +89,7 @@ async fn placed_rows_are_read_from_one_node_and_keep_their_placement() {
         "begin; insert into orders values (7, 0, null, 'c1'), (7, -1, null, 'c2'); rollback";
     for (sql, expected) in [(QUERIES[0].0, 0.0), (tenant, 1.0), (checked, 1.0), (QUERIES[4].0, 3.0)]
     {
-        assert_eq!(requests(&cluster, gateway, sql).await, expected, "{sql}");
+        assert_eq!(requests(cluster, gateway, sql).await, expected, "{sql}");
     }
     let truncated = "begin; create temp table kept on commit drop as table orders; truncate orders;
                      insert into orders table kept; commit";

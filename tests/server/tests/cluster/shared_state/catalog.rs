@@ -1,8 +1,9 @@
 //! Tests that database objects created through one node can be used through the other nodes.
 
+use tests::Server;
 use tests::connect::{connect, failure, rows};
 
-use super::{cluster, run, value};
+use super::{run, value};
 
 const SCHEMA: &str = "
     create extension hstore; create extension ltree; create extension fuzzystrmatch;
@@ -16,9 +17,9 @@ const SCHEMA: &str = "
     create unique index on part (soundex(name), weight);
     create view glad as select id, name from item where m = 'glad'";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn schema_objects_defined_on_one_node_work_on_every_node() {
-    let servers = cluster();
+pub(super) async fn assert_schema_objects_defined_on_one_node_work_on_every_node(
+    servers: &[Server],
+) {
     let clients = futures::future::join_all(servers.iter().map(connect)).await;
     for turn in 0..3 {
         let [definer, writer, reader] = [0, 1, 2].map(|offset| &clients[(turn + offset) % 3]);

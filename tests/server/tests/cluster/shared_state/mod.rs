@@ -57,3 +57,13 @@ async fn log_in(server: &Server, user: &str, database: &str) -> Result<Client, S
     let connected = connect_as(server, config(server).user(user).dbname(database)).await;
     connected.map_err(|error| sqlstate(&error))
 }
+
+/// These checks inject no fault and use different objects, so they share a cluster.
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_schema_objects_and_privileges_apply_on_every_node() {
+    let servers = cluster();
+    catalog::assert_schema_objects_defined_on_one_node_work_on_every_node(&servers).await;
+    open_transactions::assert_superuser_demoted_on_another_node_cannot_create_superusers(&servers)
+        .await;
+    past_privileges::assert_stale_read_on_another_node_sees_an_acknowledged_revoke(&servers).await;
+}

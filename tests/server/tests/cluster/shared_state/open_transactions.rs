@@ -5,7 +5,7 @@ use tests::{Options, Server};
 use tokio_postgres::Client;
 
 use super::past_privileges::{GRANT_LAYERS, LAYERS, TIGHTENED};
-use super::{cluster, log_in, run, value, wait_for};
+use super::{log_in, run, value, wait_for};
 
 const SETUP: &str = "
     drop schema if exists hr cascade; create schema hr; grant usage, create on schema hr to public;
@@ -165,12 +165,12 @@ async fn revoke_applies_to_a_running_do_block() {
     assert_eq!(tokio::join!(failure(&visitor, reads), revokes).0, "42501");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn superuser_demoted_on_another_node_cannot_create_superusers() {
-    let servers = cluster();
+pub(super) async fn assert_superuser_demoted_on_another_node_cannot_create_superusers(
+    servers: &[Server],
+) {
     let admin = connect(&servers[0]).await;
     run(&admin, "create role chief login").await;
-    for server in &servers {
+    for server in servers {
         run(&admin, "alter role chief superuser").await;
         let chief = log_in(server, "chief", "postgres").await.expect("may log in");
         run(&chief, "begin; select 1").await;

@@ -3,7 +3,7 @@
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
-use super::{cluster, log_in, run, value};
+use super::{log_in, run, value};
 
 const SETUP: &str = "
     drop schema if exists hr cascade; create schema hr; grant usage on schema hr to public;
@@ -151,9 +151,9 @@ async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     assert_eq!(value(&visitor, "select hr.is_listed(false)").await, "t");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn stale_read_on_another_node_sees_an_acknowledged_revoke() {
-    let servers = cluster();
+pub(super) async fn assert_stale_read_on_another_node_sees_an_acknowledged_revoke(
+    servers: &[Server],
+) {
     let admin = connect(&servers[0]).await;
     run(&admin, "create table t (a int); create role visitor login").await;
     for server in &servers[1..] {
