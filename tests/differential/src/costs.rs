@@ -4,6 +4,9 @@
 //! The statements are those of `tests/growth`, and those of the query generator on large tables.
 //! Each suite, and each round of the generator, gets two new servers, so that it can be replayed
 //! alone. [`verdict`] decides about one statement, and [`session`] measures it.
+//!
+//! A finding fails the command. A slow generated query is not a finding, because a long enough
+//! search finds one for any two planners. Only the rate of such queries is reported.
 
 mod session;
 mod verdict;
@@ -27,6 +30,8 @@ const GROWTH_LIMIT: Duration = Duration::from_secs(5);
 const GENERATED_LIMIT: Duration = Duration::from_millis(250);
 /// A finding shows this many characters of its statement.
 const SHOWN_CHARACTERS: usize = 2_000;
+/// The report has a remark if more than one in this many generated queries is slow.
+const GENERATED_PER_SLOW: u64 = 1_000;
 
 #[derive(Args)]
 pub struct Options {
@@ -106,6 +111,32 @@ struct Counts {
     compared: u64,
     skipped: u64,
     findings: u64,
+    /// The generated queries among the compared statements.
+    generated: u64,
+    slow_generated: u64,
+}
+
+impl Counts {
+    /// Counts a verdict, and returns whether it is a finding.
+    fn add(&mut self, suite: Suite, verdict: &Verdict) -> bool {
+        let is_generated = suite == Suite::Generated;
+        let is_finding = match verdict {
+            Verdict::Skipped(_) | Verdict::Refused(_) => {
+                self.skipped += 1;
+                return false;
+            }
+            Verdict::Passed(_) => false,
+            Verdict::Slow(_) if is_generated => {
+                self.slow_generated += 1;
+                false
+            }
+            Verdict::Slow(_) | Verdict::Failed(_) => true,
+        };
+        self.compared += 1;
+        self.generated += u64::from(is_generated);
+        self.findings += u64::from(is_finding);
+        is_finding
+    }
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
@@ -128,8 +159,17 @@ pub fn run(options: &Options) -> Result<(), String> {
             result.map_err(|error| format!("{error}\n    replay: {}", round.replay()))?;
         }
     }
-    let Counts { compared, skipped, findings } = counts;
+    let Counts { compared, skipped, findings, generated, slow_generated } = counts;
     println!("{compared} statements compared, {skipped} skipped; {findings} findings");
+    if generated > 0 {
+        let rate = (slow_generated * GENERATED_PER_SLOW) as f64 / generated as f64;
+        println!(
+            "{slow_generated} of {generated} generated queries are slow: {rate:.1} in {GENERATED_PER_SLOW}"
+        );
+        if rate > 1.0 {
+            println!("That is above 1 in {GENERATED_PER_SLOW}; look for a common cause.");
+        }
+    }
     match (compared, findings) {
         (0, _) => Err("no statement was compared".to_owned()),
         (_, 0) => Ok(()),
@@ -216,20 +256,16 @@ impl Round<'_> {
         verdict: &Verdict,
         counts: &mut Counts,
     ) {
+        let label = if counts.add(self.suite, verdict) { "FINDING" } else { "SLOW" };
         let is_shown = self.options.times || self.options.query.is_some();
         match verdict {
             Verdict::Passed(text) | Verdict::Skipped(text) | Verdict::Refused(text) => {
-                let is_compared = matches!(verdict, Verdict::Passed(_));
-                counts.compared += u64::from(is_compared);
-                counts.skipped += u64::from(!is_compared);
                 if is_shown {
                     println!("{title}: {text}");
                 }
             }
-            Verdict::Finding(text) => {
-                counts.compared += 1;
-                counts.findings += 1;
-                println!("FINDING {title}: {text}\n    {:.SHOWN_CHARACTERS$}", query.simple);
+            Verdict::Slow(text) | Verdict::Failed(text) => {
+                println!("{label} {title}: {text}\n    {:.SHOWN_CHARACTERS$}", query.simple);
                 println!("    replay: {} --query {number}\n", self.replay());
             }
         }
@@ -242,5 +278,21 @@ impl Round<'_> {
             command += &format!(" --seed {} --rounds 1", self.seed);
         }
         command
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_query_is_a_finding_only_in_a_fixed_suite_and_an_error_in_any() {
+        let mut counts = Counts::default();
+        assert!(!counts.add(Suite::Generated, &Verdict::Slow(String::new())));
+        assert!(!counts.add(Suite::Generated, &Verdict::Skipped(String::new())));
+        assert!(counts.add(Suite::Generated, &Verdict::Failed(String::new())));
+        assert!(counts.add(Suite::Rows, &Verdict::Slow(String::new())));
+        assert_eq!((counts.compared, counts.skipped, counts.findings), (3, 1, 2));
+        assert_eq!((counts.generated, counts.slow_generated), (2, 1));
     }
 }

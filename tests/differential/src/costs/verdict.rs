@@ -1,4 +1,4 @@
-//! Decides from samples of both servers whether a statement is a finding.
+//! Decides from samples of both servers whether a statement is slow or fails.
 
 use std::time::Duration;
 
@@ -22,7 +22,10 @@ pub enum Verdict {
     Skipped(String),
     /// PostgreSQL returned an error.
     Refused(String),
-    Finding(String),
+    /// Quorate took more than [`FACTOR`] times PostgreSQL's CPU time.
+    Slow(String),
+    /// Only Quorate returned an error.
+    Failed(String),
 }
 
 /// The `statement_timeout` for Quorate. It is elapsed time, so it has a margin for a busy machine.
@@ -48,7 +51,7 @@ pub fn judge(
                 return Ok(Verdict::Skipped(error.to_string()));
             }
             (None, Some(error)) if !is_timeout(error) => {
-                return Ok(Verdict::Finding(error.to_string()));
+                return Ok(Verdict::Failed(error.to_string()));
             }
             (None, _) => {}
         }
@@ -61,7 +64,7 @@ pub fn judge(
         );
         if ours.cpu > theirs.cpu.max(FLOOR) * FACTOR {
             if number == SAMPLES {
-                return Ok(Verdict::Finding(times));
+                return Ok(Verdict::Slow(times));
             }
         } else if is_cancelled {
             return Ok(Verdict::Skipped(times));
@@ -93,18 +96,18 @@ mod tests {
     #[test]
     fn cost_finding_needs_repeated_slow_samples_above_the_floor() {
         let (slow, fast) = ([200, 2_100], [200, 1_900]);
-        assert!(matches!(verdict(&[slow; 3], None), Verdict::Finding(_)));
+        assert!(matches!(verdict(&[slow; 3], None), Verdict::Slow(_)));
         assert!(matches!(verdict(&[slow, slow, fast], None), Verdict::Passed(_)));
         assert!(matches!(verdict(&[[10, 900]; 2], None), Verdict::Passed(_)));
         let cold = [5_000, 2_100];
-        assert!(matches!(verdict(&[cold, slow, slow], None), Verdict::Finding(_)));
+        assert!(matches!(verdict(&[cold, slow, slow], None), Verdict::Slow(_)));
     }
 
     #[test]
     fn timeout_is_a_cost_finding_only_after_enough_cpu_time() {
-        assert!(matches!(verdict(&[[200, 2_100]; 3], Some(CANCELLED)), Verdict::Finding(_)));
+        assert!(matches!(verdict(&[[200, 2_100]; 3], Some(CANCELLED)), Verdict::Slow(_)));
         assert!(matches!(verdict(&[[200, 1_900]], Some(CANCELLED)), Verdict::Skipped(_)));
-        assert!(matches!(verdict(&[[200, 200]], Some("53200")), Verdict::Finding(_)));
+        assert!(matches!(verdict(&[[200, 200]], Some("53200")), Verdict::Failed(_)));
         assert!(matches!(verdict(&[[200, 200]], Some("22003")), Verdict::Skipped(_)));
     }
 }
