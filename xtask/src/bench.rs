@@ -27,13 +27,8 @@ pub enum Benchmark {
     Tpch(Forwarded),
     /// Run the same pgbench workload on PostgreSQL and on Quorate, alternately, on this machine.
     VsPostgres(Forwarded),
-    /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
-    Counts(Forwarded),
     /// Run TPC-C on PostgreSQL and on Quorate, alternately, on this machine.
     Tpcc(Forwarded),
-    /// Sample throughput, memory and disk space during an hour of TPC-C on data larger than the
-    /// caches.
-    Steadiness(Forwarded),
     /// Measure the lag, overhead and memory use of backup, and the time to restore and to clone.
     Backup(Forwarded),
     /// Measure logical replication: initial copy, lag, the pause of a cut-over, and commits with a
@@ -41,7 +36,7 @@ pub enum Benchmark {
     Logical(Forwarded),
     /// Measure an import of ten million rows into three nodes, under writes and a memory limit.
     Import(Forwarded),
-    /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or peers.
+    /// Run a benchmark of clusters on this machine: latency, failover, shards or standby.
     #[command(subcommand)]
     Cluster(Measurement),
 }
@@ -58,9 +53,6 @@ pub enum Measurement {
     /// Measure the lag, switchover and failover of a standby cluster that is 80 ms from its
     /// primary.
     Standby(Options),
-    /// Compare Quorate's inserts and failover with those of MariaDB Galera and of PostgreSQL with
-    /// two standbys.
-    Peers(Forwarded),
 }
 
 #[derive(clap::Args)]
@@ -81,9 +73,7 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
         Benchmark::UuidLoad(forwarded) => forwarded.exec(&mut program("uuid-load")?),
         Benchmark::Tpch(forwarded) => forwarded.exec(&mut program("tpch")?),
         Benchmark::VsPostgres(forwarded) => forwarded.exec(&mut program("vs-postgres")?),
-        Benchmark::Counts(forwarded) => forwarded.exec(&mut program("counts")?),
         Benchmark::Tpcc(forwarded) => forwarded.exec(&mut program("tpcc")?),
-        Benchmark::Steadiness(forwarded) => forwarded.exec(&mut program("steadiness")?),
         Benchmark::Backup(forwarded) => forwarded.exec(&mut program("backup")?),
         Benchmark::Logical(forwarded) => forwarded.exec(&mut program("logical")?),
         Benchmark::Import(forwarded) => forwarded.exec(&mut program("import")?),
@@ -104,7 +94,6 @@ fn measure_cluster(measurement: &Measurement, program: &mut Command) -> Result<(
         Measurement::Failover(options) => ("failover", options),
         Measurement::Shards(options) => ("shards", options),
         Measurement::Standby(options) => ("standby", options),
-        Measurement::Peers(forwarded) => return forwarded.exec(program.arg("peers")),
     };
     // These benchmarks start nodes through the `tests/server` crate, which reads the binary's path
     // from `QUORATE_BIN`.

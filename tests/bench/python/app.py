@@ -131,13 +131,12 @@ def counts_since(url: str, before: dict[str, float], statements: int, operations
     return cells
 
 
-def load(servers: list[Server]) -> float:
-    """Creates and fills the tables. Returns the ratio of CPU time."""
+def load(servers: list[Server]) -> None:
+    """Creates and fills the tables."""
     tables = [
         (target, "".join("\t".join(map(str, row)) + "\n" for row in contents))
         for target, contents in rows.tables(Random(0))
     ]
-    before = [server.cpu_seconds() for server in servers]
     for server in servers:
         with server.connect() as link:
             link.execute(Path(__file__).with_name("schema.sql").read_bytes())
@@ -146,7 +145,6 @@ def load(servers: list[Server]) -> float:
                     copy.write(lines)
             link.execute("vacuum analyze")
     time.sleep(SETTLE_SECONDS_AFTER_LOAD)
-    return cpu_ratio(servers, before)
 
 
 def measure(servers: list[Server], metrics: str, name: str, mode: str, rounds: int) -> Result:
@@ -188,7 +186,8 @@ def measure(servers: list[Server], metrics: str, name: str, mode: str, rounds: i
 def summary(ratios: dict[str, float]) -> str:
     lowest = min(ratios, key=ratios.__getitem__)
     mean = statistics.geometric_mean(ratios.values())
-    return f"geometric mean **{mean:.2f}**, lowest {ratios[lowest]:.2f} (`{lowest}`)"
+    median, least = statistics.median(ratios.values()), ratios[lowest]
+    return f"geometric mean **{mean:.2f}**, median {median:.2f}, lowest {least:.2f} (`{lowest}`)"
 
 
 def report(results: dict[str, dict[str, Result]], names: list[str]) -> None:
@@ -218,7 +217,7 @@ def main() -> None:
     if not set(names) <= set(WORKLOADS):
         sys.exit(f"--only takes {', '.join(WORKLOADS)}")
     servers = from_arguments(arguments)
-    loading = load(servers)
+    load(servers)
     results = {
         mode: {n: measure(servers, arguments.metrics, n, mode, arguments.rounds) for n in names}
         for mode in MODES
@@ -227,7 +226,6 @@ def main() -> None:
     compare(checks, [list(map(answer, Client(server.url).run(checks))) for server in servers])
     print(f"{len(names)} workloads, {arguments.rounds} rounds. All answers are equal.\n")
     report(results, names)
-    print(f"- CPU of the initial COPY into the indexed tables: {loading:.2f}.")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,8 @@
 
 The figures are the server's CPU time to build the index, and for each hnsw.ef_search the recall and
 the CPU time of a prepared search. The times at a recall of 0.95 and 0.99 are interpolated. The
-true neighbours come from a sequential scan on PostgreSQL.
+true neighbours come from a sequential scan on PostgreSQL. The program fails if Quorate does not
+reach a recall of 0.95.
 
 A synthetic vector is the sum of a topic, of words that are mostly from that topic, and of a
 little noise. Real embeddings can be given as a file of little-endian 32-bit floats.
@@ -147,6 +148,8 @@ def main() -> None:
     for name, points in results.items():
         times = " | ".join(time_at(points, recall) for recall in RECALLS)
         print(f"| {name} | {builds[name]:.1f} | {times} |")
+    if all(point.recall < min(RECALLS) for point in results["Quorate"]):
+        sys.exit(f"Quorate does not reach a recall of {min(RECALLS)}")
 
 
 if __name__ == "__main__":

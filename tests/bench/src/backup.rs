@@ -15,11 +15,13 @@ use clap::Args;
 use launch::process::output;
 use launch::workspace;
 
+use crate::cluster::report::median;
 use crate::servers::{Binaries, PostgresServer, QuorateServer, Target, peak_mib, postgres_16};
-use crate::versus_postgres::report::median;
 
 const LAG_SAMPLING: Duration = Duration::from_millis(450);
 const MEMORY_SAMPLING: Duration = Duration::from_millis(10);
+const DROP_TABLES: &str =
+    "drop table pgbench_accounts, pgbench_branches, pgbench_history, pgbench_tellers";
 const CONTENT: &str =
     "select count(*), sum(abalance), (select count(*) from pgbench_history) from pgbench_accounts";
 
@@ -31,7 +33,7 @@ pub struct Options {
     /// Length of one pgbench run.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     seconds: u32,
-    /// Number of runs with backup enabled; as many are made without it.
+    /// Number of runs with and without backup, and of each kind of restore and clone.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// Do not fail if a figure is outside its limit. Short rounds vary too much to be judged.
@@ -136,6 +138,22 @@ impl Bench<'_> {
         self.compare(source.target(), node.target()).map(|()| (seconds, memory))
     }
 
+    /// Calls [`Bench::fork`] once per round. Returns the median time and the highest peak memory.
+    fn forks(
+        &self,
+        method: &str,
+        name: &str,
+        source: &QuorateServer,
+    ) -> Result<(f64, f64), String> {
+        let (mut times, mut peak) = (Vec::new(), 0.0f64);
+        for round in 0..self.options.rounds {
+            let (seconds, memory) = self.fork(method, &format!("{name}{round}"), source)?;
+            times.push(seconds);
+            peak = peak.max(memory);
+        }
+        Ok((median(&times), peak))
+    }
+
     fn compare(&self, source: &Target, copy: &Target) -> Result<(), String> {
         let (expected, found) =
             (source.query(&self.binaries, CONTENT)?, copy.query(&self.binaries, CONTENT)?);
@@ -150,14 +168,19 @@ impl Bench<'_> {
         self.client("pg_dump", source.target(), &["-Fc", "-Z1", "-f", "dump"])?;
         let postgres = PostgresServer::start(&self.binaries, self.folder)?;
         let jobs = thread::available_parallelism().map_or(1, usize::from).to_string();
-        let started = Instant::now();
-        self.client(
-            "pg_restore",
-            postgres.target(),
-            &["-O", "-x", "-j", &jobs, "-d", "postgres", "dump"],
-        )?;
-        let seconds = started.elapsed().as_secs_f64();
-        self.compare(source.target(), postgres.target()).map(|()| seconds)
+        let mut times = Vec::new();
+        for _ in 0..self.options.rounds {
+            let started = Instant::now();
+            self.client(
+                "pg_restore",
+                postgres.target(),
+                &["-O", "-x", "-j", &jobs, "-d", "postgres", "dump"],
+            )?;
+            times.push(started.elapsed().as_secs_f64());
+            self.compare(source.target(), postgres.target())?;
+            postgres.target().query(&self.binaries, DROP_TABLES)?;
+        }
+        Ok(median(&times))
     }
 
     /// Runs all measurements.
@@ -169,7 +192,7 @@ impl Bench<'_> {
         let load = ["-i", "-q", "-s", &scale];
         self.pgbench("plain", &plain, &load)?;
         let (_, load_lag) = self.pgbench("source", &source, &load)?;
-        let (first_clone, _) = self.fork("clone", "loaded", &source)?;
+        let (first_clone, _) = self.forks("clone", "loaded", &source)?;
         // `fork` has compared the clone's rows with those of `source`, and that query has warmed
         // the caches of `source`. Run the same query on `plain`, the node without backup, so that
         // both nodes start warm.
@@ -178,17 +201,19 @@ impl Bench<'_> {
         let (mut rates, mut lag) = ([Vec::new(), Vec::new()], 0.0f64);
         for side in (0..self.options.rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {
             let (name, node) = [("plain", &plain), ("source", &source)][side];
-            let (text, highest) = self.pgbench(name, node, &run)?;
+            let seed = format!("--random-seed={}", rates[side].len());
+            let (text, highest) =
+                self.pgbench(name, node, &[&run[..], &[seed.as_str()]].concat())?;
             rates[side].push(number_after(&text, "tps = ").ok_or(text)?);
             lag = lag.max(highest);
         }
         eprintln!("tps without backup {:.0?}, with {:.0?}", rates[0], rates[1]);
-        let [without, with] = rates.map(|rates| median(rates).unwrap_or(f64::NAN));
+        let [without, with] = rates.map(|rates| median(&rates));
         let [base, peak] =
             [&plain, &source].map(|node| peak_mib(node.target().process).unwrap_or(f64::NAN));
         drop(plain);
-        let (clone, _) = self.fork("clone", "cloned", &source)?;
-        let (restore, memory) = self.fork("restore", "restored", &source)?;
+        let (clone, _) = self.forks("clone", "cloned", &source)?;
+        let (restore, memory) = self.forks("restore", "restored", &source)?;
         let (postgres, ratio, extra) = (self.pg_restore(&source)?, with / without, peak - base);
         let figures = [
             ("highest lag, bulk load", format!("{load_lag:.1} s"), "<= 5 s", load_lag <= 5.0),
@@ -233,7 +258,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let (program, binaries) =
         (std::path::absolute(program).map_err(failed)?, Binaries::find(Some(&postgres))?);
     let figures = Bench { options, program, binaries, folder: folder.path() }.measure()?;
-    println!("scale {}, {} rounds of {} s", options.scale, options.rounds, options.seconds);
+    println!("Scale {}, {} rounds of {} s.", options.scale, options.rounds, options.seconds);
     println!("\n| measurement | figure |\n| --- | --- |");
     for Figure { name, value, .. } in &figures {
         println!("| {name} | {value} |");

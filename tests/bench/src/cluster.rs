@@ -3,7 +3,6 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`latency`], [`failover`], [`shards`], [`standby`] | the measurements, each with its method |
-//! | [`cores`] | a queueing model of throughput on more cores |
 //! | [`nodes`] | clusters in zones and regions, and their leaders |
 //! | [`table`] | the benchmark table, and keys for a chosen shard |
 //! | [`round_trip`] | the cost of a round trip without a database |
@@ -11,7 +10,6 @@
 //!
 //! A slow figure is a result. A lost write, or a cluster that does not recover, is an error.
 
-mod cores;
 mod failover;
 mod latency;
 mod nodes;
@@ -27,8 +25,6 @@ use clap::{Args, Subcommand};
 use report::Report;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::peers;
-
 /// The result type of the cluster benchmarks. Any error ends the benchmark and is printed.
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -42,8 +38,6 @@ pub enum Measurement {
     Shards(Invocation<shards::Options>),
     /// Lag, switchover and failover of a standby cluster at 80 ms.
     Standby(Invocation<standby::Options>),
-    /// Inserts and failover beside PostgreSQL with two standbys and MariaDB Galera.
-    Peers(peers::Options),
     /// One end of a round trip through the relay; `latency` starts it.
     #[command(hide = true)]
     Ping(round_trip::Ping),
@@ -67,7 +61,6 @@ pub fn run(measurement: &Measurement) -> std::result::Result<(), String> {
         Measurement::Failover(run) => measure(run.json, failover::run(&run.options, &run.folder)),
         Measurement::Shards(run) => measure(run.json, shards::run(&run.options, &run.folder)),
         Measurement::Standby(run) => measure(run.json, standby::run(&run.options, &run.folder)),
-        Measurement::Peers(options) => return peers::run(options),
         Measurement::Ping(ping) => ping.median_millis().map(|millis| millis.to_string()),
     };
     result.map(|text| println!("{text}")).map_err(|error| {

@@ -1,8 +1,8 @@
-//! The folder for the servers' data, the space that they use, and the cost of an fsync on its disk.
+//! The folder for the servers' data, and the cost of an fsync on its disk.
 
 use std::fs;
 use std::io::{self, Seek, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Instant;
 
@@ -21,16 +21,6 @@ pub fn temporary_folder(parent: Option<&Path>) -> Result<tempfile::TempDir, Stri
         None => builder.tempdir(),
     };
     folder.map_err(|error| format!("temporary folder: {error}"))
-}
-
-/// The disk space of all files below `folder`. Skips a file that is removed during the listing.
-pub fn allocated_bytes(folder: &Path) -> u64 {
-    let of_entry = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
-        Ok(metadata) => metadata.blocks() * 512,
-        Err(_) => 0,
-    };
-    fs::read_dir(folder).into_iter().flatten().flatten().map(of_entry).sum()
 }
 
 /// Measures the latencies of small writes followed by fdatasync. They are a lower bound for the

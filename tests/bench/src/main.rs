@@ -1,22 +1,19 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`scripts`], [`versus_postgres`], [`counts`], [`tpcc`], [`steadiness`], [`backup`], [`logical`],
-//! [`import`], [`cluster`] and [`peers`] each describe their method. Progress goes to stderr, so that
-//! stdout holds only the report. `cargo xtask release-check` copies the reports into the page.
+//! [`scripts`], [`versus_postgres`], [`tpcc`], [`backup`], [`logical`], [`import`] and [`cluster`]
+//! each describe their method. Progress goes to stderr, so that stdout holds only the report.
+//! `cargo xtask release-check` copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
 
 mod backup;
 mod cluster;
-mod counts;
 mod disk;
 mod import;
 mod logical;
-mod peers;
 mod replicas;
 mod scripts;
 mod servers;
-mod steadiness;
 mod tpcc;
 mod versus_postgres;
 
@@ -38,19 +35,15 @@ enum Benchmark {
     Tpch(scripts::TpchOptions),
     /// The same pgbench on PostgreSQL and on Quorate, in alternating runs on this machine.
     VsPostgres(versus_postgres::Options),
-    /// Count the CPU time, allocations, system calls and writes per operation, beside PostgreSQL.
-    Counts(counts::Options),
     /// TPC-C on PostgreSQL and on Quorate, in alternating runs on this machine.
     Tpcc(tpcc::Options),
-    /// Throughput, memory and disk space during a long run of TPC-C on data larger than the caches.
-    Steadiness(steadiness::Options),
     /// Backup lag, overhead and memory, and the time to restore and to clone.
     Backup(backup::Options),
     /// Logical replication: initial copy, lag, the pause of a cut-over, and commits with a feed.
     Logical(logical::Options),
     /// An import of a large table into three nodes, under writes and a memory limit.
     Import(import::Options),
-    /// Clusters on this machine: latency, failover, shards, standby, peers.
+    /// Clusters on this machine: latency, failover, shards, standby.
     #[command(subcommand)]
     Cluster(cluster::Measurement),
     /// A server that returns one fixed row; `vs-postgres` starts it.
@@ -65,9 +58,7 @@ fn main() -> ExitCode {
         Benchmark::UuidLoad(options) => scripts::uuid_load(&options),
         Benchmark::Tpch(options) => scripts::tpch(&options),
         Benchmark::VsPostgres(options) => versus_postgres::run(&options),
-        Benchmark::Counts(options) => counts::run(&options),
         Benchmark::Tpcc(options) => tpcc::run(&options),
-        Benchmark::Steadiness(options) => steadiness::run(&options),
         Benchmark::Backup(options) => backup::run(&options),
         Benchmark::Logical(options) => logical::run(&options),
         Benchmark::Import(options) => import::run(&options),

@@ -1,7 +1,7 @@
 //! The benchmarks that are Python programs: `cargo xtask bench app`, `uuid-load`, `vectors` and `tpch`.
 //! Each program describes its method. This module starts the two servers that they compare.
 //!
-//! Both servers have TLS, SCRAM and 512 MiB of cache, and PostgreSQL has the planner settings that
+//! Both servers have TLS, SCRAM and equal caches, and PostgreSQL has the planner settings that
 //! are usual for an application on an SSD.
 
 use std::fs;
@@ -19,14 +19,16 @@ use tempfile::TempDir;
 use crate::disk::temporary_folder;
 use crate::servers::{Binaries, PostgresServer, postgres_16};
 
-const POSTGRES_SETTINGS: [&str; 4] =
-    ["ssl=on", "shared_buffers=512MB", "work_mem=64MB", "random_page_cost=1.1"];
+const POSTGRES_SETTINGS: [&str; 3] = ["ssl=on", "work_mem=64MB", "random_page_cost=1.1"];
 /// The role `postgres` sets the server up, and the benchmarks connect as `admin`.
 const POSTGRES_ACCESS: &str =
     "host all postgres 127.0.0.1/32 trust\nhostssl all admin 127.0.0.1/32 scram-sha-256\n";
 
 #[derive(Args)]
-struct Programs {
+struct Setup {
+    /// The cache of each server, in MiB.
+    #[arg(long, default_value_t = 512, value_parser = value_parser!(u32).range(32..=65_536))]
+    cache_mib: u32,
     /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
     #[arg(long, env = "PG16_BIN")]
     pg_bin: Option<PathBuf>,
@@ -47,16 +49,19 @@ pub struct AppOptions {
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     #[command(flatten)]
-    programs: Programs,
+    setup: Setup,
 }
 
 #[derive(Args)]
 pub struct UuidOptions {
+    /// How often each load runs on each system. The median counts.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    rounds: u32,
     /// Rows of each load.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1..))]
     rows: u32,
     #[command(flatten)]
-    programs: Programs,
+    setup: Setup,
 }
 
 #[derive(Args)]
@@ -73,7 +78,7 @@ pub struct VectorOptions {
     #[arg(long)]
     index_first: bool,
     #[command(flatten)]
-    programs: Programs,
+    setup: Setup,
 }
 
 #[derive(Args)]
@@ -81,27 +86,28 @@ pub struct TpchOptions {
     /// The scale factor; 1 is six million line items.
     #[arg(long, default_value_t = 0.1)]
     scale: f64,
-    /// How often each query runs on each system. The fastest run counts.
+    /// How often each query runs on each system. The median counts.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     runs: u32,
     #[command(flatten)]
-    programs: Programs,
+    setup: Setup,
 }
 
 pub fn app(options: &AppOptions) -> Result<(), String> {
-    let servers = Servers::start(&options.programs)?;
+    let servers = Servers::start(&options.setup)?;
     let mut script = servers.comparison("python/app.py")?;
     script.arg(format!("--metrics=http://{}/metrics", servers.addresses.http));
     step(script.arg(format!("--rounds={}", options.rounds)).args(&options.only))
 }
 
 pub fn uuid_load(options: &UuidOptions) -> Result<(), String> {
-    let servers = Servers::start(&options.programs)?;
-    step(servers.comparison("python/uuid_load.py")?.arg(format!("--rows={}", options.rows)))
+    let servers = Servers::start(&options.setup)?;
+    let mut script = servers.comparison("python/uuid_load.py")?;
+    step(script.args([format!("--rows={}", options.rows), format!("--rounds={}", options.rounds)]))
 }
 
 pub fn vectors(options: &VectorOptions) -> Result<(), String> {
-    let servers = Servers::start(&options.programs)?;
+    let servers = Servers::start(&options.setup)?;
     let mut script = servers.comparison("python/vectors.py")?;
     script
         .args([format!("--rows={}", options.rows), format!("--dimensions={}", options.dimensions)]);
@@ -112,7 +118,7 @@ pub fn vectors(options: &VectorOptions) -> Result<(), String> {
 }
 
 pub fn tpch(options: &TpchOptions) -> Result<(), String> {
-    let servers = Servers::start(&options.programs)?;
+    let servers = Servers::start(&options.setup)?;
     let [ours, theirs] = servers.ports().map(|port| port.to_string());
     let script = |action: &str| {
         let mut script = servers.script("tpch/tpch.py")?;
@@ -135,21 +141,22 @@ struct Servers {
 }
 
 impl Servers {
-    fn start(programs: &Programs) -> Result<Servers, String> {
-        let pg_bin = programs.pg_bin.clone().map_or_else(postgres_16, Ok)?;
+    fn start(setup: &Setup) -> Result<Servers, String> {
+        let pg_bin = setup.pg_bin.clone().map_or_else(postgres_16, Ok)?;
         let binaries = Binaries::find(Some(&pg_bin))?;
-        let program = programs.quorate.clone().map_or_else(workspace::release_program, Ok)?;
-        let parent = programs.folder.as_deref().map(std::path::absolute).transpose();
+        let program = setup.quorate.clone().map_or_else(workspace::release_program, Ok)?;
+        let parent = setup.folder.as_deref().map(std::path::absolute).transpose();
         let folder = temporary_folder(parent.map_err(|error| error.to_string())?.as_deref())?;
         let password = format!("{:032x}", rand::random::<u128>());
-        let postgres = start_postgres(&binaries, folder.path(), &password)?;
+        let postgres = start_postgres(&binaries, folder.path(), &password, setup.cache_mib)?;
 
         let path = |name: &str| folder.path().join(name);
         write_private(&path("password"), &password)?;
         write_private(&path("pgpass"), &format!("127.0.0.1:*:*:admin:{password}\n"))?;
         let addresses = Addresses::free();
         let mut command = node::command(&program, &path("quorate"));
-        command.args(addresses.options()).args(["--cache=256MiB", "--row-cache=256MiB"]);
+        let half = format!("{}MiB", setup.cache_mib / 2);
+        command.args(addresses.options()).args(["--cache", &half, "--row-cache", &half]);
         command.arg("--admin-password-file").arg(path("password"));
         let quorate = node::start(&mut command, &addresses, &path("quorate.log"))?;
         Ok(Servers { quorate, addresses, postgres, binaries, folder })
@@ -194,6 +201,7 @@ fn start_postgres(
     binaries: &Binaries,
     folder: &Path,
     password: &str,
+    cache_mib: u32,
 ) -> Result<PostgresServer, String> {
     let mut openssl = Command::new("openssl");
     openssl.args(["req", "-x509", "-nodes", "-subj", "/CN=localhost", "-newkey", "ec"]);
@@ -201,6 +209,7 @@ fn start_postgres(
     output(openssl.current_dir(folder), "openssl")?;
     write_private(&folder.join("access"), POSTGRES_ACCESS)?;
     let mut settings = POSTGRES_SETTINGS.map(str::to_owned).to_vec();
+    settings.push(format!("shared_buffers={cache_mib}MB"));
     for (setting, name) in [("ssl_key", "key"), ("ssl_cert", "certificate"), ("hba", "access")] {
         let path = folder.join(name);
         if let Some((user, group)) = instead_of_root("nobody")? {

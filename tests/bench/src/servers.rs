@@ -1,6 +1,7 @@
 //! PostgreSQL and Quorate servers as child processes on private ports, stopped when dropped.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -82,11 +83,13 @@ pub struct Target {
     pub user: &'static str,
     /// The server's process id.
     pub process: u32,
+    /// The address at which a Quorate node serves its metrics.
+    http: Option<SocketAddr>,
 }
 
 /// Parses `/proc/PID/stat`. Returns the CPU ticks of the process and its exited children, and the
 /// process id of its parent.
-pub fn times(stat: &str) -> Option<(u64, u32)> {
+fn times(stat: &str) -> Option<(u64, u32)> {
     // The program's name in parentheses may contain spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11..15)?.iter().map(|ticks| ticks.parse::<u64>().ok());
@@ -111,19 +114,10 @@ pub fn processor_time(processes: &[u32]) -> Result<Duration, String> {
     Ok(Duration::from_millis(ticks * 1_000 / TICKS_PER_SECOND))
 }
 
-/// The resident memory of a running process.
-pub fn resident_mib(process: u32) -> Option<f64> {
-    status_mib(process, "VmRSS:")
-}
-
 /// The peak resident memory of a running process.
 pub fn peak_mib(process: u32) -> Option<f64> {
-    status_mib(process, "VmHWM:")
-}
-
-fn status_mib(process: u32, label: &str) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let kib: f64 = status.split_once(label)?.1.split_whitespace().next()?.parse().ok()?;
+    let kib: f64 = status.split_once("VmHWM:")?.1.split_whitespace().next()?.parse().ok()?;
     Some(kib / 1024.0)
 }
 
@@ -135,7 +129,7 @@ impl Target {
         port: u16,
         binaries: &Binaries,
     ) -> Result<Target, String> {
-        let target = Target { name, port, user: "admin", process: server.id() };
+        let target = Target { name, port, user: "admin", process: server.id(), http: None };
         server.wait_until(START_LIMIT, || target.query(binaries, "select 1").is_ok())?;
         Ok(target)
     }
@@ -143,6 +137,14 @@ impl Target {
     /// The user and system CPU time of the server and its children so far.
     pub fn processor_time(&self) -> Result<Duration, String> {
         processor_time(&[self.process])
+    }
+
+    /// The server's memory allocations so far, if it reports them.
+    pub fn allocations(&self) -> Option<f64> {
+        let (_, metrics) = ::tests::server::http_get(self.http?, "/metrics").ok()?;
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("quorate_allocations_total ")?.parse().ok())
     }
 
     /// Sets the libpq variables that connect a client program to this server.
@@ -184,7 +186,8 @@ impl PostgresServer {
         let (data, port) =
             (binaries.0.initialize(&folder.join("postgres"), &["-U", "postgres"])?, free_port());
         let server = binaries.0.start(&data, port, settings, &folder.join("postgres.log"))?;
-        let target = Target { name: "postgres", port, user: "postgres", process: server.id() };
+        let target =
+            Target { name: "postgres", port, user: "postgres", process: server.id(), http: None };
         Ok(PostgresServer { target, server })
     }
 
@@ -216,11 +219,7 @@ pub struct QuorateServer {
     target: Target,
     /// The port for traffic between nodes.
     pub node_port: u16,
-    pub http_port: u16,
-    addresses: Addresses,
-    command: Command,
-    log: PathBuf,
-    server: Server,
+    _server: Server,
 }
 
 impl QuorateServer {
@@ -236,19 +235,8 @@ impl QuorateServer {
         command.arg("--insecure").args(addresses.options()).args(more);
         let mut server = node::start(&mut command, &addresses, &log)?;
         let target = Target::of(&mut server, "quorate", addresses.sql.port(), binaries)?;
-        let (node_port, http_port) = (addresses.node.port(), addresses.http.port());
-        Ok(QuorateServer { target, node_port, http_port, addresses, command, log, server })
-    }
-
-    pub fn kill(&mut self) {
-        self.server.kill();
-    }
-
-    /// Restarts a killed node on the same ports, and waits until it answers.
-    pub fn restart(&mut self, binaries: &Binaries) -> Result<(), String> {
-        self.server = node::start(&mut self.command, &self.addresses, &self.log)?;
-        self.target = Target::of(&mut self.server, self.target.name, self.target.port, binaries)?;
-        Ok(())
+        let target = Target { http: Some(addresses.http), ..target };
+        Ok(QuorateServer { target, node_port: addresses.node.port(), _server: server })
     }
 
     pub fn target(&self) -> &Target {
@@ -265,7 +253,7 @@ mod tests {
         let stat = "42 (a (b) c) S 7 42 42 0 -1 4194304 500 600 0 0 10 20 300 4000 20 0 1 0 1 2 3";
         assert_eq!(times(stat), Some((4_330, 7)));
         assert_eq!(times("42 (broken) S 7"), None);
-        let own = Target { name: "us", port: 0, user: "", process: std::process::id() };
+        let own = Target { name: "us", port: 0, user: "", process: std::process::id(), http: None };
         let before = own.processor_time().expect("/proc is there");
         let mut sum = 0u64;
         while own.processor_time().expect("/proc is there") <= before {

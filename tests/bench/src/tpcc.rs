@@ -1,7 +1,7 @@
 //! `cargo xtask bench tpcc`: `quorate bench tpcc` on PostgreSQL and on Quorate, in alternating
 //! runs. The consistency conditions are checked on both systems afterwards.
 
-pub mod client;
+mod client;
 
 use std::path::PathBuf;
 
@@ -81,7 +81,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     let mut runs = [Vec::new(), Vec::new()];
     for side in (0..rounds as usize).flat_map(|round| [round % 2, 1 - round % 2]) {
         let name = sides[side].target.name;
-        let text = output(&mut sides[side].run_command(clients, seconds), name)?;
+        let seed = 1_000 * (runs[side].len() + 1);
+        let text = output(&mut sides[side].run_command(clients, seconds, seed), name)?;
         let outcome = Outcome::parse(&text).map_err(|error| format!("{name}: {error}"))?;
         eprintln!("{name:<10} {:>8.0} tpmC", outcome.new_orders_per_minute);
         runs[side].push(outcome);

@@ -93,10 +93,12 @@ pub fn run(options: &Options) -> Result<(), String> {
         false => None,
     };
     let targets = [postgres.target(), quorate.target()];
-    let pgbench = Pgbench::new(&binaries, folder.path(), options.scale);
-    for target in targets {
-        eprintln!("loading scale {} into {}", options.scale, target.name);
-        pgbench.load(target)?;
+    let mut pgbench = Pgbench::new(&binaries, folder.path(), options.scale);
+    if chosen.iter().any(|workload| workload.kind != Kind::Load) {
+        for target in targets {
+            eprintln!("loading scale {} into {}", options.scale, target.name);
+            pgbench.load(target)?;
+        }
     }
 
     let exchange = ExchangeServer::start(&binaries, folder.path())?;
@@ -106,6 +108,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     for (is_bulk, round) in rounds_of(false).chain(rounds_of(true)) {
         for comparison in comparisons.iter_mut().filter(|one| one.workload.is_bulk() == is_bulk) {
             let (workload, seconds) = (comparison.workload, options.seconds);
+            // Both systems get the same keys, but not those that an earlier run left in the cache.
+            pgbench.seed += 1;
             // Alternate the order of the two databases between rounds, because the one measured
             // second finds the disk busy with the first one's background writes.
             let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };

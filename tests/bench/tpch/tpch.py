@@ -5,17 +5,18 @@
 
 The data is made here, with the distributions that the queries' selectivities rest on, from a fixed seed. It needs
 psql in PATH or named by PSQL. `compare` ends with status 1 if an answer differs; runs of both servers alternate.
-A ratio is the time of --other divided by that of --port. `cargo xtask bench tpch` starts both servers and runs both actions.
+Each run goes through all queries, so that a short disturbance affects only one time of a query.
+A ratio is the median time of --other divided by that of --port. `cargo xtask bench tpch` starts both servers and runs both actions.
 """
 
 import argparse
 import datetime
-import math
 import os
 import random
 import re
 import subprocess
 import sys
+from statistics import geometric_mean, median
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PSQL = os.environ.get("PSQL", "psql")
@@ -173,31 +174,28 @@ def timed(port, query, database):
     return float(times[-1]), rows
 
 
-def compare(arguments):
+def compare(arguments: argparse.Namespace) -> None:
+    texts = queries()
+    numbers = [int(number) for number in arguments.only.split(",")] if arguments.only else list(texts)
+    times = {number: [] for number in numbers}
     wrong, ratios = [], []
-    wanted = {int(number) for number in arguments.only.split(",")} if arguments.only else None
-    for number, text in queries().items():
-        if wanted and number not in wanted:
+    for number in numbers * arguments.runs:
+        if number in wrong:
             continue
-        mine, other = [], []
-        for _ in range(arguments.runs):
-            took, rows = timed(arguments.port[0], text, arguments.database)
-            other_took, other_rows = timed(arguments.other, text, arguments.other_database or arguments.database)
-            if took is None or other_took is None:
-                break
-            mine.append(took)
-            other.append(other_took)
-        if rows != other_rows or not mine:
+        took, rows = timed(arguments.port[0], texts[number], arguments.database)
+        other_took, other_rows = timed(arguments.other, texts[number], arguments.other_database or arguments.database)
+        times[number].append((took, other_took))
+        if took is None or other_took is None or rows != other_rows:
             wrong.append(number)
+            del times[number]
             print(f"query {number:2}: DIFFERENT ANSWERS {len(rows)} {len(other_rows)} {rows[:2]} {other_rows[:2]}")
-            if not mine:
-                continue
-        ratio = min(other) / min(mine)
-        ratios.append(ratio)
-        print(f"query {number:2}: {min(mine):9.1f} ms  {min(other):9.1f} ms  {ratio:6.2f}  {len(rows)} rows", flush=True)
+    for number, pairs in times.items():
+        mine, other = map(median, zip(*pairs))
+        ratios.append(other / mine)
+        print(f"query {number:2}: {mine:9.1f} ms  {other:9.1f} ms  {other / mine:6.2f}")
     if ratios:
-        mean = math.exp(sum(math.log(ratio) for ratio in ratios) / len(ratios))
-        print(f"speed of {len(ratios)} queries: geometric mean {mean:.2f}, lowest {min(ratios):.2f}, different answers: {wrong or 'none'}")
+        print(f"speed of {len(ratios)} queries: geometric mean {geometric_mean(ratios):.2f}, median {median(ratios):.2f}, "
+              f"lowest {min(ratios):.2f}, different answers: {wrong or 'none'}")
     sys.exit(1 if wrong else 0)
 
 

@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 use ::tests::Server;
 use futures::future::{join_all, try_join_all};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use tokio::time::sleep;
 
@@ -27,6 +29,7 @@ use super::nodes::{Cluster, Connectivity, REGIONS, ZONES};
 use super::report::{Goal, Report, millis_since, quantile};
 use super::table::{ANSWER_LIMIT, STRIPE_KEYS, STRIPES_TRIED, Table, bounded};
 
+const SEED: u64 = 1;
 const MEDIAN_GOAL: Goal = Goal::AtMost(1_000.0);
 const WORST_GOAL: Goal = Goal::AtMost(3_000.0);
 /// The pause before a client retries.
@@ -74,6 +77,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
          region of two with a witness (30/60/60 ms); times on a survivor, under a light load of writes.",
         options.rounds
     ));
+    let mut random = StdRng::seed_from_u64(SEED);
     for loss in &options.only {
         let (name, specs, connectivity) = match loss {
             Loss::Node => ("node", ZONES.to_vec(), Connectivity::Direct),
@@ -86,7 +90,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         let mut rounds = Vec::new();
         for number in 1..=options.rounds {
             let keys: Vec<i64> = stripes.iter().map(|first| first + number).collect();
-            let millis = round(&mut cluster, &ledger, &keys, signal).await?;
+            let millis = round(&mut cluster, &ledger, &keys, signal, &mut random).await?;
             let shown = FIGURES.iter().zip(millis).map(|(what, ms)| format!("{what} {ms:.0} ms"));
             eprintln!("{name}, round {number}: {}", shown.collect::<Vec<_>>().join(", "));
             rounds.push(millis);
@@ -111,6 +115,7 @@ async fn round(
     ledger: &Ledger,
     keys: &[i64],
     signal: Signal,
+    random: &mut StdRng,
 ) -> Result<[f64; 4]> {
     let leaders = cluster.stable_leaders().await?;
     let zone = |index: usize| (cluster.specs[index].region, cluster.specs[index].zone);
@@ -119,22 +124,23 @@ async fn round(
         .partition(|index| zone(*index) == zone(leaders[0]));
     // Connect the timed clients to a random survivor, because a real client does not know which
     // node will lead next.
-    let survivor = survivors[rand::random_range(0..survivors.len())];
+    let survivor = survivors[random.random_range(0..survivors.len())];
     let reader = Table::open(&cluster.nodes[survivor], "t").await?;
     let mut writers = Vec::new();
     for (key, _) in keys.iter().zip(&leaders).filter(|(_, leader)| victims.contains(leader)) {
         writers.push((Table::open(&cluster.nodes[survivor], "t").await?, *key));
     }
     let load = try_join_all(cluster.serving().map(|node| Table::open(node, "t"))).await?;
+    let load = join_all(load.iter().map(|table| ledger.load(table, random.random())));
     let outage = async {
-        sleep(Duration::from_millis(rand::random_range(LOAD_MILLIS))).await;
+        sleep(Duration::from_millis(random.random_range(LOAD_MILLIS))).await;
         let stopped_at = Instant::now();
         stop_victims(&mut cluster.nodes, &victims, signal)?;
         bounded(RETRY, recovery(stopped_at, ledger, &writers, &reader)).await
     };
     let millis = tokio::select! {
         millis = outage => millis,
-        _ = join_all(load.iter().map(|table| ledger.load(table))) => unreachable!("load has no end"),
+        _ = load => unreachable!("load has no end"),
     };
     let survivor = &cluster.nodes[survivor];
     let millis = millis.inspect_err(|_| eprintln!("the survivor's log:\n{}", survivor.log()))?;
@@ -214,9 +220,10 @@ impl Ledger {
     }
 
     /// Inserts new rows on all shards until the future is dropped.
-    async fn load(&self, table: &Table) {
+    async fn load(&self, table: &Table, seed: u64) {
+        let mut random = StdRng::seed_from_u64(seed);
         loop {
-            let key = rand::random_range(STRIPES_TRIED * STRIPE_KEYS..i64::MAX);
+            let key = random.random_range(STRIPES_TRIED * STRIPE_KEYS..i64::MAX);
             // A failed write is not acknowledged, so its row may or may not exist.
             let _ = self.write(table, key).await;
             sleep(LOAD_PAUSE).await;

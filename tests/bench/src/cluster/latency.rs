@@ -36,6 +36,9 @@ const CASES: [(usize, usize, &str); 4] =
 
 #[derive(clap::Args)]
 pub struct Options {
+    /// Rounds, each on new clusters.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: u32,
     /// Duration of each measurement.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -53,17 +56,20 @@ enum Part {
 pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     let length = Duration::from_secs(options.seconds);
     let mut report = Report::new(format!(
-        "Medians of {length:?} each; one client, one row, prepared statements. The witness is {WITNESS_ROUND_TRIP:?} away."
+        "Medians of {} rounds of {} s; one client, one row, prepared statements. The witness is {WITNESS_ROUND_TRIP:?} away.",
+        options.rounds, options.seconds
     ));
-    let fsyncs = fsync_millis(folder)?;
-    report.add_median("write + fdatasync", &fsyncs, "ms", Goal::None);
-    for part in &options.only {
-        match part {
-            Part::Zones => zones(&mut report, median(&fsyncs), length, folder).await?,
-            Part::Regions => regions(&mut report, length, folder).await?,
+    for _ in 0..options.rounds {
+        let fsyncs = fsync_millis(folder)?;
+        report.add_median("write + fdatasync", &fsyncs, "ms", Goal::None);
+        for part in &options.only {
+            match part {
+                Part::Zones => zones(&mut report, median(&fsyncs), length, folder).await?,
+                Part::Regions => regions(&mut report, length, folder).await?,
+            }
         }
     }
-    Ok(report)
+    Ok(report.merge_rounds())
 }
 
 async fn round_trip(report: &mut Report, injected: Duration) -> Result<f64> {
@@ -120,16 +126,14 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
         report.add_median(&format!("{what}: COMMIT"), &millis, "ms", goal);
         let trips = median(&millis) / trip;
         report.add(&format!("{what}: COMMIT in round trips"), trips, "", Goal::None);
-        let millis = sample(region, home, Operation::Update).await?;
-        report.add_median(&format!("{what}: autocommit UPDATE"), &millis, "ms", Goal::None);
     }
-    for (region, home, kind) in CASES {
-        let what = format!("{}, {kind} keys: read alone", HOMES[region]);
-        report.add_median(&what, &sample(region, home, Operation::Read).await?, "ms", read_goal);
+    let readers = || CASES.map(|(region, home, _)| sample(region, home, Operation::Read));
+    for ((region, _, kind), millis) in CASES.into_iter().zip(try_join_all(readers()).await?) {
+        let what = format!("{}, {kind} keys: read without writers", HOMES[region]);
+        report.add_median(&what, &millis, "ms", read_goal);
     }
-    let readers = CASES.map(|(region, home, _)| sample(region, home, Operation::Read));
     let writers = [0, 1].map(|region| sample(region, region, Operation::Commit));
-    let (reads, commits) = tokio::try_join!(try_join_all(readers), try_join_all(writers))?;
+    let (reads, commits) = tokio::try_join!(try_join_all(readers()), try_join_all(writers))?;
     for ((region, _, kind), millis) in CASES.into_iter().zip(reads) {
         let what = format!("{}, {kind} keys: read beside writers in both regions", HOMES[region]);
         report.add_median(&what, &millis, "ms", read_goal);

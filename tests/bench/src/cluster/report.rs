@@ -4,6 +4,9 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
+/// Fewer samples than this are reported with their range instead of percentiles.
+const PERCENTILE_SAMPLES_MIN: usize = 20;
+
 /// The target for a benchmark figure: an upper or lower bound, in the figure's own unit.
 #[derive(Clone, Copy)]
 pub enum Goal {
@@ -31,12 +34,23 @@ impl Figure {
         }
     }
 
+    /// The 5th and the 95th percentile, if there are enough samples.
+    fn percentiles(&self) -> Option<[f64; 2]> {
+        (self.samples.len() >= PERCENTILE_SAMPLES_MIN)
+            .then(|| [0.05, 0.95].map(|part| quantile(&self.samples, part)))
+    }
+
     fn to_row(&self) -> String {
         let value = format!("{} {}", rounded(self.value), self.unit);
-        let [low, high] = [0.05, 0.95].map(|part| rounded(quantile(&self.samples, part)));
-        let spread = match self.samples.len() {
-            0 => String::new(),
-            count => format!("{low} to {high} ({count}) "),
+        let spread = match (self.samples.len(), self.percentiles()) {
+            (0 | 1, _) => String::new(),
+            (count, Some([low, high])) => {
+                format!("p5 {}, p95 {} ({count}) ", rounded(low), rounded(high))
+            }
+            (count, None) => {
+                let [low, high] = [0.0, 1.0].map(|part| rounded(quantile(&self.samples, part)));
+                format!("{low} to {high} ({count}) ")
+            }
         };
         format!("| {} | {} | {spread}|", self.what, value.trim_end())
     }
@@ -49,8 +63,8 @@ impl Figure {
             "goal": self.verdict().map(|(bound, _)| bound),
             "reached": self.verdict().map(|(_, is_reached)| is_reached),
             "samples": self.samples.len(),
-            "p5": quantile(&self.samples, 0.05),
-            "p95": quantile(&self.samples, 0.95),
+            "p5": self.percentiles().map(|[low, _]| low),
+            "p95": self.percentiles().map(|[_, high]| high),
         })
     }
 }
@@ -76,13 +90,30 @@ impl Report {
         self.push(Figure { what: what.to_owned(), value, unit, goal, samples });
     }
 
+    /// Merges the figures that were added under the same name, once in each round. The result has
+    /// the median of their values, all their samples, and the goal of the first round.
+    pub fn merge_rounds(mut self) -> Report {
+        let mut rest = std::mem::take(&mut self.figures);
+        while let Some(first) = rest.first() {
+            let (what, unit, goal) = (first.what.clone(), first.unit, first.goal);
+            let rounds: Vec<Figure>;
+            (rounds, rest) = rest.into_iter().partition(|figure| figure.what == what);
+            let values: Vec<f64> = rounds.iter().map(|round| round.value).collect();
+            let samples: Vec<f64> = rounds.into_iter().flat_map(|round| round.samples).collect();
+            let value = median(&values);
+            let samples = if samples.is_empty() { values } else { samples };
+            self.figures.push(Figure { what, value, unit, goal, samples });
+        }
+        self
+    }
+
     fn push(&mut self, figure: Figure) {
         eprintln!("{}: {} {}", figure.what, rounded(figure.value), figure.unit);
         self.figures.push(figure);
     }
 
     pub fn to_table(&self) -> String {
-        let head = "| | figure | p5 to p95 (samples) |\n| --- | --- | --- |";
+        let head = "| | figure | spread (samples) |\n| --- | --- | --- |";
         let rows: Vec<String> = self.figures.iter().map(Figure::to_row).collect();
         format!("{}\n\n{head}\n{}", self.method, rows.join("\n"))
     }
@@ -125,6 +156,20 @@ mod tests {
     fn quantiles_are_interpolated() {
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
         assert_eq!(quantile(&[4.0, 1.0, 2.0], 1.0), 4.0);
+    }
+
+    #[test]
+    fn merged_rounds_have_a_median_and_percentiles_only_of_many_samples() {
+        let mut report = Report::new(String::new());
+        for value in [9.0, 1.0, 2.0] {
+            report.add("few", value, "ms", Goal::None);
+            report.add_median("many", &[value; 7], "ms", Goal::None);
+        }
+        let rows: Vec<String> = report.merge_rounds().figures.iter().map(Figure::to_row).collect();
+        assert_eq!(
+            rows,
+            ["| few | 2.00 ms | 1.00 to 9.00 (3) |", "| many | 2.00 ms | p5 1.00, p95 9.00 (21) |"]
+        );
     }
 
     /// A value equal to the goal reaches it. The table row does not show the goal.

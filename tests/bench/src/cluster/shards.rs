@@ -16,9 +16,8 @@ use futures::future::try_join_all;
 use tests::Server;
 
 use super::Result;
-use super::cores::{self, STAGES};
 use super::nodes::{Cluster, Connectivity, ZONES};
-use super::report::{Goal, Report, quantile};
+use super::report::{Goal, Report};
 use super::table::{Operation, STRIPE_KEYS, Table};
 
 const SHARDS_MAX: i64 = 4;
@@ -55,9 +54,6 @@ struct Case {
     clients: i64,
     per_second: Vec<f64>,
     per_processor_second: Vec<f64>,
-    /// The CPU time per commit on the first node, for each stage of the commit path in
-    /// `cores::STAGES`.
-    cost_nanos: [Vec<f64>; 4],
 }
 
 pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
@@ -94,9 +90,6 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         let what = format!("{load}: work per core, 4 shards to 1");
         report.add_median(&what, &ratios, "", Goal::AtLeast(0.8));
     }
-    let [one, _, four] = loads[0].1.each_ref().map(|case| case.simulate(&mut report));
-    let growth = four / one / SHARDS_MAX as f64;
-    report.add("simulated: part of linear growth, 1 to 4 shards", growth, "", Goal::AtLeast(0.8));
     Ok(report)
 }
 
@@ -114,21 +107,6 @@ async fn on_new_cluster(cases: [&mut Case; 2], options: &Options, folder: &Path)
 }
 
 impl Case {
-    fn simulate(&self, report: &mut Report) -> f64 {
-        let costs = self.cost_nanos.each_ref().map(|rounds| quantile(rounds, 0.5));
-        for ((stage, _), cost) in STAGES.iter().zip(costs) {
-            report.add(&format!("shards {}: {stage}", self.shards), cost / 1e3, "µs", Goal::None);
-        }
-        let per_second = cores::simulate(self.shards as usize, costs);
-        report.add(
-            &format!("simulated: shards {}", self.shards),
-            per_second,
-            "commits/s",
-            Goal::None,
-        );
-        per_second
-    }
-
     async fn measure(
         &mut self,
         cluster: &Cluster,
@@ -150,15 +128,10 @@ impl Case {
         };
         write(WARM_UP).await?;
         let ticks = || cluster.nodes.iter().map(Server::cpu_ticks).sum::<u64>();
-        let used = || cores::used_nanos(cluster.nodes[0].process_id());
-        let used_before = used()?;
         let (begun, before) = (Instant::now(), ticks());
         let commits = write(length).await?.iter().map(Vec::len).sum::<usize>() as f64;
         let per_second = commits / begun.elapsed().as_secs_f64();
         let work = commits * TICKS_PER_SECOND / (ticks() - before) as f64;
-        for (stage, after) in used()?.into_iter().enumerate() {
-            self.cost_nanos[stage].push((after - used_before[stage]) / commits);
-        }
         let Case { shards, clients, .. } = self;
         eprintln!("shards {shards}, clients {clients}: {per_second:.0}/s, {work:.0}/CPU-s");
         self.per_second.push(per_second);

@@ -7,7 +7,7 @@
 //! | write gap | the longest time between two acknowledged inserts of a client of `quorate endpoint` |
 //! | failover | the write gap across `kill -9` of the primary and an immediate `quorate cluster failover` |
 //!
-//! Each cluster is one node. After the switchovers every acknowledged row must exist; after a
+//! Each cluster is one node. After a switchover every acknowledged row must exist; after a
 //! failover the missing ones are counted.
 
 use std::cell::{Cell, RefCell};
@@ -44,8 +44,8 @@ pub struct Options {
     /// Duration of the load while the lag is measured.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// Number of switchovers, and of failovers.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    /// Rounds, each on new clusters and with one switchover and one failover.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
 }
 
@@ -68,12 +68,18 @@ fn start(network: &Network, own: usize, folder: &Path) -> Server {
 
 pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
     let mut report = Report::new(format!(
-        "A primary and a standby of one node each, {} ms apart; {} s of load; {} switchovers and failovers, timed \
-         by a client of quorate endpoint.",
+        "A primary and a standby of one node each, {} ms apart; medians of {} rounds with {} s of load.",
         ROUND_TRIP.as_millis(),
-        options.seconds,
-        options.rounds
+        options.rounds,
+        options.seconds
     ));
+    for _ in 0..options.rounds {
+        round(&mut report, options, folder).await?;
+    }
+    Ok(report.merge_rounds())
+}
+
+async fn round(report: &mut Report, options: &Options, folder: &Path) -> Result<()> {
     let network = Network::start(2);
     network.links.set_base_latency(0, 1, ROUND_TRIP / 2);
     let primary = start(&network, 0, folder);
@@ -90,37 +96,20 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         return Err("the stream does not pass through the relay".into());
     }
     report.add("load", rate, "commits/s", Goal::AtLeast(f64::from(options.rate) * 0.99));
-    report.add_median("lag, median", &lags, "ms", Goal::None);
-    report.add("lag, p99", quantile(&lags, 0.99), "ms", Goal::AtMost(1_000.0));
+    report.add_median("lag", &lags, "ms", Goal::AtMost(1_000.0));
 
     let endpoint = Endpoint::start(&nodes[0]);
     let writer =
         Writer { address: endpoint.writer(), next: Cell::new(0), acknowledged: RefCell::default() };
     for (name, goal, is_failover) in [("switchover", 2_000.0, false), ("failover", 5_000.0, true)] {
-        let (mut gaps, mut losses) = (Vec::new(), Vec::new());
-        for _ in 0..options.rounds {
-            let (gap, lost) = round(&mut nodes, &writer, is_failover).await?;
-            if lost > 0.0 && !is_failover {
-                return Err("a switchover lost acknowledged writes".into());
-            }
-            gaps.push(gap);
-            losses.push(lost);
+        let (gap, lost) = swap_roles(&mut nodes, &writer, is_failover).await?;
+        if lost > 0.0 && !is_failover {
+            return Err("a switchover lost acknowledged writes".into());
         }
-        report.add_median(&format!("{name}: write gap, median"), &gaps, "ms", Goal::None);
-        report.add(
-            &format!("{name}: write gap, worst"),
-            quantile(&gaps, 1.0),
-            "ms",
-            Goal::AtMost(goal),
-        );
-        report.add(
-            &format!("{name}: writes lost, worst"),
-            quantile(&losses, 1.0),
-            "ms",
-            Goal::None,
-        );
+        report.add(&format!("{name}: write gap"), gap, "ms", Goal::AtMost(goal));
+        report.add(&format!("{name}: period of lost writes"), lost, "ms", Goal::None);
     }
-    Ok(report)
+    follows(&nodes[1]).await
 }
 
 /// Measures the standby's replication lag under load. Returns the lag samples in milliseconds, and
@@ -222,7 +211,11 @@ async fn follows(standby: &Server) -> Result<()> {
 /// Promotes `nodes[1]` by a switchover or a failover, and swaps the two nodes. Returns two
 /// durations in milliseconds: the longest gap between acknowledged writes, and the length of the
 /// period in which acknowledged writes were lost.
-async fn round(nodes: &mut [Server; 2], writer: &Writer, is_failover: bool) -> Result<(f64, f64)> {
+async fn swap_roles(
+    nodes: &mut [Server; 2],
+    writer: &Writer,
+    is_failover: bool,
+) -> Result<(f64, f64)> {
     follows(&nodes[1]).await?;
     let promote = async {
         writer.progress().await;

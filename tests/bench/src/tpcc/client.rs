@@ -58,10 +58,10 @@ impl Client<'_> {
     }
 
     /// The command that runs the transactions and prints the text for [`Outcome::parse`].
-    pub fn run_command(&self, clients: u32, seconds: u32) -> Command {
+    pub fn run_command(&self, clients: u32, seconds: u32, seed: usize) -> Command {
         let mut command = self.command("run");
         command.args(["--json", "--clients", &clients.to_string()]);
-        command.args(["--duration", &format!("{seconds}s")]);
+        command.args(["--duration", &format!("{seconds}s"), "--seed", &seed.to_string()]);
         command
     }
 

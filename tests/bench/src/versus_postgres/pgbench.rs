@@ -21,6 +21,8 @@ pub struct Measurement {
     pub per_second: f64,
     /// The server's user and system CPU time per operation.
     pub processor_micros: f64,
+    /// Quorate's memory allocations per operation, including those of background work.
+    pub allocations: Option<f64>,
     /// The median transaction latency, if transactions were logged.
     pub median_millis: Option<f64>,
     /// The mean latency of COMMIT, if the script has one.
@@ -36,12 +38,14 @@ pub struct Pgbench<'a> {
     folder: &'a Path,
     threads: u32,
     scale: u32,
+    /// The seed of pgbench's random numbers.
+    pub seed: u32,
 }
 
 impl<'a> Pgbench<'a> {
     pub fn new(binaries: &'a Binaries, folder: &'a Path, scale: u32) -> Pgbench<'a> {
         let threads = thread::available_parallelism().map_or(1, |number| number.get() as u32);
-        Pgbench { binaries, folder, threads, scale }
+        Pgbench { binaries, folder, threads, scale, seed: 0 }
     }
 
     /// Creates and fills pgbench's tables.
@@ -98,6 +102,7 @@ impl<'a> Pgbench<'a> {
         // Both systems get the same options. pgbench skips its initial VACUUM. It retries after
         // conflicts, unless the workload uses locking mode.
         command.args(["-n", "-M", protocol]).args(script);
+        command.arg(format!("--random-seed={}", self.seed));
         match workload.is_locking {
             true => command.env("PGOPTIONS", "-c quorate.concurrency=locking"),
             false => command.arg("--max-tries=100"),
@@ -113,6 +118,7 @@ impl<'a> Pgbench<'a> {
             // client. With many clients, their overhead would distort the result.
             command.args(["-r", "-l", "--log-prefix=run"]);
         }
+        let allocated = target.allocations();
         let before = target.processor_time()?;
         let text = output(&mut command, &format!("pgbench on {}", target.name))?;
         // Wait for PostgreSQL's backends to exit, because only then is their CPU time counted.
@@ -121,8 +127,11 @@ impl<'a> Pgbench<'a> {
         let (mut measurement, transactions) = parse(&text)?;
         let counted = f64::from(workload.per_script);
         measurement.per_second *= counted;
-        measurement.processor_micros =
-            spent.as_secs_f64() * 1e6 / (transactions.max(1.0) * counted);
+        let operations = transactions.max(1.0) * counted;
+        measurement.processor_micros = spent.as_secs_f64() * 1e6 / operations;
+        measurement.allocations = allocated
+            .zip(target.allocations())
+            .map(|(before, after)| (after - before) / operations);
         if clients == 1 {
             measurement.median_millis = median(logged_millis(&log)?);
         }
@@ -165,6 +174,7 @@ pub fn parse(text: &str) -> Result<(Measurement, f64), String> {
     let measurement = Measurement {
         per_second,
         processor_micros: 0.0,
+        allocations: None,
         median_millis: None,
         commit_millis,
         failed: number_after("number of failed transactions:").unwrap_or(0.0) as u64,
@@ -198,6 +208,7 @@ statement latencies in milliseconds, failures and retries:
         let expected = Measurement {
             per_second: 1_523.451,
             processor_micros: 0.0,
+            allocations: None,
             median_millis: None,
             commit_millis: Some(0.42),
             failed: 2,

@@ -94,6 +94,10 @@ impl Report<'_> {
         Some((mean.exp(), ratios.into_iter().min_by(|a, b| a.0.total_cmp(&b.0))?))
     }
 
+    fn median_ratio(&self) -> Option<f64> {
+        median(self.comparisons.iter().filter_map(Comparison::ratio).collect())
+    }
+
     /// A Markdown table, to be put into `docs/reference/benchmarks.md` as it is.
     pub fn to_table(&self) -> String {
         let mut text = format!(
@@ -101,14 +105,14 @@ impl Report<'_> {
             self.scale, self.rounds, self.seconds, self.fsync_millis
         );
         text += "\n| name | workload | clients | PostgreSQL/s | Quorate/s | ratio | PostgreSQL µs \
-                 | Quorate µs | failed |\n";
-        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
+                 | Quorate µs | allocations | failed |\n";
+        text += "| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |\n";
         for comparison in &self.comparisons {
             let [postgres, quorate] = comparison.medians(|run| Some(run.per_second));
             let micros = comparison.medians(|run| Some(run.processor_micros));
             writeln!(
                 text,
-                "| `{}` | {} | {} | {} | {} | {} | {} | {} | {} |",
+                "| `{}` | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
                 comparison.workload.name,
                 comparison.workload.what,
                 comparison.workload.clients,
@@ -117,14 +121,16 @@ impl Report<'_> {
                 shown(comparison.ratio(), 2),
                 shown(micros[0], 1),
                 shown(micros[1], 1),
+                shown(comparison.medians(|run| run.allocations)[1], 0),
                 comparison.sum(1, |run| run.failed),
             )
             .expect("writing to a string does not fail");
         }
         if let Some((mean, (lowest, name))) = self.summary() {
             text += &format!(
-                "\n- All {} workloads: geometric mean **{mean:.2}**, lowest {lowest:.2} (`{name}`).",
-                self.comparisons.len()
+                "\n- All {} workloads: geometric mean **{mean:.2}**, median {}, lowest {lowest:.2} (`{name}`).",
+                self.comparisons.len(),
+                shown(self.median_ratio(), 2)
             );
         }
         if let Some(peak) = self.peak_mib {
@@ -146,6 +152,7 @@ impl Report<'_> {
                 "per_second": median(per_second.clone()),
                 "per_second_of_rounds": per_second,
                 "processor_micros": comparison.medians(|run| Some(run.processor_micros))[target],
+                "allocations": comparison.medians(|run| run.allocations)[target],
                 "transaction_millis": comparison.medians(|run| run.median_millis)[target],
                 "commit_millis": comparison.medians(|run| run.commit_millis)[target],
                 "failed": comparison.sum(target, |run| run.failed),
@@ -181,6 +188,8 @@ impl Report<'_> {
             "postgres_settings": settings,
             "peak_mib": self.peak_mib,
             "geometric_mean": self.summary().map(|(mean, _)| mean),
+            "median_ratio": self.median_ratio(),
+            "lowest_ratio": self.summary().map(|(_, (lowest, _))| lowest),
             "workloads": workloads,
         })
     }
@@ -221,6 +230,7 @@ mod tests {
         Measurement {
             per_second,
             processor_micros: per_second / 10.0,
+            allocations: Some(7.0),
             median_millis: none,
             commit_millis: none,
             failed: 1,
@@ -270,7 +280,7 @@ mod tests {
             comparisons: vec![comparison],
         };
         assert_eq!(report.to_json()["workloads"][0]["ratio"], 0.8);
-        let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | 3 |";
+        let row = "| one account by key (-S) | 8 | 200 | 160 | 0.80 | 20.0 | 16.0 | 7 | 3 |";
         assert!(report.to_table().contains(row), "{}", report.to_table());
     }
 
@@ -301,7 +311,7 @@ mod tests {
         let table = report.to_table();
         assert!(
             table.contains(
-                "All 24 workloads: geometric mean **1.00**, lowest 0.25 (`locking-queue`)"
+                "All 24 workloads: geometric mean **1.00**, median 1.00, lowest 0.25 (`locking-queue`)"
             ),
             "{table}"
         );

@@ -1,5 +1,4 @@
-//! Tests the metrics that count memory allocations and keys written to the storage engine. `cargo
-//! xtask bench counts` reads them.
+//! Tests the metrics that count memory allocations and keys written to the storage engine.
 
 use tests::connect::connect;
 use tests::server::metric;

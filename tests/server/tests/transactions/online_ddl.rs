@@ -241,8 +241,6 @@ async fn back_to_back_table_rewrites_succeed() {
     }
 }
 
-/// The example `tests/server/examples/online_changes.rs` is a larger version of this test: it runs
-/// the same schema changes on many rows, kills the node during each, and measures stalls.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn online_schema_changes_cause_writers_no_errors_except_conflicts() {
     const KILLED: usize = 1;

@@ -1,0 +1,64 @@
+//! The benchmarks of `release-check`, which give all figures of `docs/reference/benchmarks.md`.
+//!
+//! Each has fixed seeds and at least three rounds. A benchmark of data beyond the cache gets a small
+//! cache on both systems, because data beyond the default cache takes too long to load.
+
+use super::pages::Figure::{Report, Row};
+use super::steps::{Step, step};
+
+type Parts = &'static [(&'static str, &'static str)];
+
+const SPEED: &str = "**{0}** (median {1}, lowest {2})";
+const CPU: &str = "{0} per CPU-second (median {1}, lowest {2})";
+const APP: Parts = &[
+    ("Speed in optimistic mode: geometric mean **{}**, median {}, lowest {}", SPEED),
+    ("CPU in optimistic mode: geometric mean **{}**, median {}, lowest {}", CPU),
+];
+const APP_LOCKING: Parts = &[
+    ("Speed in locking mode: geometric mean **{}**, median {}, lowest {}", SPEED),
+    ("CPU in locking mode: geometric mean **{}**, median {}, lowest {}", CPU),
+];
+const PGBENCH: Parts = &[("workloads: geometric mean **{}**, median {}, lowest {}", SPEED)];
+const TPCH: Parts = &[("22 queries: geometric mean {}, median {}, lowest {}", SPEED)];
+const UUID_LOAD: Parts = &[
+    ("| commits of 100 rows | {} |", "**{0}** per CPU-second in commits of 100 rows"),
+    ("| one COPY | {} |", "{0} by COPY"),
+];
+
+pub const BENCHMARKS: &[Step] = &[
+    step("app", 130, "cargo xtask bench app --rounds 3").gives(&[
+        Report("app"),
+        Row("app", APP),
+        Row("app-locking", APP_LOCKING),
+    ]),
+    step("everyday", 380, "cargo xtask bench vs-postgres --rounds 3 --seconds 2")
+        .gives(&[Report("everyday"), Row("everyday", PGBENCH)]),
+    step("tpcc", 85, "cargo xtask bench tpcc --rounds 3 --seconds 5")
+        .gives(&[Row("tpcc", &[("| tpmC | {} | {} | {} |", "**{2}**; {1} tpmC")])]),
+    step("tpch", 55, "cargo xtask bench tpch --scale 0.1 --runs 3").gives(&[Row("tpch", TPCH)]),
+    step("tpch-uncached", 125, "cargo xtask bench tpch --scale 0.2 --cache-mib 64 --runs 3")
+        .gives(&[Row("tpch-uncached", TPCH)]),
+    step("uuid-load", 190, "cargo xtask bench uuid-load --rows 150000 --cache-mib 64 --rounds 3")
+        .gives(&[Report("uuid-load"), Row("uuid-load", UUID_LOAD)]),
+    step(
+        "cluster-load",
+        115,
+        "cargo xtask bench vs-postgres --replicated --scale 30 --rounds 3 --only load",
+    )
+    .gives(&[Row("cluster-load", &[("geometric mean **{}**", "**{0}**")])]),
+    step("latency", 140, "cargo xtask bench cluster latency --rounds 3 --seconds 2").gives(&[
+        Report("latency"),
+        Row("latency", &[("east, home keys: COMMIT | {} ms", "{0} ms")]),
+    ]),
+    step("failover", 45, "cargo xtask bench cluster failover --rounds 3").gives(&[
+        Report("failover"),
+        Row("failover", &[("region: a write on every lost shard, median | {} ms", "{0} ms")]),
+    ]),
+    step("standby", 50, "cargo xtask bench cluster standby --rounds 3 --seconds 3")
+        .gives(&[Report("standby")]),
+    step("shards", 65, "cargo xtask bench cluster shards --replicated --rounds 3 --seconds 2")
+        .gives(&[Report("shards")]),
+    // Rounds this short vary too much to be judged by the benchmark's limits.
+    step("backup", 60, "cargo xtask bench backup --rounds 3 --seconds 3 --no-limits")
+        .gives(&[Report("backup")]),
+];
