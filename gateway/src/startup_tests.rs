@@ -1,5 +1,8 @@
 //! Tests of startup packet decoding, with valid and malformed input.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use super::*;
 
 fn packet(code: u32, pairs: &[(&str, &str)]) -> Vec<u8> {
@@ -129,15 +132,14 @@ fn options_parameter_is_split_as_in_postgresql() {
 
 #[test]
 fn startup_decoder_never_panics_on_mutated_packets() {
-    let mut random = 7u64;
+    let mut random = StdRng::seed_from_u64(7);
     for round in 0..50_000 {
         let mut body = packet(3 << 16, &[("user", "a"), ("options", "-c a=1")]);
         for _ in 0..=round % 4 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let place = (random >> 33) as usize % body.len();
-            body[place] = (random >> 20) as u8;
+            let place = random.random_range(0..body.len());
+            body[place] = random.random();
         }
-        body.truncate((random >> 40) as usize % (body.len() + 1));
+        body.truncate(random.random_range(0..=body.len()));
         let _ = decode(&body, round % 2 == 0, round % 3 == 0);
     }
 }

@@ -1,5 +1,8 @@
 //! Tests of the state machine in simulated time: recycling, crashes and stuck drains.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
 use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -36,7 +39,8 @@ fn old_processor_drains_only_after_replacement_serves() {
 #[test]
 fn processors_are_recycled_at_their_age_limit_with_bounded_jitter() {
     let mut machine = serving_machine();
-    let mut random = 0x9e37_79b9_7f4a_7c15u64;
+    let mut generator = StdRng::seed_from_u64(1);
+    let mut random = generator.random();
     let mut last = Duration::ZERO;
     let mut ages = Vec::new();
     for _ in 0..24 {
@@ -44,7 +48,7 @@ fn processors_are_recycled_at_their_age_limit_with_bounded_jitter() {
         assert_eq!(machine.step(now - secs(1), random, Input::Tick), []);
         let outputs = machine.step(now, random, Input::Tick);
         let [Output::Start(fresh)] = outputs[..] else { panic!("{outputs:?}") };
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        random = generator.random();
         let outputs = machine.step(now, random, Input::Started(fresh));
         let [Output::Route(_), Output::Drain(old)] = outputs[..] else { panic!("{outputs:?}") };
         assert_eq!(machine.step(now + secs(1), 0, Input::Sessions(old, 0)), [Output::Retire(old)]);
@@ -120,13 +124,8 @@ fn recycle_waits_while_too_many_processors_drain() {
 
 #[test]
 fn random_inputs_never_leave_sessions_without_a_processor() {
-    let mut random = 1u64;
-    let mut next = move || {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        random
-    };
+    let mut random = StdRng::seed_from_u64(1);
+    let mut next = move || random.random::<u64>();
     let mut machine = serving_machine();
     let mut now = Duration::ZERO;
     let mut newest = 1;

@@ -1,5 +1,7 @@
 //! Malformed and malicious input before authentication: threats W1 to W8 and W10 of `SECURITY.md`.
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::*;
@@ -65,12 +67,11 @@ async fn invalid_packet_length_closes_connection() {
 async fn gateway_survives_mutated_startup_packets() {
     let server = insecure();
     let good = startup(0, &[("user", "ann"), ("database", "shop")]);
-    let mut random = 3u64;
+    let mut random = StdRng::seed_from_u64(3);
     for _ in 0..300 {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         let mut bytes = good.clone();
-        let place = 8 + (random >> 33) as usize % (bytes.len() - 8);
-        bytes[place] = (random >> 20) as u8;
+        let place = random.random_range(8..bytes.len());
+        bytes[place] = random.random();
         let mut raw = RawClient::plain(&server).await;
         raw.send(&bytes).await;
         raw.frame().await;

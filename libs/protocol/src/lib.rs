@@ -20,6 +20,7 @@ pub mod row_filter;
 pub mod run;
 mod services;
 pub mod slots;
+pub mod splitmix;
 pub mod storage;
 pub mod storage_shard;
 pub mod threshold;

@@ -11,6 +11,8 @@ use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::splitmix::mix;
+
 /// The seed from which each threshold's very small test value is derived; zero if thresholds have
 /// their normal values.
 static SEED: AtomicU64 = AtomicU64::new(0);
@@ -106,14 +108,6 @@ impl Threshold {
         let drawn = (low + (random >> 32) as usize % low).min(self.most);
         drawn.max(done / GROWTH_DIVISOR).min(self.normal)
     }
-}
-
-/// One step of SplitMix64.
-const fn mix(value: u64) -> u64 {
-    let value = value.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let value = (value ^ (value >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    value ^ (value >> 31)
 }
 
 #[cfg(test)]

@@ -37,11 +37,7 @@ const TARGET: usize = 100;
 /// Whether a row belongs to a sample of one row in 2^`halvings`. The choice is deterministic but
 /// pseudo-random, so adjacent rows are sampled independently.
 fn is_sampled(row: u64, halvings: u32) -> bool {
-    // Hash the row number with SplitMix64 (Steele, Lea and Flood).
-    let mut mixed = row.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    (mixed ^ (mixed >> 31)).trailing_zeros() >= halvings
+    protocol::splitmix::nth(0, row).trailing_zeros() >= halvings
 }
 
 /// The key range of a table's rows.

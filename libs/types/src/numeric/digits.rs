@@ -409,12 +409,9 @@ mod tests {
     fn truncated_quotient_leaves_a_remainder_below_the_divisor() {
         // Such groups reach the corrections of the guess, which random ones almost never do.
         const GROUPS: [u16; 6] = [0, 1, 4_999, 5_000, 9_998, 9_999];
-        let mut state = 1u64;
+        let mut random = crate::random::Random(1);
         let mut number = |length: usize| {
-            let mut group = || {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                GROUPS[(state >> 33) as usize % GROUPS.len()]
-            };
+            let mut group = || GROUPS[random.below(GROUPS.len())];
             let mut groups: GroupVec = (0..length).map(|_| group()).collect();
             groups[0] = groups[0].max(1);
             Digits { negative: false, weight: length as i32 - 1, scale: 0, groups }

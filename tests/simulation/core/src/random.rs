@@ -1,5 +1,4 @@
-//! The simulator's random number generator: SplitMix64 (Steele, Lea, Flood 2014). It is implemented
-//! here, instead of taken from a crate, so that a seed always produces the same numbers.
+//! The simulator's random choices, drawn from [`protocol::splitmix`].
 
 /// A random number generator. The same seed always gives the same numbers.
 #[derive(Clone, Debug)]
@@ -11,11 +10,7 @@ impl Random {
     }
 
     pub fn word(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        protocol::splitmix::next(&mut self.0)
     }
 
     /// A random number in the range `0..end`. `end` must not be zero. The modulo bias does not
