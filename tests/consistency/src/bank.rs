@@ -1,4 +1,4 @@
-//! The bank workload: each transaction moves money between two accounts and records it in a ledger.
+//! The bank of [`tests::bank`] under faults, with readers and a check for overdrafts.
 //!
 //! Every snapshot must have the same total and no negative balance. At the end the ledger must hold
 //! every acknowledged transfer and no aborted one, and must add up to the balances.
@@ -10,19 +10,23 @@ use checkers::durability::{self, Reported};
 use checkers::invariants;
 use rand::Rng;
 use rand::rngs::StdRng;
+use tests::bank::{Accounts, TABLES};
 use tokio_postgres::Client;
 
 use crate::lists::Isolation;
-use crate::session::{Failure, Outcome, Session, number, rows};
+use crate::session::{Failure, Outcome, Row, Session, number, rows};
 
 const ACCOUNTS: u64 = 10;
 const BALANCE: u64 = 100;
+const BANK: Accounts = Accounts { count: ACCOUNTS as i64, start_balance: BALANCE as i64 };
 
-pub const SCHEMA: &str = "drop table if exists ledger; drop table if exists account;
-    create table account (id bigint primary key, balance bigint not null);
-    create table ledger (id bigint primary key, source bigint not null, target bigint not null,
-                         amount bigint not null);
-    insert into account select id, 100 from generate_series(0, 9) as id";
+pub fn schema() -> String {
+    format!("{TABLES}; {}", BANK.insert())
+}
+
+fn numbers<const N: usize>(rows: &[Row]) -> Vec<[i64; N]> {
+    rows.iter().map(|row| std::array::from_fn(|column| number(row, column).cast_signed())).collect()
+}
 
 /// The bank workload, with the outcome of each transfer.
 #[derive(Default)]
@@ -38,8 +42,7 @@ impl Bank {
             let halves = random.random_bool(0.5);
             return self.read_balances(session, halves).await;
         }
-        let source = random.random_range(0..ACCOUNTS);
-        let target = (source + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
+        let (source, target) = BANK.pick_pair(random);
         let amount = random.random_range(1..=BALANCE / 4);
         let id = {
             let mut outcomes = self.outcomes.borrow_mut();
@@ -114,20 +117,9 @@ impl Bank {
         let held: Vec<(u64, u64)> = ledger.iter().map(|row| (number(row, 0), 0)).collect();
         let faults = durability::check(&self.outcomes.borrow(), &held);
         self.findings.borrow_mut().extend(faults.iter().map(ToString::to_string));
-        let mut balances = vec![BALANCE; ACCOUNTS as usize];
-        for row in &ledger {
-            let slot = |column| usize::try_from(number(row, column)).expect("accounts are few");
-            balances[slot(1)] = balances[slot(1)].wrapping_sub(number(row, 3));
-            balances[slot(2)] = balances[slot(2)].wrapping_add(number(row, 3));
-        }
-        for row in &accounts {
-            let (id, balance) = (number(row, 0), number(row, 1));
-            if balances.get(id as usize) != Some(&balance) {
-                let expected = balances.get(id as usize);
-                let finding = format!("account {id} has {balance}, its ledger says {expected:?}");
-                self.findings.borrow_mut().push(finding);
-            }
-        }
+        let mut balances = numbers(&accounts);
+        balances.sort_unstable();
+        self.findings.borrow_mut().extend(BANK.reconcile(&numbers(&ledger), &balances));
         Ok(())
     }
 

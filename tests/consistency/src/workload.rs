@@ -75,7 +75,7 @@ impl Workload {
             Workload::Append => lists::schema(Isolation::Snapshot),
             Workload::AppendSerializable => lists::schema(Isolation::Serializable),
             Workload::Register => registers::SCHEMA.to_owned(),
-            Workload::Bank => bank::SCHEMA.to_owned(),
+            Workload::Bank => bank::schema(),
             Workload::Unique => unique::SCHEMA.to_owned(),
             Workload::Index => indexes::SCHEMA.to_owned(),
             Workload::CopyColumn => Migration::CopyColumn.schema(),
