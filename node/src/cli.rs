@@ -405,6 +405,9 @@ async fn run_shell(options: SqlOptions) -> Result<ExitCode, Exit> {
 }
 
 async fn run_bench(BenchOptions { mut options, node }: BenchOptions) -> Result<ExitCode, Exit> {
+    if let Some(warning) = exit::BUILD_WARNING {
+        eprintln!("quorate bench: warning: {warning}");
+    }
     let no_connection = |exit: Exit| Exit::failure(exit.message);
     if options.url.is_empty()
         && options.port.is_none()

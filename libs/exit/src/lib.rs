@@ -1,12 +1,19 @@
 //! Fatal errors and their exit codes, shared by `quorate start` and the operator commands.
 //!
 //! [`files`] reads and writes small private files, and reports its failures as fatal errors.
+//! [`BUILD_WARNING`] is the warning that the commands share.
 
 pub mod files;
 
 use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
+
+/// What `quorate start`, `demo` and `bench` say about a debug build.
+pub const BUILD_WARNING: Option<&str> = match cfg!(debug_assertions) {
+    true => Some("this debug build is not for benchmarks; use `cargo run --release`"),
+    false => None,
+};
 
 /// Exit codes, as `quorate --help` and the manual list them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -86,6 +86,9 @@ pub fn announce(
     println!("backup     {backup}{}", if backup.enabled { "" } else { "; --archive turns it on" });
     println!("cluster    {}, node {}", status.cluster_id, status.node_id);
     println!("pid        {}", std::process::id());
+    if let Some(warning) = exit::BUILD_WARNING {
+        println!("warning    {warning}");
+    }
     println!();
     println!("Ctrl-C stops the node; the data is kept.");
 }

@@ -197,6 +197,9 @@ fn print_endpoints(
         "backup is on: quorate clone --archive {} --to -10s --data-dir DIR",
         nodes.archive().display()
     );
+    if let Some(warning) = exit::BUILD_WARNING {
+        println!("warning: {warning}");
+    }
     println!("logs and data in {}; \\demo lists fault commands, \\q quits", nodes.folder.display());
     let first = nodes.all.first().map(|node| node.sql);
     let first = first.ok_or_else(|| Exit::failure("the demo has no nodes"))?;

@@ -6,6 +6,7 @@ mod check;
 mod clocks;
 mod configuration;
 mod crash;
+mod debug_build;
 mod definitions;
 mod disk;
 mod disk_space;
