@@ -155,10 +155,6 @@ impl ConflictHistory {
         self.count + self.run_keys
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
     /// Drops all entries. The caller must refuse snapshots older than the dropped commits, by
     /// raising its floor.
     pub fn clear(&mut self) {
@@ -215,17 +211,6 @@ impl ConflictHistory {
             }
         }
         floor.unwrap_or_default()
-    }
-
-    /// The latest commit after `tau_start` that conflicts with `class` on `key`.
-    #[inline]
-    pub fn check(
-        &self,
-        key: &[u8],
-        class: ConflictClass,
-        tau_start: Timestamp,
-    ) -> Option<ConflictingCommit> {
-        self.check_with(self.runs_since(tau_start), key, class, tau_start)
     }
 
     /// Finds the first of `keys` that conflicts with a commit after `tau_start`. If there may be
@@ -675,7 +660,8 @@ mod tests {
                         && crate::classes::relation(mine, *theirs)
                             == crate::classes::Relation::Conflict
                 });
-                assert_eq!(history.check(&key, mine, start).is_some(), wanted);
+                let found = history.check_with(history.runs_since(start), &key, mine, start);
+                assert_eq!(found.is_some(), wanted);
                 if tau % 7 == 0 {
                     let end = all[random.random_range(0..all.len())].0.clone();
                     let wanted = all.iter().any(|(other, theirs, at)| {

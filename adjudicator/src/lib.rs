@@ -41,7 +41,7 @@
 pub mod classes;
 pub mod cluster;
 pub mod config;
-pub mod conflict_history;
+mod conflict_history;
 mod fences;
 pub mod handover;
 pub mod machine;

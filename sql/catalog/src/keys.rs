@@ -55,7 +55,7 @@ pub struct Search<'a> {
 
 /// How the values of a key lead to the descriptors from which the matching rows are built.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub enum Kind {
     /// The OID of the descriptor, or of a part of it.
     Own,
     /// As `Own`, but 0 in some rows.
@@ -76,13 +76,13 @@ enum Kind {
 
 /// A key's column, its kind, and the typical number of rows with one value. Of several keys in a
 /// query, the first usable one is searched.
-type Keys = &'static [(&'static str, Kind, f64)];
+pub type Keys = &'static [(&'static str, Kind, f64)];
 
 /// The number of rows per value of a schema's OID, which depends on the number of schemas.
 const PER_SCHEMA: f64 = 0.0;
 
 /// The keys of a catalog, and its typical number of rows per relation.
-fn layout(relation: &Relation) -> (Keys, f64) {
+pub fn layout(relation: &Relation) -> (Keys, f64) {
     match relation.schema {
         PG_CATALOG => layout_in_pg_catalog(&relation.name),
         INFORMATION_SCHEMA => layout_in_information_schema(&relation.name),
@@ -320,21 +320,4 @@ pub(crate) fn may_match(row: &[Datum], equalities: &[(usize, &Datum)]) -> bool {
         (Some(Datum::Text(found)), Datum::Text(wanted)) => found == wanted,
         _ => true,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_key_is_a_column_of_its_catalog() {
-        for relation in crate::system_relations() {
-            for (name, kind, _) in layout(&relation).0 {
-                let column = relation.column(name).map(|column| column.type_oid);
-                let is_oid = matches!(kind, Own | OptionalOwn | Used | Dependency);
-                let expected = if is_oid { types::oid::OID } else { types::oid::NAME };
-                assert_eq!(column, Some(expected), "{}.{name}", relation.name);
-            }
-        }
-    }
 }

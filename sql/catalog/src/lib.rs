@@ -12,7 +12,7 @@ pub mod collations;
 pub mod databases;
 pub mod definitions;
 pub mod descriptor;
-mod facts;
+pub mod facts;
 mod information_schema;
 pub mod inheritance;
 pub mod keys;
@@ -35,10 +35,6 @@ mod sort_keys;
 pub mod statistics;
 pub mod subscriptions;
 pub mod system;
-#[cfg(test)]
-mod test_support;
-#[cfg(test)]
-mod tests;
 pub mod triggers;
 pub mod type_names;
 pub mod user_values;

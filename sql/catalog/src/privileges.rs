@@ -404,7 +404,3 @@ pub fn check_routine(catalog: &Catalog, role: Oid, routine: &Routine) -> SqlResu
     let kind = routine.kind_word();
     Err(denied(format!("permission denied for {kind} {}", routine.name)))
 }
-
-#[cfg(test)]
-#[path = "privileges_tests.rs"]
-mod tests;

@@ -335,30 +335,3 @@ impl ser::SerializeStructVariant for &mut Writer<'_> {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn descriptor_renumbering_changes_only_oids() {
-        let mut relation = crate::system_relations().swap_remove(0);
-        relation.options = vec![("fillfactor".to_owned(), "20000".to_owned())];
-        relation.columns[0].modifier = 20_000;
-        relation.columns[0].statistics_target = Some(-20_000);
-        relation.referenced_by = vec![20_000, 20_001];
-        relation.partition = Some(crate::partitions::Partition {
-            parent: 20_000,
-            bound: crate::partitions::StoredBound::Hash { modulus: 20_000, remainder: 300 },
-            indexes: vec![(20_000, 5)],
-            inherited: Vec::new(),
-        });
-        let before = Descriptor::Relation(Box::new(relation.clone()));
-        assert_eq!(renumbered(&before, &HashMap::new()), before);
-        let after = renumbered(&before, &HashMap::from([(20_000, 30_000)]));
-        relation.referenced_by[0] = 30_000;
-        let partition = relation.partition.as_mut().expect("it was set above");
-        (partition.parent, partition.indexes) = (30_000, vec![(30_000, 5)]);
-        assert_eq!(after, Descriptor::Relation(Box::new(relation)));
-    }
-}

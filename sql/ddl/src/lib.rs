@@ -20,7 +20,9 @@ use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
+pub use names::object_name;
 pub use placement::leading_type;
+pub use range_type::multirange_name;
 pub use stored::{
     Migration, StaleIndex, migrate, recorded_reindex_reason, stale_indexes, unmigrated,
 };

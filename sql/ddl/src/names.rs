@@ -23,7 +23,7 @@ fn truncate_to(text: &str, bytes: usize) -> &str {
 }
 
 /// Builds `first_second_label`, truncating the longer of the first two parts until the name fits.
-pub(crate) fn object_name(first: &str, second: &str, label: &str) -> String {
+pub fn object_name(first: &str, second: &str, label: &str) -> String {
     let separators = usize::from(!second.is_empty()) + usize::from(!label.is_empty());
     let room = NAME_BYTES.saturating_sub(label.len() + separators);
     let (mut first_bytes, mut second_bytes) = (first.len(), second.len());
@@ -167,18 +167,4 @@ fn choose_free_name(
         name = object_name(first, second, &format!("{label}{pass}"));
     }
     name
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn generated_object_name_truncates_the_longer_part() {
-        assert_eq!(object_name("t", "a", "key"), "t_a_key");
-        assert_eq!(object_name("t", "", "pkey"), "t_pkey");
-        let long = object_name(&"t".repeat(60), "column", "fkey");
-        assert_eq!(long.len(), NAME_BYTES);
-        assert!(long.ends_with("_column_fkey"));
-    }
 }

@@ -59,7 +59,7 @@ impl Attributes {
 }
 
 /// The default name of a multirange type, such as `floatmultirange` for `floatrange`.
-fn multirange_name(range: &str) -> String {
+pub fn multirange_name(range: &str) -> String {
     match range.find("range") {
         Some(at) => {
             let name = format!("{}multi{}", &range[..at], &range[at..]);
@@ -232,16 +232,4 @@ pub(crate) fn create_range_type(
     ddl.put_type(range);
     ddl.put_type(multirange);
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::multirange_name;
-
-    #[test]
-    fn multirange_name_derives_from_range_name() {
-        assert_eq!(multirange_name("floatrange"), "floatmultirange");
-        assert_eq!(multirange_name("ranges"), "multiranges");
-        assert_eq!(multirange_name("span"), "span_multirange");
-    }
 }

@@ -102,7 +102,7 @@ impl Batch {
 
     /// Adds the row whose values `fill` appends to the buffer. If `fill` fails, no row is added.
     #[inline]
-    pub(crate) fn push_with(
+    pub fn push_with(
         &mut self,
         fill: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
     ) -> SqlResult<()> {
@@ -111,7 +111,7 @@ impl Batch {
 
     /// As [`Batch::push_with`], but adds the row only if `keep` accepts it. Returns whether it did.
     #[inline]
-    pub(crate) fn push_if(
+    pub fn push_if(
         &mut self,
         fill: impl FnOnce(&mut Vec<Datum>) -> SqlResult<()>,
         keep: impl FnOnce(&[Datum]) -> SqlResult<bool>,
@@ -161,10 +161,7 @@ impl Batch {
 
     /// Removes the rows that `keep` rejects, in place. It calls `keep` for each row in order, and
     /// stops at the first error, which leaves the rows that were accepted before.
-    pub(crate) fn retain(
-        &mut self,
-        mut keep: impl FnMut(&[Datum]) -> SqlResult<bool>,
-    ) -> SqlResult<()> {
+    pub fn retain(&mut self, mut keep: impl FnMut(&[Datum]) -> SqlResult<bool>) -> SqlResult<()> {
         let (width, mut kept) = (self.width, 0);
         for row in 0..self.len {
             let (before, rest) = self.values.split_at_mut(row * width);
@@ -270,7 +267,7 @@ impl BatchReader {
     }
 
     /// The rows that have not been read yet.
-    pub(crate) fn unread(&self) -> RowSlices<'_> {
+    pub fn unread(&self) -> RowSlices<'_> {
         RowSlices { values: &self.values.as_slice()[self.lent..], width: self.width, len: self.len }
     }
 
@@ -283,7 +280,7 @@ impl BatchReader {
 
     /// Reads the next row in place.
     #[inline]
-    pub(crate) fn next_slice(&mut self) -> Option<&mut [Datum]> {
+    pub fn next_slice(&mut self) -> Option<&mut [Datum]> {
         self.len = self.len.checked_sub(1)?;
         self.drop_lent();
         self.lent = self.width;
@@ -324,7 +321,7 @@ impl BatchReader {
     }
 
     /// Reads up to `limit` rows as a batch. Returns `None` if no row is left.
-    pub(crate) fn next_batch(&mut self, limit: usize) -> Option<Batch> {
+    pub fn next_batch(&mut self, limit: usize) -> Option<Batch> {
         let mut batch = Batch::new();
         self.move_into(&mut batch, limit);
         (!batch.is_empty()).then_some(batch)
@@ -352,77 +349,3 @@ impl Iterator for BatchReader {
 }
 
 impl ExactSizeIterator for BatchReader {}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::context::internal;
-
-    fn batch_of(rows: &[&[i32]]) -> Batch {
-        rows.iter().map(|row| row.iter().copied().map(Datum::Int4).collect::<Row>()).collect()
-    }
-
-    /// Returns the rows as numbers, with 0 for NULL.
-    fn numbers(batch: &Batch) -> Vec<Vec<i32>> {
-        let number = |value: &Datum| if let Datum::Int4(number) = value { *number } else { 0 };
-        batch.iter().map(|row| row.iter().map(number).collect()).collect()
-    }
-
-    #[test]
-    fn batch_retain_keeps_row_order_and_its_buffer() {
-        let mut batch = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]);
-        let buffer = batch.values.as_ptr();
-        batch.retain(|row| Ok(!matches!(row[0], Datum::Int4(3)))).expect("cannot fail");
-        assert_eq!(numbers(&batch), [[1, 2], [5, 6], [7, 8]]);
-        assert_eq!(batch.values.as_ptr(), buffer);
-    }
-
-    #[test]
-    fn batch_counts_rows_without_columns() {
-        let mut batch = batch_of(&[&[], &[], &[]]);
-        let mut is_kept = false;
-        batch.retain(|_| Ok(std::mem::replace(&mut is_kept, true))).expect("cannot fail");
-        assert_eq!((batch.len(), batch.iter().count()), (2, 2));
-        assert_eq!(batch.into_iter().count(), 2);
-        assert_eq!(batch_of(&[&[]]).into_iter().count(), 1);
-    }
-
-    #[test]
-    fn batch_pads_narrow_rows_with_nulls() {
-        let batch = batch_of(&[&[1], &[2], &[3, 4, 5], &[6, 7]]);
-        assert_eq!(numbers(&batch), [[1, 0, 0], [2, 0, 0], [3, 4, 5], [6, 7, 0]]);
-    }
-
-    #[test]
-    fn batch_drops_rejected_and_failed_rows() {
-        let mut batch = batch_of(&[&[1]]);
-        let fill = |values: &mut Vec<Datum>| -> SqlResult<()> {
-            values.push(Datum::Int4(2));
-            Ok(())
-        };
-        assert!(!batch.push_if(fill, |_| Ok(false)).expect("cannot fail"));
-        assert!(batch.push_if(fill, |_| Err(internal("fails"))).is_err());
-        batch.push_with(fill).expect("cannot fail");
-        assert_eq!(numbers(&batch), [[1], [2]]);
-    }
-
-    #[test]
-    fn batch_reader_returns_each_row_once() {
-        let mut reader = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]).into_iter();
-        assert_eq!(reader.next().map(|row| row.len()), Some(2));
-        assert_eq!(reader.unread().len(), 3);
-        assert_eq!(numbers(&reader.next_batch(2).expect("has rows")), [[3, 4], [5, 6]]);
-        assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
-        assert!(reader.next_batch(9).is_none() && reader.next().is_none());
-    }
-
-    #[test]
-    fn batch_reader_continues_after_a_row_that_was_read_in_place() {
-        let mut reader = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]).into_iter();
-        assert!(matches!(reader.next_slice(), Some([Datum::Int4(1), _])));
-        assert!(matches!(reader.unread().next(), Some([Datum::Int4(3), _])));
-        assert!(matches!(reader.next().as_deref(), Some([Datum::Int4(3), _])));
-        assert!(matches!(reader.next_slice(), Some([Datum::Int4(5), _])));
-        assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
-    }
-}

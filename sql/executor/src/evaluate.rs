@@ -3,11 +3,11 @@
 //! Logic is three-valued: NULL is unknown. AND and OR short-circuit, CASE and COALESCE evaluate
 //! only the branch taken, and strict functions are not called with a NULL.
 
-mod array_sets;
+pub mod array_sets;
 pub mod assignment;
 pub mod collections;
-pub(crate) mod direct;
-mod integers;
+pub mod direct;
+pub mod integers;
 mod invariants;
 pub mod subplan;
 

@@ -23,7 +23,7 @@ pub mod environment;
 pub mod evaluate;
 pub mod execution;
 pub mod inspect;
-mod integer_columns;
+pub mod integer_columns;
 pub mod keys;
 pub mod large_values;
 pub mod locking;

@@ -218,22 +218,3 @@ fn range_bytes(range: &types::range::Range) -> usize {
     let bounds = [&range.lower, &range.upper].into_iter().filter_map(|bound| bound.value.as_ref());
     std::mem::size_of::<types::range::Range>() + bounds.map(datum_bytes).sum::<usize>()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn memory_reservation_releases_bytes_on_drop() {
-        let account = MemoryAccount::new(100_000);
-        let mut first = Reservation::new(&account);
-        first.grow(60_000);
-        let mut second = Reservation::new(&account);
-        second.grow(60_000);
-        assert!(first.should_spill() && second.should_spill());
-        drop(first);
-        assert!(!second.should_spill());
-        assert_eq!(account.used(), 60_000);
-        assert!(second.require(60_000).is_err_and(|error| error.sqlstate() == "53200"));
-    }
-}

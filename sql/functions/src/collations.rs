@@ -131,7 +131,7 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
 }
 
 /// The collator for a locale, from a process-wide cache.
-fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
+pub fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
     /// Users can name any number of locales, so the cache is cleared when it reaches this size.
     const MAXIMUM_COLLATORS: usize = 1_024;
     static CACHE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
@@ -275,62 +275,4 @@ pub static MAXIMUM: FunctionDef = extreme(9_993, "max", &aggregates::MAXIMUM);
 pub fn internal_function(function: Oid) -> Option<&'static FunctionDef> {
     let all = [&KEY, &ELEMENT_KEYS, &KEY_AND_VALUE, &VALUE, &LOWER, &UPPER, &MINIMUM, &MAXIMUM];
     all.into_iter().find(|known| known.oid == function)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn sort_key(locale: &str, value: &str) -> SqlResult<Vec<u8>> {
-        KeyFormat::new(locale, true).key(&Datum::text(value))
-    }
-
-    fn sorted(locale: &str, words: &[&'static str]) -> Vec<&'static str> {
-        let mut words = words.to_vec();
-        words.sort_by_key(|word| sort_key(locale, word).expect("the locale is known"));
-        words
-    }
-
-    #[test]
-    fn collation_sort_key_order_depends_on_locale() {
-        let words = ["Zebra", "ähnlich", "Apfel", "zoo", "o", "ö"];
-        assert_eq!(sorted("de", &words), ["ähnlich", "Apfel", "o", "ö", "Zebra", "zoo"]);
-        assert_eq!(sorted("sv", &words), ["Apfel", "o", "Zebra", "zoo", "ähnlich", "ö"]);
-    }
-
-    #[test]
-    fn sort_keys_match_icu_order_and_round_trip() {
-        let words =
-            ["", "a", "A", "á", "ab", "a b", "a-b", "ß", "ss", "é", "e\u{301}", "日本", "1"];
-        for locale in ["und", "de", "fr-CA", "ja", "th"] {
-            let collator = collator(locale).expect("the locale is known");
-            for left in words {
-                let key = sort_key(locale, left).expect("the locale is known");
-                for right in words {
-                    let other = sort_key(locale, right).expect("the locale is known");
-                    let expected = collator.compare(left, right).then(left.cmp(right));
-                    assert_eq!(key.cmp(&other), expected, "{locale}: {left} and {right}");
-                }
-                assert_eq!(encoding::key::string_in_sort_key(&key), Some(left));
-            }
-        }
-    }
-
-    #[test]
-    fn icu_collations_are_usable_and_have_unique_oids() {
-        for known in icu() {
-            assert!(sort_key(known.locale, "a").is_ok(), "{}", known.locale);
-            assert_eq!(by_name(&known.name), Some(known.oid));
-            assert_eq!(name_of(known.oid), known.name);
-        }
-        assert!(of_icu(C).is_none() && of_icu(DEFAULT).is_none() && by_name("xx-x-icu").is_none());
-    }
-
-    #[test]
-    fn case_mapping_follows_turkish_locale() {
-        let session = crate::context::NoSession::default();
-        let both = [Datum::text("Iiß"), Datum::text("tr")];
-        assert!(matches!(upper(&session, &both), Ok(Datum::Text(text)) if &*text == "IİSS"));
-        assert!(matches!(lower(&session, &both), Ok(Datum::Text(text)) if &*text == "ıiß"));
-    }
 }

@@ -23,8 +23,6 @@ mod classes;
 mod extensions;
 mod intervals;
 mod json;
-#[cfg(test)]
-mod tests;
 mod trigrams;
 
 use encoding::{KeyColumn, key};

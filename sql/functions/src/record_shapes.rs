@@ -96,6 +96,11 @@ pub fn row_type(names: Vec<String>) -> SqlType {
     intern(Arc::new((names.into(), None)))
 }
 
+/// Whether the registry holds the entry that [`row_type`] makes for these field names.
+pub fn is_registered(names: Vec<String>) -> bool {
+    read().numbers.contains_key(&Arc::new((names.into(), None)))
+}
+
 /// The type of rows whose fields have these names and types.
 pub fn typed_row(fields: impl IntoIterator<Item = (String, SqlType)>) -> SqlType {
     let (names, types): (Vec<String>, Vec<SqlType>) = fields.into_iter().unzip();
@@ -142,48 +147,5 @@ pub fn identified(type_oid: Oid) -> SqlType {
     match type_oid.checked_sub(FIRST_RECORD_SHAPE) {
         Some(number) => SqlType::with_modifier(RECORD, number as i32),
         None => SqlType::new(type_oid),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use limits::Retained;
-
-    use super::*;
-
-    #[test]
-    fn anonymous_records_with_equal_field_names_share_a_type() {
-        let list = || vec!["shape a".to_owned(), "shape b".to_owned()];
-        let first = row_type(list());
-        assert_eq!(first, row_type(list()));
-        assert_ne!(first, row_type(vec!["shape b".to_owned()]));
-        assert_eq!(names(identifier(first)), Some(list().into()));
-        assert_eq!(names(RECORD), None);
-    }
-
-    #[test]
-    fn anonymous_record_type_is_unregistered_when_the_last_session_using_it_ends() {
-        let list = || vec!["owned twice".to_owned()];
-        let (first, second) = (Retained::default(), Retained::default());
-        let ty = first.enter(|| row_type(list()));
-        assert_eq!(second.enter(|| row_type(list())), ty);
-        drop(first);
-        assert_eq!(names(identifier(ty)), Some(list().into()));
-        drop(second);
-        assert_eq!(names(identifier(ty)), None);
-        assert!(!read().numbers.contains_key(&Arc::new((list().into(), None))));
-    }
-
-    #[test]
-    fn more_than_65536_anonymous_record_types_keep_their_field_names() {
-        let owner = Retained::default();
-        let list = |number: usize| vec![format!("field {number}")];
-        let types: Vec<SqlType> =
-            owner.enter(|| (0..70_000).map(|number| row_type(list(number))).collect());
-        for (number, ty) in types.iter().enumerate() {
-            assert_eq!(names(identifier(*ty)), Some(list(number).into()));
-        }
-        drop(owner);
-        assert!(types.iter().all(|ty| names(identifier(*ty)).is_none()));
     }
 }

@@ -636,6 +636,3 @@ pub fn kinds_of(name: &str) -> Vec<FunctionKind> {
     }
     kinds
 }
-
-#[cfg(test)]
-mod tests;

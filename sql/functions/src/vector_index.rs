@@ -18,7 +18,7 @@ const fn class(name: &'static str, type_oid: Oid, metric: Metric, function: Oid)
     VectorClass { name, type_oid, metric, function }
 }
 
-const CLASSES: [VectorClass; 14] = [
+pub const CLASSES: [VectorClass; 14] = [
     VectorClass::DEFAULT,
     class("vector_cosine_ops", oid::VECTOR, Metric::Cosine, 9812),
     class("vector_l1_ops", oid::VECTOR, Metric::Taxicab, 9813),
@@ -58,28 +58,5 @@ pub fn as_vector(value: &Datum) -> Option<Vector<'_>> {
         }
         Datum::Bits(bits) => Some(Vector::Bits { length: bits.len(), bytes: bits.bytes() }),
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn vector_class_names_the_function_of_its_operator() {
-        for class in CLASSES {
-            let name = match class.metric {
-                Metric::Euclidean => "<->",
-                Metric::InnerProduct => "<#>",
-                Metric::Cosine => "<=>",
-                Metric::Taxicab => "<+>",
-                Metric::Hamming => "<~>",
-                Metric::Jaccard => "<%>",
-            };
-            let operators = crate::tables::operators_named(name);
-            let operator = operators.iter().find(|operator| operator.left == class.type_oid);
-            assert_eq!(operator.map(|found| found.function), Some(class.function), "{class:?}");
-        }
-        assert_eq!(VectorClass::named("vector_ops"), None);
     }
 }

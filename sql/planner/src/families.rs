@@ -34,7 +34,7 @@ pub enum Family {
 
 /// Groups of types that have cross-type operators. When two types of a group are compared, the one
 /// that is listed first is converted to the other.
-const CONVERSIONS: [&[Oid]; 4] = [
+pub const CONVERSIONS: [&[Oid]; 4] = [
     &[oid::INT2, oid::INT4, oid::INT8],
     &[oid::FLOAT4, oid::FLOAT8],
     &[oid::NAME, oid::VARCHAR, oid::TEXT],
@@ -55,7 +55,7 @@ impl Family {
     /// The type family (a set of types that compare without conversion) of a comparison operator's
     /// operands. Returns `None` if the operator is user-defined or its operand types are in
     /// different families.
-    pub fn of_operator(function: &FunctionDef) -> Option<Family> {
+    pub(crate) fn of_operator(function: &FunctionDef) -> Option<Family> {
         let &[left, right] = &*function.arguments else { return None };
         let family = Family::of(left);
         (function.oid < oid::FIRST_USER_OID && family == Family::of(right)).then_some(family)
@@ -63,13 +63,13 @@ impl Family {
 
     /// If the condition is a call of a comparison operator, returns the family of types that the
     /// operator compares; see [`Family::of_operator`].
-    pub fn of_comparison(term: &Expr) -> Option<Family> {
+    pub(crate) fn of_comparison(term: &Expr) -> Option<Family> {
         let Expr::Call(call) = term else { return None };
         Family::of_operator(&call.function)
     }
 
     /// Whether the family's operators are known to agree with [`compare::compare`].
-    pub fn is_plainly_ordered(self) -> bool {
+    pub(crate) fn is_plainly_ordered(self) -> bool {
         match self {
             Family::Integer | Family::Float | Family::Text => true,
             Family::Padded => false,
@@ -98,7 +98,7 @@ impl Family {
 ///
 /// A cast between `char(n)` and a domain over it does change comparisons: sorts, hash tables and
 /// index keys ignore trailing blanks only for `char(n)` itself.
-pub fn keeps_comparisons(cast: &Cast) -> bool {
+pub(crate) fn keeps_comparisons(cast: &Cast) -> bool {
     let is_padded = |ty: SqlType| Family::of(ty.oid) == Family::Padded;
     matches!(cast.path, CastPath::Relabel { .. })
         && cast.ty.modifier < 0
@@ -131,7 +131,7 @@ pub fn converted(value: &Expr, to: Oid) -> Option<Expr> {
 /// of type `key` that may equal it. This covers a `date` key with a `timestamp` or `timestamptz`
 /// value, and a `timestamp` key with a `timestamptz` value. The value has no exact counterpart in the
 /// key's type: several keys may equal it, or none.
-pub fn local_time_bound(key: Oid, value: &Expr, is_upper: bool) -> Option<Expr> {
+pub(crate) fn local_time_bound(key: Oid, value: &Expr, is_upper: bool) -> Option<Expr> {
     let function = match (key, type_of(value).oid) {
         (oid::DATE, oid::TIMESTAMP | oid::TIMESTAMPTZ) => &intrinsics::DATE_BOUND,
         (oid::TIMESTAMP, oid::TIMESTAMPTZ) => &intrinsics::TIMESTAMP_BOUND,
@@ -157,93 +157,14 @@ fn common_type(left: Oid, right: Oid) -> Option<Oid> {
 }
 
 /// The function that implements the `=` operator for a built-in, non-polymorphic type.
-pub fn equality(ty: Oid) -> Option<&'static FunctionDef> {
+pub(crate) fn equality(ty: Oid) -> Option<&'static FunctionDef> {
     let operators = tables::operators_named("=");
     tables::function(operators.iter().find(|one| one.left == ty && one.right == ty)?.function)
 }
 
 /// Whether the value may be of a composite type. `IS NULL` on such a value tests its fields, so it
 /// cannot be used for an index search or for partition pruning.
-pub fn is_composite(types: &dyn TypeCatalog, value: &Expr) -> bool {
+pub(crate) fn is_composite(types: &dyn TypeCatalog, value: &Expr) -> bool {
     let ty = base_type(types, type_of(value).oid);
     ty == oid::RECORD || types.facts(ty).is_none_or(|facts| facts.kind == TypeKind::Composite)
-}
-
-#[cfg(test)]
-mod tests {
-    use functions::context::NoSession;
-    use functions::{apply_cast, input_output, invoke};
-
-    use super::*;
-
-    fn samples(ty: Oid) -> Vec<Expr> {
-        let texts: &[&str] = match Family::of(ty) {
-            Family::Integer => &["-1", "0", "32767"],
-            Family::Float => &["-0", "0", "0.1", "0.5", "NaN", "-Infinity"],
-            Family::Text | Family::Padded => &["", "a", "a ", "a\t", "B"],
-            Family::Single(oid::DATE) => &["2024-01-01", "2024-01-02", "infinity", "300000-01-01"],
-            Family::Single(_) => &["2024-01-01", "2024-01-01 12:00", "-infinity", "infinity"],
-        };
-        let read = |text: &&str| Expr::Constant {
-            value: input_output::input(&NoSession::default(), ty, text, -1).expect("a literal"),
-            ty: SqlType::new(ty),
-        };
-        texts.iter().map(read).collect()
-    }
-
-    fn value(expr: &Expr) -> Datum {
-        let session = NoSession::default();
-        let result = match expr {
-            Expr::Constant { value, .. } => Ok(value.clone()),
-            Expr::Cast(cast) => apply_cast(&session, &cast.path, &value(&cast.operand), -1, false),
-            Expr::Call(call) => {
-                invoke(&call.function, &[value(&call.arguments[0])], &[], call.ty.oid, &session)
-            }
-            _ => unreachable!("a conversion is a cast or a call"),
-        };
-        result.expect("a conversion does not fail")
-    }
-
-    #[test]
-    fn converting_comparison_operands_to_one_type_preserves_the_result() {
-        let mut checked = 0;
-        for (name, wanted) in [("=", Ordering::Equal), ("<", Ordering::Less)] {
-            for operator in tables::operators_named(name) {
-                let mut listed = CONVERSIONS.iter().flat_map(|list| list.iter());
-                if operator.left != oid::BPCHAR && !listed.any(|ty| *ty == operator.left) {
-                    continue;
-                }
-                let function = tables::function(operator.function).expect("its function");
-                for left in samples(operator.left) {
-                    for right in samples(operator.right) {
-                        let (a, b) = as_one_type(&left, &right).expect("a common type");
-                        let order = Family::of(type_of(&a).oid).compare(&value(&a), &value(&b));
-                        let operands = [value(&left), value(&right)];
-                        let holds =
-                            invoke(function, &operands, &[], oid::BOOL, &NoSession::default());
-                        assert!(
-                            matches!(holds, Ok(Datum::Bool(holds)) if holds == (order == wanted)),
-                            "{function:?} of {operands:?}"
-                        );
-                        checked += 1;
-                    }
-                }
-            }
-        }
-        assert!(checked > 500, "{checked}");
-    }
-
-    #[test]
-    fn comparison_operand_conversion_rejects_lossy_type_pairs() {
-        for (from, to) in [
-            (oid::INT8, oid::INT4),
-            (oid::FLOAT8, oid::FLOAT4),
-            (oid::TIMESTAMP, oid::DATE),
-            (oid::TIMESTAMPTZ, oid::TIMESTAMP),
-            (oid::VARCHAR, oid::BPCHAR),
-            (oid::INT8, oid::FLOAT8),
-        ] {
-            assert!(converted(&samples(from)[0], to).is_none(), "{from} to {to}");
-        }
-    }
 }

@@ -13,7 +13,7 @@ pub mod catalog_view;
 mod cloning;
 pub mod explain;
 pub mod expression;
-mod families;
+pub mod families;
 pub mod intrinsics;
 pub mod logical;
 pub mod lookahead;

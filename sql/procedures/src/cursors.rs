@@ -305,7 +305,7 @@ fn in_query(failure: SqlError, text: &str) -> SqlError {
 }
 
 /// Splits an array into subarrays of its last `slice` dimensions.
-fn split_slices(array: &Array, slice: usize, element: Oid) -> Vec<Datum> {
+pub fn split_slices(array: &Array, slice: usize, element: Oid) -> Vec<Datum> {
     let dimensions: Vec<ArrayDimension> =
         array.dimensions[array.dimensions.len() - slice..].to_vec();
     let size: usize =
@@ -318,25 +318,4 @@ fn split_slices(array: &Array, slice: usize, element: Oid) -> Vec<Datum> {
             Datum::Array(Arc::new(Array { element, dimensions, elements: elements.to_vec() }))
         })
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn plpgsql_foreach_slice_splits_an_array_into_subarrays() {
-        let dimensions = [2, 3].map(|length| ArrayDimension { length, lower: 1 }).to_vec();
-        let elements = (1..=6).map(Datum::Int4).collect();
-        let array = Array { element: oid::INT4, dimensions, elements };
-        let shape = |slice| {
-            let shape = |datum: &Datum| match datum {
-                Datum::Array(array) => (array.dimensions.len(), array.elements.len()),
-                _ => (0, 1),
-            };
-            split_slices(&array, slice, oid::INT4).iter().map(shape).collect::<Vec<_>>()
-        };
-        assert_eq!(shape(1), [(1, 3), (1, 3)]);
-        assert_eq!(shape(2), [(2, 6)]);
-    }
 }

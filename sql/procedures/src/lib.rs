@@ -30,6 +30,8 @@ mod variables;
 
 pub use call_stack::CallFrame;
 pub use compile::{CompileContext, Returns};
+pub use cursors::split_slices;
+pub use elements::{append, set_element};
 pub use host::{
     Binding, Command, Expression, Host, Mark, NewCursor, RowLimit, RowSource, Rows, Shape,
     SliceBounds, StatementId,
@@ -39,4 +41,4 @@ pub use options::VariableConflict;
 pub use parser::{ParseError, compile, parse};
 pub use scopes::Scopes;
 pub use static_sql::runs_only;
-pub use tree::{Block, Direction, Sql, Statement, Text};
+pub use tree::{Block, Direction, Kind, Opened, Sql, Statement, Text};

@@ -75,19 +75,3 @@ fn comment_end(text: &[u8]) -> Option<usize> {
     }
     Some(position)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_ordinary_literals_with_backslashes_become_escape_strings() {
-        assert_eq!(to_escape_strings(r"text'a\'; --',N'\é'"), r"text E'a\'; --', E'\é'");
-        assert_eq!(to_escape_strings("'a'\n'\\t'"), " E'a'\n'\\t'");
-        for same in
-            [r"E'\'' 'a''b'", r"$x$ '\' $x$ $1", r#""'\'" é"#, r"/* /* */ '\' */", r"-- '\'", "$"]
-        {
-            assert_eq!(to_escape_strings(same), same);
-        }
-    }
-}

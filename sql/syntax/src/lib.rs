@@ -11,7 +11,7 @@ pub mod ast;
 mod deparse;
 mod error;
 pub mod legacy_strings;
-mod lexer;
+pub mod lexer;
 pub mod normalize;
 pub mod parameterize;
 mod parser;

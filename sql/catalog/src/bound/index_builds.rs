@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use types::Oid;
 
 /// The version of the ICU data crates. A test compares it with `Cargo.lock`.
-pub(super) const ICU_VERSION: &str = "2.4";
+pub const ICU_VERSION: &str = "2.4";
 /// Releases up to 0.3.0 lack this suffix. They left `İ` and the Greek letters with a subscript iota
 /// unchanged in `lower` and `upper`, and used the full case mapping for trigrams.
 const CASE_MAPPING: &str = ", simple case mapping";

@@ -23,8 +23,6 @@ mod lower;
 mod origins;
 mod print;
 mod sites;
-#[cfg(test)]
-mod tests;
 pub mod tree;
 
 use std::collections::{BTreeSet, HashMap};
@@ -35,7 +33,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 pub use call_syntax::looks_like_call;
 pub use definition_syntax::{expression, portable_expression, query, statements};
-pub use index_builds::{IndexBuild, unicode_version};
+pub use index_builds::{ICU_VERSION, IndexBuild, unicode_version};
+pub use lower::builtin_type_name;
 pub use print::{Printer, Style};
 pub use sites::{Owner, Site, Stored, Usage, all_stored, stored_in, stored_in_relation, texts_mut};
 pub use tree::{Reference, Tree};

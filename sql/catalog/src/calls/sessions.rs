@@ -153,31 +153,3 @@ fn check_signal(scope: &Scope<'_>, process_id: i32, errors: &SignalErrors) -> Sq
         false => denied(errors.others),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn advisory_lock_options_are_parsed_from_the_function_name() {
-        let key = AdvisoryKey::default();
-        let request = |name| {
-            let request = lock_request(name, key)?;
-            Some((request.waits, request.for_transaction, request.is_shared))
-        };
-        assert_eq!(request("pg_advisory_lock"), Some((true, false, false)));
-        assert_eq!(request("pg_try_advisory_lock_shared"), Some((false, false, true)));
-        assert_eq!(request("pg_advisory_xact_lock_shared"), Some((true, true, true)));
-        assert_eq!(request("pg_try_advisory_xact_lock"), Some((false, true, false)));
-        assert_eq!(request("pg_advisory_lox"), None);
-        assert_eq!(request("pg_sleep"), None);
-    }
-
-    #[test]
-    fn advisory_lock_key_distinguishes_one_bigint_from_two_integers() {
-        let one = key(&Arguments(&[Datum::Int8(-2)]));
-        assert_eq!(one, AdvisoryKey { class: u32::MAX, object: u32::MAX - 1, part: 1 });
-        let two = key(&Arguments(&[Datum::Int4(-1), Datum::Int4(7)]));
-        assert_eq!(two, AdvisoryKey { class: u32::MAX, object: 7, part: 2 });
-    }
-}

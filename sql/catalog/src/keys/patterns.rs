@@ -56,7 +56,7 @@ impl NamePattern {
         Some(NamePattern { start, is_open })
     }
 
-    fn may_match(&self, name: &str) -> bool {
+    pub fn may_match(&self, name: &str) -> bool {
         let mut rest = name.chars();
         let fits = |wanted: &Option<char>| {
             rest.next().is_some_and(|found| wanted.is_none_or(|wanted| wanted == found))
@@ -72,39 +72,5 @@ impl NamePattern {
         }
         let names = catalog.named_with_prefix(&prefix);
         names.filter(|(name, _)| self.may_match(name)).map(|(_, descriptor)| descriptor).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn name_pattern_keeps_every_name_that_its_pattern_matches() {
-        let names = ["a", "ab", "a_b", "axb", "abc", "b"];
-        for (test, pattern, expected) in [
-            (Test::Like, "ab", Some("ab")),
-            (Test::Like, "a_b", Some("a_b axb")),
-            (Test::Like, "a\\_b", Some("a_b")),
-            (Test::Like, "ab%", Some("ab abc")),
-            (Test::Like, "%b", None),
-            (Test::Like, "_b", None),
-            (Test::RegularExpression, "^(ab)$", Some("ab")),
-            (Test::RegularExpression, "^ab$", Some("ab")),
-            (Test::RegularExpression, "^ab", Some("ab abc")),
-            (Test::RegularExpression, "^(ab.*)$", Some("ab abc")),
-            (Test::RegularExpression, "^(ab?)$", Some("a ab a_b axb abc")),
-            (Test::RegularExpression, "^(a)?(b)$", None),
-            (Test::RegularExpression, "^(a|b)$", None),
-            (Test::RegularExpression, "^a*", None),
-            (Test::RegularExpression, "ab", None),
-        ] {
-            let kept = NamePattern::of(test, pattern).map(|pattern| {
-                let kept: Vec<_> =
-                    names.into_iter().filter(|name| pattern.may_match(name)).collect();
-                kept.join(" ")
-            });
-            assert_eq!(kept.as_deref(), expected, "{pattern}");
-        }
     }
 }

@@ -20,20 +20,3 @@ pub(super) fn swapped(descriptor: &Descriptor, encoded: &[u8]) -> Option<Descrip
     (!descriptor.is_shared() && encoded.windows(2).any(is_swapped))
         .then(|| renumbered(descriptor, &swaps().collect()))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn descriptor_stores_citext_under_its_legacy_oid() {
-        let with_type = |type_oid| {
-            let mut relation = crate::system_relations().swap_remove(0);
-            relation.columns[0].type_oid = type_oid;
-            Descriptor::Relation(Box::new(relation))
-        };
-        let stored = with_type(types::oid::CITEXT).encode();
-        assert_eq!(postcard::from_bytes(&stored[1..]), Ok(with_type(9870)));
-        assert_eq!(Descriptor::decode(&stored), Some(with_type(types::oid::CITEXT)));
-    }
-}

@@ -11,7 +11,7 @@ use crate::keys::{FastMap, normalize};
 
 /// The number of linear searches of an array after which it is hashed. That many searches cost
 /// about as much as building the hash set.
-const SEARCHES_BEFORE_HASHING: usize = 4;
+pub const SEARCHES_BEFORE_HASHING: usize = 4;
 
 /// The number of expressions of a statement whose hash sets can be read without a lock.
 const PUBLISHED_MAX: usize = 8;
@@ -57,7 +57,7 @@ struct Published {
 /// Caches a hash set of array elements for each `ANY` or `ALL` expression, which is identified by
 /// its address.
 #[derive(Default)]
-pub(crate) struct ArraySets {
+pub struct ArraySets {
     /// The sets that threads read without a lock. The slots are filled in order, under the lock of
     /// `latest`, and never change afterwards.
     published: [OnceLock<Published>; PUBLISHED_MAX],
@@ -69,7 +69,7 @@ impl ArraySets {
     /// Evaluates `value op ANY (array)` or `ALL (array)` by a lookup in a hash set of the array's
     /// elements. `function` implements `op`. Returns `None` if the caller must search the array
     /// itself.
-    pub(super) fn search(
+    pub fn search(
         &self,
         expression: usize,
         value: &Datum,
@@ -128,60 +128,5 @@ impl ArraySets {
             self.publish(expression, type_oid, array, searched.set.insert(Arc::new(set)));
         }
         searched.set.clone()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hashed_array_ignores_the_padding_of_char_values_only() {
-        let sets = ArraySets::default();
-        let elements = (0..20).map(|number| Datum::text(format!("{number} "))).collect();
-        let array = Arc::new(Array::from_elements(oid::BPCHAR, elements));
-        for (function, expected) in [(1048, true), (67, false)] {
-            let search = || sets.search(0, &Datum::text("7  "), (function, false), &array);
-            for _ in 0..SEARCHES_BEFORE_HASHING {
-                search();
-            }
-            assert!(matches!(search(), Some(Datum::Bool(found)) if found == expected));
-        }
-    }
-
-    #[test]
-    fn hashed_array_is_searched_without_the_lock() {
-        let sets = ArraySets::default();
-        let array = Arc::new(Array::from_elements(oid::INT4, (0..20).map(Datum::Int4).collect()));
-        let search = || sets.search(0, &Datum::Int4(7), (65, false), &array);
-        for _ in 0..=SEARCHES_BEFORE_HASHING {
-            search();
-        }
-        sets.latest.lock().expect("not poisoned").clear();
-        assert!(matches!(search(), Some(Datum::Bool(true))));
-        assert!(sets.latest.lock().expect("not poisoned").is_empty());
-    }
-
-    #[test]
-    fn hashed_any_and_all_comparisons_follow_sql_null_semantics() {
-        let sets = ArraySets::default();
-        for (last, absent) in [(Datum::Int8(-1), Some(false)), (Datum::Null, None)] {
-            let elements = (0..20).map(Datum::Int8).chain([last]).collect();
-            let array = Arc::new(Array::from_elements(oid::INT8, elements));
-            let search = |value, test| {
-                let found = sets.search(0, &value, test, &array)?;
-                Some(if let Datum::Bool(found) = found { Some(found) } else { None })
-            };
-            let (any, all) = ((852, false), (853, true));
-            for _ in 0..SEARCHES_BEFORE_HASHING {
-                assert_eq!(search(Datum::Int4(7), any), None);
-            }
-            assert_eq!(search(Datum::Int4(7), any), Some(Some(true)));
-            assert_eq!(search(Datum::Int4(7), all), Some(Some(false)));
-            assert_eq!(search(Datum::Int4(70), any), Some(absent));
-            assert_eq!(search(Datum::Int4(70), all), Some(absent.map(|found| !found)));
-            assert_eq!(search(Datum::Null, any), Some(None));
-            assert_eq!(search(Datum::Int4(7), (852, true)), None);
-        }
     }
 }

@@ -9,7 +9,7 @@ use types::{Datum, Oid};
 
 /// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Test {
+pub enum Test {
     Equal,
     NotEqual,
     Less,
@@ -20,7 +20,7 @@ pub(crate) enum Test {
 
 impl Test {
     #[inline]
-    pub(crate) fn accepts(self, order: Ordering) -> bool {
+    pub fn accepts(self, order: Ordering) -> bool {
         match self {
             Test::Equal => order == Ordering::Equal,
             Test::NotEqual => order != Ordering::Equal,
@@ -74,7 +74,7 @@ pub(crate) fn test_of(function: Oid) -> Option<Test> {
 /// As [`test_of`], for a comparison that is not sent to another node. It also knows timestamps, and the
 /// order of text by its bytes.
 #[inline]
-pub(crate) fn local_test_of(function: Oid) -> Option<Test> {
+pub fn local_test_of(function: Oid) -> Option<Test> {
     match function {
         1152 | 2052 => Some(Test::Equal),
         1153 | 2053 => Some(Test::NotEqual),
@@ -88,7 +88,7 @@ pub(crate) fn local_test_of(function: Oid) -> Option<Test> {
 
 /// Compares two values; `None` if the fast path does not support their types.
 #[inline]
-pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
+pub fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
     match (left, right) {
         (Datum::Int4(left), Datum::Int4(right)) | (Datum::Date(left), Datum::Date(right)) => {
             Some(left.cmp(right))
@@ -101,56 +101,5 @@ pub(crate) fn order(left: &Datum, right: &Datum) -> Option<Ordering> {
         (Datum::Text(left), Datum::Text(right)) => Some(left.as_bytes().cmp(right.as_bytes())),
         (Datum::Numeric(_), Datum::Numeric(_)) => Some(types::compare::compare(left, right)),
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use functions::context::NoSession;
-    use functions::{EvalContext, FunctionBody};
-
-    use super::*;
-
-    /// The fast path returns the same result as the function's body, for every OID in [`local_test_of`].
-    #[test]
-    fn comparison_fast_path_matches_builtin_functions() {
-        let session = NoSession::default();
-        let numeric =
-            |value: i64| Datum::Numeric(types::numeric::Numeric::from_parts(i128::from(value), 0));
-        let values = |ty: Oid| match ty {
-            types::oid::INT4 => [Datum::Int4(1), Datum::Int4(2)],
-            types::oid::INT8 => [Datum::Int8(1), Datum::Int8(2)],
-            types::oid::DATE => [Datum::Date(1), Datum::Date(2)],
-            types::oid::TIMESTAMP => [1, 2].map(Datum::Timestamp),
-            types::oid::TIMESTAMPTZ => [1, 2].map(Datum::TimestampTz),
-            types::oid::BOOL => [Datum::Bool(false), Datum::Bool(true)],
-            types::oid::UUID => [1, 2]
-                .map(|byte| types::io::receive(types::oid::UUID, &[byte; 16], -1).expect("a UUID")),
-            types::oid::TEXT => [Datum::text("a".to_owned()), Datum::text("b".to_owned())],
-            _ => [numeric(1), numeric(2)],
-        };
-        let mut checked = 0;
-        for function in functions::tables::all_functions() {
-            let Some(test) = local_test_of(function.oid) else {
-                continue;
-            };
-            let FunctionBody::Scalar(body) = function.body else {
-                panic!("{} is no plain function", function.name);
-            };
-            let context: &dyn EvalContext = &session;
-            for left in &values(function.arguments[0]) {
-                for right in &values(function.arguments[1]) {
-                    let direct = order(left, right).map(|order| Datum::Bool(test.accepts(order)));
-                    let called = body(context, &[left.clone(), right.clone()]).expect("compares");
-                    assert!(
-                        matches!((direct, called), (Some(Datum::Bool(a)), Datum::Bool(b)) if a == b),
-                        "{}",
-                        function.name
-                    );
-                }
-            }
-            checked += 1;
-        }
-        assert_eq!(checked, 46);
     }
 }

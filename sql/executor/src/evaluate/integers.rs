@@ -15,7 +15,7 @@ const INT4_ABS: Oid = 1397;
 const TEXT_LENGTH: Oid = 1317;
 
 #[derive(Clone, Copy)]
-enum Operation {
+pub enum Operation {
     Add,
     Subtract,
     Multiply,
@@ -25,7 +25,7 @@ enum Operation {
 
 /// Maps a `pg_proc` OID to its operation, and to whether the result is a `bigint`.
 #[inline]
-fn operation_of(function: Oid) -> Option<(Operation, bool)> {
+pub fn operation_of(function: Oid) -> Option<(Operation, bool)> {
     let operation = match function {
         177 | 463 | 1274 | 1278 => Operation::Add,
         181 | 464 | 1275 | 1279 => Operation::Subtract,
@@ -103,7 +103,7 @@ fn computed(expression: &Expr, row: &[Datum], parameters: &[Datum], depth: u32) 
     }
 }
 
-fn apply(operation: Operation, is_wide: bool, left: i64, right: i64) -> Option<i64> {
+pub fn apply(operation: Operation, is_wide: bool, left: i64, right: i64) -> Option<i64> {
     let value = match operation {
         Operation::Add => left.checked_add(right),
         Operation::Subtract => left.checked_sub(right),
@@ -112,48 +112,4 @@ fn apply(operation: Operation, is_wide: bool, left: i64, right: i64) -> Option<i
         Operation::Remainder => left.checked_rem(right),
     };
     value.filter(|value| is_wide || i32::try_from(*value).is_ok())
-}
-
-#[cfg(test)]
-mod tests {
-    use functions::context::NoSession;
-    use types::oid;
-
-    use super::*;
-
-    #[test]
-    fn integer_arithmetic_fast_path_matches_builtin_functions() {
-        let (narrow, wide) = (i64::from(i32::MAX), i64::MAX);
-        let numbers = [0, 1, -1, 7, -8, narrow, -narrow - 1, narrow + 1, wide, -wide - 1];
-        let datum = |type_oid, number: i64| match type_oid {
-            oid::INT4 => i32::try_from(number).ok().map(Datum::Int4),
-            _ => Some(Datum::Int8(number)),
-        };
-        let mut compared = 0;
-        for number in 0..2_000 {
-            let Some((operation, is_wide)) = operation_of(number) else { continue };
-            let function =
-                functions::tables::all_functions().find(|one| one.oid == number).expect("built in");
-            for (left, right) in numbers.iter().flat_map(|left| numbers.map(|right| (*left, right)))
-            {
-                let types = &function.arguments;
-                let Some(arguments) = datum(types[0], left).zip(datum(types[1], right)) else {
-                    continue;
-                };
-                let Some(value) = apply(operation, is_wide, left, right) else { continue };
-                let (arguments, result) =
-                    (<[Datum; 2]>::from(arguments), if is_wide { oid::INT8 } else { oid::INT4 });
-                let expected =
-                    functions::invoke(function, &arguments, types, result, &NoSession::default());
-                assert_eq!(
-                    format!("{:?}", expected.ok()),
-                    format!("{:?}", datum(result, value)),
-                    "{} {left} {right}",
-                    function.name
-                );
-                compared += 1;
-            }
-        }
-        assert!(compared > 900, "{compared}");
-    }
 }

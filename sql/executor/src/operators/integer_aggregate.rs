@@ -81,7 +81,7 @@ struct Operand {
 }
 
 #[derive(Clone, Copy)]
-enum Function {
+pub enum Function {
     Count,
     /// `sum` or `avg`, which have the same state.
     Sum,
@@ -91,7 +91,7 @@ enum Function {
 
 /// The state of one aggregate for one group.
 #[derive(Clone, Default)]
-struct Total {
+pub struct Total {
     /// The number of inputs that were not NULL.
     rows: i64,
     value: i128,
@@ -101,7 +101,7 @@ struct Total {
 
 impl Function {
     /// Maps the `pg_proc` OID of an aggregate to its function.
-    fn of(function: Oid) -> Option<Function> {
+    pub fn of(function: Oid) -> Option<Function> {
         Some(match function {
             2147 | 2803 => Function::Count,
             2100..=2103 | 2107..=2109 | 2114 => Function::Sum,
@@ -112,7 +112,7 @@ impl Function {
     }
 
     #[inline]
-    fn add(self, total: &mut Total, number: i64) {
+    pub fn add(self, total: &mut Total, number: i64) {
         let number = i128::from(number);
         total.value = match self {
             Function::Count => 0,
@@ -125,7 +125,7 @@ impl Function {
     }
 
     #[inline]
-    fn add_number(self, total: &mut Total, number: Numeric) -> SqlResult<()> {
+    pub fn add_number(self, total: &mut Total, number: Numeric) -> SqlResult<()> {
         total.rows += 1;
         match (self, &mut total.number) {
             (Function::Count, _) => {}
@@ -139,7 +139,7 @@ impl Function {
     }
 
     /// Like [`Function::state`], for `numeric` inputs.
-    fn number_state(self, total: &Total) -> Row {
+    pub fn number_state(self, total: &Total) -> Row {
         let number = total.number.clone().map_or(Datum::Null, Datum::Numeric);
         match self {
             Function::Count => vec![Datum::Int8(total.rows)],
@@ -150,7 +150,7 @@ impl Function {
 
     /// Converts `total` to the format of [`functions::definition::Accumulator::state`]. `kind` is
     /// that of the aggregate's argument.
-    fn state(self, &Total { rows, value, .. }: &Total, kind: IntegerKind) -> Row {
+    pub fn state(self, &Total { rows, value, .. }: &Total, kind: IntegerKind) -> Row {
         match self {
             Function::Count => vec![Datum::Int8(rows)],
             Function::Sum => [(value >> 64) as i64, value as i64, rows].map(Datum::Int8).into(),
@@ -471,56 +471,5 @@ impl IntegerGroups<'_> {
             groups.push(PartialGroup { set: 0, hash, keys, states: states.collect() });
         }
         groups
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use functions::FunctionBody;
-    use functions::context::NoSession;
-
-    use super::*;
-
-    #[test]
-    fn integer_aggregate_states_match_builtin_accumulators() {
-        let inputs: [&[i64]; 4] = [&[], &[3, -9, 4], &[i64::MAX; 3], &[i64::MIN, i64::MIN, -1]];
-        let mut checked = 0;
-        for builtin in functions::tables::all_functions() {
-            let Some(function) = Function::of(builtin.oid) else { continue };
-            let FunctionBody::Aggregate(definition) = builtin.body else {
-                panic!("{} is no aggregate", builtin.name);
-            };
-            checked += 1;
-            if *builtin.arguments == [types::oid::NUMERIC] {
-                for texts in ["", "1.0 -2.25 1.00 -2.250", "Infinity 1e40 -Infinity", "NaN 1"] {
-                    let mut accumulator = builtin.accumulator(definition, &builtin.arguments);
-                    let mut total = Total::default();
-                    for text in texts.split_whitespace() {
-                        let number = Numeric::parse(text).expect("a number");
-                        function.add_number(&mut total, number.clone()).expect("in range");
-                        let value = Datum::Numeric(number);
-                        accumulator.add(&NoSession::default(), &[value]).expect("in range");
-                    }
-                    let (found, expected) =
-                        (Some(function.number_state(&total)), accumulator.state());
-                    assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", builtin.oid);
-                }
-                continue;
-            }
-            let kind = builtin.arguments.first().copied().and_then(IntegerKind::of_type);
-            let kind = kind.unwrap_or(IntegerKind::Int8);
-            for numbers in inputs {
-                let mut accumulator = builtin.accumulator(definition, &builtin.arguments);
-                let mut total = Total::default();
-                for &number in numbers {
-                    let value = kind.datum(Some(number));
-                    function.add(&mut total, integer_of(&value).expect("an integer"));
-                    accumulator.add(&NoSession::default(), &[value]).expect("cannot fail");
-                }
-                let (found, expected) = (Some(function.state(&total, kind)), accumulator.state());
-                assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", builtin.oid);
-            }
-        }
-        assert_eq!(checked, 24);
     }
 }

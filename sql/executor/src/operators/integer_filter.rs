@@ -37,7 +37,7 @@ const TESTS: [Test; 6] = [
 ];
 
 /// The `pg_proc` OIDs of the comparisons for each pair of types, in the order of [`TESTS`].
-const FUNCTIONS: [[Oid; 6]; 12] = [
+pub const FUNCTIONS: [[Oid; 6]; 12] = [
     [63, 145, 64, 148, 146, 151],         // int2
     [65, 144, 66, 149, 147, 150],         // int4
     [467, 468, 469, 471, 470, 472],       // int8
@@ -52,7 +52,7 @@ const FUNCTIONS: [[Oid; 6]; 12] = [
     [1152, 1153, 1154, 1155, 1157, 1156], // timestamptz
 ];
 
-fn test_of(function: Oid) -> Option<Test> {
+pub fn test_of(function: Oid) -> Option<Test> {
     let position = FUNCTIONS.as_flattened().iter().position(|known| *known == function)?;
     Some(TESTS[position % TESTS.len()])
 }
@@ -105,36 +105,5 @@ impl IntegerComparison {
                 stored.cmp(&value)
             })
         })))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use functions::context::NoSession;
-    use types::oid;
-
-    use super::*;
-    use crate::integer_columns::IntegerKind;
-
-    #[test]
-    fn integer_comparison_table_matches_builtin_functions() {
-        let mut checked = 0;
-        for function in functions::tables::all_functions() {
-            let Some(test) = test_of(function.oid) else { continue };
-            let types = &function.arguments;
-            let datum = |side: usize, number: i64| {
-                IntegerKind::of_type(types[side]).expect("an integer type").datum(Some(number))
-            };
-            for (left, right) in [(-1, 2), (2, 2), (2, -1)] {
-                let arguments = [datum(0, left), datum(1, right)];
-                let session = NoSession::default();
-                let result = functions::invoke(function, &arguments, types, oid::BOOL, &session);
-                let expected = test.accepts(left.cmp(&right));
-                let is_same = matches!(result, Ok(Datum::Bool(found)) if found == expected);
-                assert!(is_same, "{}", function.name);
-            }
-            checked += 1;
-        }
-        assert_eq!(checked, FUNCTIONS.as_flattened().len());
     }
 }

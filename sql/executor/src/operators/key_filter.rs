@@ -34,7 +34,7 @@ const BITS_PER_KEY: usize = 16;
 pub const KEYS_MAX: Threshold = Threshold::new(1 << 20, 2..=64);
 /// The number of rows that are tested to measure a Bloom filter's selectivity. If the filter
 /// rejects too few of these rows, the scan stops applying it.
-const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
+pub const TRIAL_ROWS: Threshold = Threshold::new(8192, 1..=16);
 /// If a join side has at most this many key hashes, the Bloom filter also keeps them as a list.
 /// Scans of system catalogs use the list to look up matching rows directly.
 const FEW_KEYS: Threshold = Threshold::new(64, 1..=8);
@@ -71,14 +71,14 @@ impl KeyBloomFilter {
         (hash as usize & (words - 1), bit(0) | bit(1) | bit(2) | bit(3) | bit(4))
     }
 
-    fn may_have(&self, hash: u64) -> bool {
+    pub fn may_have(&self, hash: u64) -> bool {
         let (word, bits) = KeyBloomFilter::bits(hash, self.words.len());
         self.words[word] & bits == bits
     }
 
     /// Whether the filter is worth applying: it has rejected at least a quarter of the tested rows,
     /// or has not yet tested enough rows to tell.
-    fn is_selective(&self) -> bool {
+    pub fn is_selective(&self) -> bool {
         let tested = self.tested.load(Ordering::Relaxed);
         tested < TRIAL_ROWS.get() as u32
             || self.passed.load(Ordering::Relaxed) < tested - tested / 4
@@ -91,7 +91,7 @@ impl KeyBloomFilter {
         passes
     }
 
-    fn count(&self, passes: bool) {
+    pub fn count(&self, passes: bool) {
         // Stop counting after the first `TRIAL_ROWS` rows, so that the counters cannot overflow.
         if self.tested.load(Ordering::Relaxed) < TRIAL_ROWS.get() as u32 {
             self.tested.fetch_add(1, Ordering::Relaxed);
@@ -238,31 +238,5 @@ impl KeyFilter {
             }
         }
         Ok(self.keys.passes(values.iter()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bloom_filter_has_no_false_negatives_and_few_false_positives() {
-        let hash = |number: i64| hash_all([&Datum::Int8(number)]);
-        for count in [0, 1, 100, 10_000] {
-            let keys = KeyBloomFilter::new(count as usize, (0..count).map(hash));
-            assert!((0..count).all(|number| keys.may_have(hash(number))));
-            let wrong = (count..count + 10_000).filter(|number| keys.may_have(hash(*number)));
-            assert!(wrong.count() < 50, "of {count}");
-        }
-    }
-
-    #[test]
-    fn join_bloom_filter_is_disabled_if_it_rejects_few_rows() {
-        let keys = KeyBloomFilter::new(1, [7].into_iter());
-        for _ in 0..TRIAL_ROWS.get() as u32 {
-            assert!(keys.is_selective());
-            keys.count(true);
-        }
-        assert!(!keys.is_selective());
     }
 }

@@ -1,7 +1,7 @@
 //! Tests that run SQL text through the parser, the planner and the executor, over in-memory tables.
 
 #[macro_use]
-#[path = "../../../planner/tests/fake/permissive.rs"]
+#[path = "../../../planner/tests/planner/fake/permissive.rs"]
 mod permissive;
 
 use std::sync::Arc;

@@ -597,6 +597,3 @@ pub(crate) fn pg_options_to_table(
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests;

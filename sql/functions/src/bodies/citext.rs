@@ -197,35 +197,3 @@ pub(crate) fn translate(context: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
     let once = strings::translate(context, &[text, Datum::text(lower), arguments[2].clone()])?;
     strings::translate(context, &[once, Datum::text(upper), arguments[2].clone()])
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::context::NoSession;
-
-    fn citexts(values: &[&str]) -> Vec<Datum> {
-        values.iter().map(|value| Datum::Citext((*value).into())).collect()
-    }
-
-    #[test]
-    fn citext_string_functions_ignore_case() {
-        let context = NoSession::default();
-        let text = |datum: SqlResult<Datum>| match datum.expect("computed") {
-            Datum::Text(value) => value.to_string(),
-            other => format!("{other:?}"),
-        };
-        assert_eq!(text(replace(&context, &citexts(&["aBCabc.", "bc", "x"]))), "axax.");
-        assert_eq!(text(replace(&context, &citexts(&["a.B", ".", "-"]))), "a-B");
-        assert_eq!(text(strpos(&context, &citexts(&["xABC", "bc"]))), "Int4(3)");
-        let mut parts = citexts(&["oneXtwoxthree", "x"]);
-        parts.push(Datum::Int4(2));
-        assert_eq!(text(split_part(&context, &parts)), "two");
-        let mut letters = citexts(&["aAbB", "A"]);
-        letters.push(Datum::text("-"));
-        assert_eq!(text(translate(&context, &letters)), "--bB");
-        let mut sensitive = citexts(&["ABC", "b"]);
-        sensitive.push(Datum::text("c"));
-        assert!(regexp_match(&context, &sensitive).expect("computed").is_null());
-        assert!(!regexp_match(&context, &citexts(&["ABC", "b"])).expect("computed").is_null());
-    }
-}

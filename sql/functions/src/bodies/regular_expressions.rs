@@ -12,8 +12,6 @@ mod characters;
 pub(crate) mod literals;
 mod parser;
 mod pattern;
-#[cfg(test)]
-mod tests;
 mod tree;
 
 pub(crate) use characters::{is_letter, is_mark};

@@ -7,8 +7,6 @@ mod headline;
 mod ranking;
 mod rewriting;
 mod scanner;
-#[cfg(test)]
-mod tests;
 mod tokens;
 mod unaccent;
 mod vectors;

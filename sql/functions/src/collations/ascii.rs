@@ -76,19 +76,3 @@ pub fn variant(function: &FunctionDef) -> Option<&'static FunctionDef> {
     });
     variants.iter().find(|known| known.oid == function.oid)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn regex_functions_have_c_locale_variants() {
-        for function in tables::all_functions() {
-            let found = variant(function);
-            let is_pattern = function.name.contains("regex") && function.oid < 9_000;
-            assert!(found.is_some() || !is_pattern, "{function:?}");
-            let kind = |function: &FunctionDef| std::mem::discriminant(&function.body);
-            assert!(found.is_none_or(|found| kind(found) == kind(function)), "{function:?}");
-        }
-    }
-}

@@ -281,18 +281,3 @@ pub(super) fn value(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum
     let mut value = both.get(u64::from_be_bytes(*offset) as usize..).ok_or_else(malformed)?;
     Ok(encoding::read_datum(&mut value)?)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn format_of_other_collation_data_computes_no_key() {
-        let format = KeyFormat { version: "icu4x 1.0".to_owned(), ..KeyFormat::new("en", true) };
-        for value in [Datum::text("a"), Datum::Bytea([1].into()), Datum::Null] {
-            let failure = format.keyed(&value).expect_err("another version");
-            assert_eq!(failure.sqlstate(), sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE);
-        }
-        assert!(format.key_of_string("a").is_err());
-    }
-}

@@ -356,7 +356,7 @@ fn name_of(catalog: &dyn crate::CatalogView, collation: Oid) -> &str {
 /// Combines two collations. An explicit collation overrides an implicit one, and an implicit one
 /// overrides the default. Two different explicit collations are an error. Two different implicit
 /// collations give `Collation::Conflict`.
-fn combined(left: Collation, right: Collation) -> Result<Collation, [Oid; 2]> {
+pub fn combined(left: Collation, right: Collation) -> Result<Collation, [Oid; 2]> {
     use Collation::{Conflict, Default, Explicit, Implicit};
     Ok(match (left, right) {
         (Explicit(left), Explicit(right)) if left != right => return Err([left, right]),
@@ -409,31 +409,4 @@ pub(super) fn undetermined(what: &str) -> SqlError {
         format!("could not determine which collation to use for {what}"),
     )
     .hint("Use the COLLATE clause to set the collation explicitly.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::combined;
-    use types::Collation::{Conflict, Default, Explicit, Implicit};
-
-    #[test]
-    fn collations_combine_as_in_postgresql() {
-        let table = [
-            (Default, Default, Default),
-            (Default, Implicit(950), Implicit(950)),
-            (Implicit(100), Implicit(950), Implicit(950)),
-            (Implicit(950), Implicit(950), Implicit(950)),
-            (Implicit(950), Implicit(963), Conflict),
-            (Conflict, Implicit(950), Conflict),
-            (Conflict, Default, Conflict),
-            (Conflict, Explicit(950), Explicit(950)),
-            (Implicit(963), Explicit(950), Explicit(950)),
-            (Explicit(100), Implicit(963), Explicit(100)),
-        ];
-        for (left, right, expected) in table {
-            assert_eq!(combined(left, right).ok(), Some(expected), "{left:?} {right:?}");
-            assert_eq!(combined(right, left).ok(), Some(expected), "{right:?} {left:?}");
-        }
-        assert_eq!(combined(Explicit(950), Explicit(963)), Err([950, 963]));
-    }
 }

@@ -69,10 +69,12 @@ mod window_frames;
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, sqlstate};
 
+pub use collations::combined as combined_collation;
 pub use expressions::location_of;
 use inlining::statement::inline_scalar_functions;
 use inlining::table::Inlining;
 use row_locks::RowLocks;
+pub use sample::repeatable_draw;
 use scope::Clause;
 use state::{
     CteScope, Enclosing, Nesting, Parameters, PolicyExpansion, Privileges, Scopes,

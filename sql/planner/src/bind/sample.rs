@@ -91,7 +91,7 @@ fn sample_size(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
 }
 
 /// A pseudo-random number from 0 to 1 that depends only on the seed and the row.
-fn repeatable_draw(seed: f64, row: &[Datum]) -> f64 {
+pub fn repeatable_draw(seed: f64, row: &[Datum]) -> f64 {
     let mut hasher = DefaultHasher::new();
     seed.to_bits().hash(&mut hasher);
     for value in row {
@@ -193,22 +193,4 @@ fn random() -> Expr {
         ty: SqlType::new(oid::FLOAT8),
         location: 0,
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tablesample_repeatable_keeps_the_requested_fraction_and_depends_on_the_seed() {
-        let keep = |seed: f64| {
-            let rows = 0..10_000;
-            let kept = rows.filter(|row| repeatable_draw(seed, &[Datum::Int4(*row)]) < 0.2);
-            kept.collect::<Vec<i32>>()
-        };
-        let first = keep(1.0);
-        assert!((1_800..2_200).contains(&first.len()), "{} of 10,000", first.len());
-        assert_eq!(first, keep(1.0));
-        assert_ne!(first, keep(2.0));
-    }
 }

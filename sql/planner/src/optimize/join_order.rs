@@ -112,30 +112,30 @@ pub fn search_cost(planner: &Planner<'_>, table: &Table, access: &Access, found:
 
 /// An index of one join input, which the join can search with values from a row of the other
 /// inputs.
-struct Lookup {
+pub struct Lookup {
     /// Whether the index is unique and `columns` lists all of its columns.
-    unique: bool,
-    primary: bool,
+    pub unique: bool,
+    pub primary: bool,
     /// See [`page_load_cost`].
-    page_load: f64,
+    pub page_load: f64,
     /// The leading index columns that have an equality condition.
-    columns: Vec<KeyColumn>,
+    pub columns: Vec<KeyColumn>,
 }
 
 /// The equality conditions that can supply a search value for one index column.
-struct KeyColumn {
+pub struct KeyColumn {
     /// The selectivity of an equality on this column in the table's own filter, if there is one.
-    own: Option<f64>,
+    pub own: Option<f64>,
     /// One entry for each equality between this column and columns of other join inputs. An entry
     /// holds the bit set of those inputs and the equality's selectivity.
-    joined: Vec<(u64, f64)>,
+    pub joined: Vec<(u64, f64)>,
 }
 
 impl Lookup {
     /// The cost of one lookup in this index after the join inputs in the bit set `set` have been
     /// joined. Returns `None` if those inputs supply no value that the lookup can use.
     /// `correlation` is the [`key_correlation`] of the join.
-    fn cost(&self, set: u64, all_rows: f64, correlation: f64) -> Option<f64> {
+    pub fn cost(&self, set: u64, all_rows: f64, correlation: f64) -> Option<f64> {
         let (mut kept, mut joins, mut known) = (1.0, 0, 0);
         for column in &self.columns {
             let term = column.joined.iter().filter(|(about, _)| about & !set == 0);
@@ -514,36 +514,4 @@ fn lookups(
         })
         .filter(|lookup| lookup.columns.iter().any(|column| !column.joined.is_empty()))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn column(own: Option<f64>, joined: &[(u64, f64)]) -> KeyColumn {
-        KeyColumn { own, joined: joined.to_vec() }
-    }
-
-    #[test]
-    fn index_join_lookup_cost_depends_on_which_index_columns_have_values() {
-        // Build a lookup on an index with two columns. Join inputs are written as bit masks. The
-        // first index column is equated with a column of input `0b01`, and also with a constant if
-        // `own` is `Some`. The second is equated with a column of input `0b10`.
-        let lookup = |own| Lookup {
-            unique: true,
-            primary: true,
-            page_load: 0.0,
-            columns: vec![column(own, &[(0b01, 0.1)]), column(None, &[(0b10, 0.001)])],
-        };
-        let point = Some(lookup_cost(true, true, 1.0));
-        assert_eq!(lookup(None).cost(0b11, 1_000_000.0, 1.0), point);
-        assert_eq!(lookup(Some(0.1)).cost(0b10, 1_000_000.0, 1.0), point);
-        // A lookup by only the first index column reads a tenth of the table's rows.
-        let tenth = Some(lookup_cost(false, true, 100_000.0));
-        assert_eq!(lookup(None).cost(0b01, 1_000_000.0, 1.0), tenth);
-        // There is no lookup if the index's first column has no value. There is also none if the
-        // index can be searched only by a constant, without a value from another join input.
-        assert_eq!(lookup(None).cost(0b10, 1_000_000.0, 1.0), None);
-        assert_eq!(lookup(Some(0.1)).cost(0b01, 1_000_000.0, 1.0), None);
-    }
 }

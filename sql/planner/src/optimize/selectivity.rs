@@ -641,7 +641,7 @@ fn of_sort_keys(column: &ColumnStatistics, format: &KeyFormat) -> Option<Box<Col
 }
 
 /// The selectivity of an equality with a constant, or with a value known only at run time (`None`).
-fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum>) -> f64 {
+pub fn equal_fraction(column: &ColumnStatistics, distinct: f64, value: Option<&Datum>) -> f64 {
     let Some(value) = value else {
         // The value is not known, so use the average frequency of all values. Treating it as an
         // uncommon value would give 0 if all values are in the most common list, and the plan would
@@ -753,38 +753,5 @@ fn between(low: &Datum, value: &Datum, high: &Datum) -> f64 {
     match numbers {
         Some((low, value, high)) if high > low => ((value - low) / (high - low)).clamp(0.0, 1.0),
         _ => 0.5,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn column(distinct: f64, most_common: Vec<(Datum, f64)>) -> ColumnStatistics {
-        ColumnStatistics {
-            attribute: 1,
-            null_fraction: 0.2,
-            width: 4.0,
-            distinct,
-            most_common,
-            histogram: Vec::new(),
-            correlation: 0.0,
-        }
-    }
-
-    #[test]
-    fn selectivity_of_equality_with_a_parameter_is_the_average_frequency() {
-        let near = |found: f64, wanted: f64| assert!((found - wanted).abs() < 1e-9, "{found}");
-        let four = [1, 2, 3, 4].map(|value| (Datum::Int4(value), 0.2)).to_vec();
-        // Test a column whose values are all in the list of most common values.
-        let whole = column(4.0, four);
-        near(equal_fraction(&whole, 4.0, None), 0.2);
-        near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(3))), 0.2);
-        near(equal_fraction(&whole, 4.0, Some(&Datum::Int4(9))), 0.0);
-        // Test a column that has one most common value, and many other values that the statistics
-        // do not list.
-        let mixed = column(-0.5, vec![(Datum::Int4(1), 0.3)]);
-        near(equal_fraction(&mixed, 500.0, None), 0.8 / 500.0);
-        near(equal_fraction(&mixed, 500.0, Some(&Datum::Int4(9))), 0.5 / 499.0);
     }
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use crate::error::SyntaxError;
 use crate::keywords::{self, Keyword};
 
-pub use scan::{Scanner, is_space, is_word_part};
+pub(crate) use scan::{Scanner, is_space, is_word_part};
 
 /// PostgreSQL's NAMEDATALEN - 1.
 pub const MAX_IDENTIFIER_BYTES: usize = 63;
@@ -53,7 +53,7 @@ pub struct Tokens<'a> {
 }
 
 /// 1-based character position of a byte offset.
-pub fn character_position(source: &str, offset: usize) -> u32 {
+pub(crate) fn character_position(source: &str, offset: usize) -> u32 {
     let mut end = offset.min(source.len());
     while !source.is_char_boundary(end) {
         end -= 1;
@@ -62,7 +62,7 @@ pub fn character_position(source: &str, offset: usize) -> u32 {
 }
 
 /// Folds an unquoted identifier as PostgreSQL does for UTF-8: ASCII only.
-pub fn fold(word: &str) -> Cow<'_, str> {
+pub(crate) fn fold(word: &str) -> Cow<'_, str> {
     if word.bytes().any(|byte| byte.is_ascii_uppercase()) {
         Cow::Owned(word.to_ascii_lowercase())
     } else {
@@ -71,7 +71,7 @@ pub fn fold(word: &str) -> Cow<'_, str> {
 }
 
 /// Truncates an identifier to [`MAX_IDENTIFIER_BYTES`], at a character boundary.
-pub fn truncate(mut name: Cow<'_, str>) -> Cow<'_, str> {
+pub(crate) fn truncate(mut name: Cow<'_, str>) -> Cow<'_, str> {
     if name.len() <= MAX_IDENTIFIER_BYTES {
         return name;
     }
@@ -120,6 +120,3 @@ fn word_token(source: &str, start: usize, end: usize) -> Token<'_> {
     let kind = if keyword.is_some() { TokenKind::Keyword } else { TokenKind::Identifier };
     Token { kind, keyword, text, start: start as u32, end: end as u32 }
 }
-
-#[cfg(test)]
-mod tests;

@@ -4,8 +4,6 @@
 
 mod places;
 mod rows;
-#[cfg(test)]
-mod tests;
 
 use std::borrow::Cow;
 use std::fmt::Write;

@@ -13,6 +13,8 @@ mod modifications;
 mod names;
 mod queries;
 
+pub use names::builtin_type_name;
+
 use syntax::ast;
 
 use super::Owner;

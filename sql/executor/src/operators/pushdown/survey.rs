@@ -131,17 +131,3 @@ fn hash(key: &[u8]) -> u64 {
         (mixed ^ (mixed >> 32)).wrapping_mul(0xBF58_476D_1CE4_E5B9)
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sample_of_consecutive_keys_has_its_rate_and_no_period() {
-        let is_sampled = |number: &u64| Survey { halvings: 3 }.samples(&number.to_be_bytes());
-        let sampled: Vec<u64> = (0..80_000).filter(is_sampled).collect();
-        assert!((9_500..10_500).contains(&sampled.len()), "{}", sampled.len());
-        let adjacent = sampled.windows(2).filter(|pair| pair[1] == pair[0] + 1).count();
-        assert!((1_000..1_500).contains(&adjacent), "{adjacent}");
-    }
-}

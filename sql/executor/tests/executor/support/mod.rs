@@ -1,5 +1,4 @@
 //! An in-memory transaction, and builders for plans and tables.
-#![allow(dead_code)]
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -540,8 +539,12 @@ pub fn ints(values: &[i32]) -> Row {
 }
 
 pub fn random_rows(count: usize, width: usize, distinct: i32) -> Vec<Row> {
-    use rand::Rng;
-    let mut random = rand::rng();
+    use rand::{Rng, SeedableRng};
+    thread_local! {
+        /// Each test has its own thread, so its inputs are the same in every run.
+        static CALLS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    }
+    let mut random = rand::rngs::StdRng::seed_from_u64(CALLS.replace(CALLS.get() + 1));
     (0..count)
         .map(|_| {
             (0..width)

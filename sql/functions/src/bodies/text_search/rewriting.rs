@@ -274,25 +274,3 @@ pub(crate) fn ts_stat(
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::context::NoSession;
-
-    #[test]
-    fn ts_rewrite_matches_operands_in_any_order() {
-        let rewrite = |query: &str, target: &str, substitute: &str| {
-            let arguments = [query, target, substitute].map(Datum::text);
-            match tsquery_rewrite(&NoSession::default(), &arguments) {
-                Ok(Datum::Text(text)) => text.to_string(),
-                other => format!("{other:?}"),
-            }
-        };
-        assert_eq!(rewrite("'a' & 'b'", "'a'", "'foo' | 'bar'"), "'b' & ( 'foo' | 'bar' )");
-        assert_eq!(rewrite("'a' & 'b' & 'c'", "'c' & 'a'", "'x'"), "'b' & 'x'");
-        assert_eq!(rewrite("'a' | !'b'", "!'b'", ""), "'a'");
-        assert_eq!(rewrite("'a'", "'a'", ""), "");
-        assert_eq!(rewrite("'a' & 'b'", "'q'", "'x'"), "'b' & 'a'");
-    }
-}

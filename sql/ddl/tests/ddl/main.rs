@@ -1,0 +1,7 @@
+//! Tests that run DDL on an in-memory catalog, and the check of the generated SQL reference.
+
+mod lowering;
+mod names;
+mod reference;
+mod scripts;
+mod session;
