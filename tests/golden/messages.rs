@@ -10,7 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const RELEASED: [&str; 2] = [include_str!("messages-2.txt"), include_str!("messages-3.txt")];
+const RELEASED: [&str; 3] = [
+    include_str!("messages-2.txt"),
+    include_str!("messages-3.txt"),
+    include_str!("messages-4.txt"),
+];
 
 pub type Checked = Result<(), Box<dyn Error>>;
 

@@ -25,7 +25,7 @@ use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use self::released::{Checked, assert_unchanged, compare};
 use crate::heartbeat::{Heartbeat, Progress};
-use crate::placer::Space;
+use crate::placer::{Load, SlotSizes, Space};
 use crate::{
     ClusterSettings, NodeState, Role, clocks, cluster_version, join, recovery, stale_data_check,
 };
@@ -117,6 +117,7 @@ fn message_encodings_match_golden_bytes() {
 
 #[test]
 fn messages_of_later_releases_match_golden_bytes() {
+    type WithLoad = (Heartbeat, Option<Progress>, Option<Space>, Option<Load>);
     assert_unchanged(
         "cluster",
         &[
@@ -125,6 +126,8 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("entry", binary::<JournalEntry>),
             ("handover", binary::<(ShardId, Handover)>),
             ("heartbeat", binary::<(Heartbeat, Option<Progress>, Option<Space>)>),
+            ("heartbeat-with-load", binary::<WithLoad>),
+            ("heartbeat-with-sizes", binary::<(WithLoad, Option<SlotSizes>)>),
             ("clock-report", binary::<clocks::Report>),
             ("version-request", binary::<cluster_version::Request>),
             ("node-version", binary::<cluster_version::NodeVersion>),
@@ -134,6 +137,7 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("read-response", binary::<Result<ReplicaResponse, RemoteReadError>>),
             ("page-request", binary::<PageRequest>),
             ("page", binary::<Result<SlotPage, RemoteReadError>>),
+            ("page-with-history", binary::<(Result<SlotPage, RemoteReadError>, Option<Timestamp>)>),
         ],
     );
 }

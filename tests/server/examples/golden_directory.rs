@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tests::connect::{connect, rows};
-use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, Sessions};
+use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS, Sessions};
 use tests::wait::poll_async;
 use tests::{Server, forming, global};
 
@@ -13,7 +13,7 @@ const USAGE: &str = "usage: golden_directory RELEASE \
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 9] = [
+const OBJECTS: [&str; 10] = [
     "homes",
     "objects",
     "objects-5",
@@ -23,6 +23,7 @@ const OBJECTS: [&str; 9] = [
     "expressions",
     "bulk",
     "spread",
+    "indexes-7",
 ];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
@@ -49,7 +50,8 @@ async fn main() {
 }
 
 async fn node(mut deployment: Deployment, archive: &str) {
-    let arguments = [&LIMITS[..], &HOMES, &["--locality", "region=east,zone=a"]].concat();
+    let place = ["--locality", "region=east,zone=a", "--divide", "auto"];
+    let arguments = [&LIMITS[..], &HOMES, &place].concat();
     let mut node = deployment.prepare("node", true, &arguments);
     node.restart();
     // A replication slot stops the garbage collection that `flush` waits for.
@@ -102,19 +104,20 @@ async fn divided(mut deployment: Deployment, archive: &str) {
     start_with(two, "--join", one);
     start_with(three, "--join", one);
     forming::wait_formed(one, 3);
-    write(one, &["divided", "placed"]).await;
+    deployment.run(one, &["cluster", "set", "--copies", "3"]);
+    write(one, &["divided", "placed", "indexes-7"]).await;
     start_with(four, "--join", one);
     start_with(five, "--join", one);
     forming::assert_placed(one, [128, 128, 256, 128, 128]);
     write(five, &["spread"]).await;
     tokio::time::sleep(SETTLE).await;
-    let sessions = write(four, &["divided-late"]).await;
+    let sessions = write(four, &["divided-late", "divided-commit"]).await;
     crash(servers.each_mut(), sessions).await;
     let named: Vec<_> = nodes.iter().map(|(name, _)| *name).zip(&servers).collect();
     deployment.pack(archive, &named);
 }
 
-/// Writes the golden archive of a publisher with two slots, and of its subscriber. The subscription
+/// Writes the golden archive of a publisher with its slots, and of its subscriber. The subscription
 /// is disabled before the last changes. It is therefore behind, and does not connect to the stored
 /// address when the archive is opened.
 async fn feed(mut deployment: Deployment, archive: &str) {
@@ -135,7 +138,7 @@ async fn feed(mut deployment: Deployment, archive: &str) {
     let idle = "select from pg_replication_slots having not bool_or(active)";
     let is_idle = poll_async(global::LIMIT, || async { rows(&source, idle).await.pop() });
     is_idle.await.expect("the subscriber disconnects");
-    let sessions = write(&publisher, &["feed-late"]).await;
+    let sessions = write(&publisher, &["feed-7", "feed-late"]).await;
     crash([&mut publisher, &mut subscriber], sessions).await;
     deployment.pack(archive, &[("publisher", &publisher), ("subscriber", &subscriber)]);
 }
@@ -209,17 +212,24 @@ async fn backup(mut deployment: Deployment, archive: &str) {
 }
 
 /// Writes the golden archive of an encrypted backup. Besides the backup, it holds the data
-/// directories of the source, of a clone and of a restored cluster.
+/// directories of the source, of a clone and of a restored cluster. One rotation of its key is
+/// finished, and a second one has begun.
 async fn encrypted(mut deployment: Deployment, archive: &str) {
-    std::fs::write(deployment.path("archive.key"), "0123456789abcdef".repeat(4)).expect("written");
+    for name in ROTATED_KEYS {
+        std::fs::write(deployment.path(name), format!("{name}-0123456789abcdef").repeat(2))
+            .expect("written");
+    }
+    let [first, second, third] = ROTATED_KEYS;
+    std::fs::copy(deployment.path(first), deployment.path("archive.key")).expect("copied");
     let access = ["--archive", ARCHIVE, "--archive-key-file", ARCHIVE_KEY];
     let arguments = [&access[..], &["--archive-retention", "35d"]].concat();
     let mut source = deployment.prepare("source", false, &arguments);
     source.restart();
-    write(&source, &["spread"]).await;
+    write(&source, &["spread", "placed", "indexes-7"]).await;
     first_steps(&mut deployment, &source).await;
     let mut forks = Vec::new();
-    for method in ["clone", "restore"] {
+    let by_command = ["--archive", ARCHIVE, "--archive-key-command", "cat archive.key"];
+    for (method, access) in [("clone", by_command), ("restore", access)] {
         let mut fork = deployment.prepare(method, false, &[]);
         deployment.run(&fork, &[&[method, "--to", "named"], &access[..]].concat());
         fork.restart();
@@ -227,6 +237,10 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
         fork.kill();
         forks.push(fork);
     }
+    deployment.run(&source, &["backup", "add-key", "--new-key-file", second]);
+    std::fs::copy(deployment.path(second), deployment.path("archive.key")).expect("copied");
+    deployment.run(&source, &["backup", "retire-key"]);
+    deployment.run(&source, &["backup", "add-key", "--new-key-file", third]);
     last_step(&mut source, 3).await;
     deployment.pack(archive, &[("source", &source), ("clone", &forks[0]), ("restore", &forks[1])]);
 }
@@ -236,8 +250,8 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
 async fn record_answers(release: &str) {
     record(&format!("{release}-node"), ["node"], &[&CRASH[..], &OBJECTS].concat()).await;
     let five = ["one", "two", "three", "four", "five"];
-    record(&format!("{release}-divided"), five, &["divided", "placed"]).await;
-    record(&format!("{release}-feed"), ["publisher"], &["feed"]).await;
+    record(&format!("{release}-divided"), five, &["divided-commit", "divided", "placed"]).await;
+    record(&format!("{release}-feed"), ["publisher"], &["feed-7", "feed"]).await;
 }
 
 /// Opens the nodes of an archive, and records the first one's answers.

@@ -1,13 +1,14 @@
 //! Golden data: data directories and archives that earlier releases wrote, and the SQL scripts that
 //! write and read them. See `golden/README.md`.
 
+mod clock;
 mod deployment;
 mod script;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment};
+pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS};
 pub use self::script::{Sessions, assert_answers, transcript};
 use crate::server::{Options, Server};
 

@@ -208,9 +208,9 @@ impl Cluster {
         self.exercise().await;
     }
 
-    /// Makes the cluster divide its rows automatically, and adds a node to each zone, under load.
+    /// Makes placement automatic and adds a node to each zone, under load.
     async fn scale_out(&mut self) {
-        let automatic = ["cluster", "set", "--placement", "auto", "--divide", "always"];
+        let automatic = ["cluster", "set", "--placement", "auto"];
         let finished = command::run(&self.servers[0].data_directory(), &automatic);
         assert_eq!(finished.code, Some(0), "{finished:?}");
         let in_zone =

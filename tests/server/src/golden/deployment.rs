@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::{extract, path, succeed};
+use super::{clock, extract, path, succeed};
 use crate::server::{Options, Server, free_address, http_get, program};
 use crate::wait::poll;
 use crate::{command, upgrades};
@@ -22,14 +22,16 @@ use crate::{command, upgrades};
 /// working directory.
 pub const ARCHIVE: &str = "/proc/self/cwd/archive";
 pub const ARCHIVE_KEY: &str = "/proc/self/cwd/archive.key";
+/// The files with the successive keys of an archive whose key was rotated.
+pub const ROTATED_KEYS: [&str; 3] = ["first.key", "second.key", "third.key"];
 
 const MANIFEST: &str = "manifest.json";
 /// The loopback address of the nodes that write golden data. It differs from 127.0.0.1, so that no
 /// stored address equals the address of a node in a test.
 const WRITER_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 2, 1);
-/// The replication slots in golden data are as old as that data. This is the highest allowed age, so
-/// those of `0.3.0-feed` expire on 2027-12-29.
-const KEEP_SLOTS: &str = "--max-slot-age=365d";
+/// The age of unpacked data, by the clock of its nodes. Transaction outcomes have expired by then,
+/// and a continued backup has a gap, but replication slots are still valid.
+const AGE: Duration = Duration::from_secs(2 * 24 * 3_600);
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
 /// A temporary folder with the nodes' data directories. Drop the deployment's servers before the
@@ -42,23 +44,34 @@ pub struct Deployment {
     manifest: Value,
 }
 
+/// Writes a script that runs the program under test in `folder`, with the shell's variable
+/// `assignments` in its environment.
+fn write_launcher(folder: &Path, assignments: &str) -> PathBuf {
+    let program = std::path::absolute(program()).expect("the program has a path");
+    let text = format!("cd \"${{0%/*}}\" && {assignments} exec '{}' \"$@\"", program.display());
+    upgrades::script(folder.join("launcher"), &text)
+}
+
 impl Deployment {
     pub fn empty() -> Deployment {
         let folder = TempDir::new().expect("a temporary directory");
-        let program = std::path::absolute(program()).expect("the program has a path");
-        let text = format!("cd \"${{0%/*}}\" && exec '{}' \"$@\"", program.display());
-        let launcher = upgrades::script(folder.path().join("launcher"), &text);
+        let launcher = write_launcher(folder.path(), "");
         Deployment { folder, launcher, manifest: json!({}) }
     }
 
     /// Extracts `members` from a golden archive. An empty list extracts everything.
     pub fn unpack(archive: &str, members: &[&str]) -> Deployment {
-        let mut deployment = Deployment::empty();
+        let folder = TempDir::new().expect("a temporary directory");
         let manifest = (!members.is_empty()).then_some(MANIFEST);
-        extract(archive, deployment.folder.path(), &[members, manifest.as_slice()].concat());
-        let manifest = std::fs::read(deployment.path(MANIFEST)).expect("there is a manifest");
-        deployment.manifest = serde_json::from_slice(&manifest).expect("the manifest is JSON");
-        deployment
+        extract(archive, folder.path(), &[members, manifest.as_slice()].concat());
+        let file = folder.path().join(MANIFEST);
+        let manifest = std::fs::read(&file).expect("there is a manifest");
+        let manifest = serde_json::from_slice(&manifest).expect("the manifest is JSON");
+        // The manifest was written last, and tar has restored its modification time.
+        let packed_at = file.metadata().and_then(|file| file.modified()).expect("a file time");
+        clock::compile(&folder.path().join("clock.so"), packed_at + AGE);
+        let launcher = write_launcher(folder.path(), "LD_PRELOAD=\"$PWD/clock.so $LD_PRELOAD\"");
+        Deployment { folder, launcher, manifest }
     }
 
     pub fn path(&self, member: &str) -> PathBuf {
@@ -132,7 +145,7 @@ impl Deployment {
                 more: serde_json::from_value(nodes[name]["arguments"].clone()).expect("strings"),
                 ..self.options()
             };
-            let server = Server::prepare(options.with(&["--reach", &reach, KEEP_SLOTS]));
+            let server = Server::prepare(options.with(&["--reach", &reach]));
             std::fs::rename(self.path(name), server.data_directory()).expect("it is unpacked");
             server
         });
@@ -167,7 +180,7 @@ impl Deployment {
         };
         let manifest = format!("{:#}\n", self.manifest);
         std::fs::write(self.path(MANIFEST), manifest).expect("the folder is writable");
-        let files = [MANIFEST, "archive", "archive.key"].into_iter();
+        let files = [MANIFEST, "archive", "archive.key"].into_iter().chain(ROTATED_KEYS);
         let files = files.filter(|name| self.path(name).exists());
         let mut members: Vec<_> = files.map(|name| copy(&self.path(name), name)).collect();
         members.extend(servers.iter().map(|(name, server)| copy(&server.data_directory(), name)));

@@ -123,8 +123,6 @@ async fn node_upgraded_from_0_2_0_continues_its_backup() {
     let continued = fork(&deployment, "restore", "continued");
     assert_eq!(steps(&continued).await, ["1", "2", "3"]);
     assert_keeps_new_rows(&continued).await;
-    // Restore the named snapshot instead of a point in time. The archive was written by an old
-    // release, so its retention window may have expired by now, but named snapshots do not expire.
     assert_eq!(steps(&fork(&deployment, "restore", "named")).await, ["1"]);
     let [clone] = deployment.open(["clone"]);
     assert_eq!(steps(&clone).await, ["1", "10"]);

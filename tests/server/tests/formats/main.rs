@@ -9,6 +9,7 @@ mod conversion;
 mod directories;
 mod format_7;
 mod release_0_3_0;
+mod release_0_4_0;
 
 use tests::Server;
 use tests::command::assert_intact;

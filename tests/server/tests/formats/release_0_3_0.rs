@@ -35,13 +35,18 @@ async fn five_nodes_of_release_0_3_0_keep_their_slots_and_rows() {
 
 #[tokio::test]
 async fn slots_and_subscription_of_release_0_3_0_continue_where_they_stopped() {
-    let deployment = Deployment::unpack("0.3.0-feed", &[]);
+    assert_feed_continues("0.3.0-feed", &["feed"]).await;
+}
+
+/// Reads the publisher's slots with `scripts`, and lets the subscriber catch up.
+pub async fn assert_feed_continues(archive: &str, scripts: &[&str]) {
+    let deployment = Deployment::unpack(archive, &[]);
     let [publisher, subscriber] = deployment.open(["publisher", "subscriber"]);
     let notes = "table notes order by 1";
     assert_eq!(sql(&subscriber, notes).await, ["copied", "streamed"]);
     let state = sql(&subscriber, "select state, tables_ready from sys.subscriptions").await;
     assert_eq!(state, ["disabled|2"]);
-    assert_answers(&publisher, &["feed"]).await;
+    assert_answers(&publisher, scripts).await;
 
     let connection = connection_string(&publisher);
     sql(&subscriber, &format!("alter subscription shop connection '{connection}'")).await;
