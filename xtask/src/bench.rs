@@ -81,9 +81,13 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     }
 }
 
+pub fn build() -> Result<PathBuf, String> {
+    test_program("benchmarks", OPTIMIZED)
+}
+
 /// Builds the program of `tests/bench`, and returns the command that runs one of its benchmarks.
 fn program(benchmark: &str) -> Result<Command, String> {
-    let mut program = Command::new(test_program("benchmarks", OPTIMIZED)?);
+    let mut program = Command::new(build()?);
     program.arg(benchmark);
     Ok(program)
 }

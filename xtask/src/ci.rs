@@ -1,12 +1,12 @@
-//! The steps of `cargo xtask check`, `test` and `ci`.
+//! The steps of `cargo xtask check`, `test` and `ci`, each with its budget in seconds.
 //!
 //! The fault and client tests spend much of their time waiting for elections and timeouts, and
 //! `tests/setup` waits for downloads, so other steps run in parallel with them:
 //!
 //! ```text
-//!                             ┌─ set-up ──────────────────┐
-//! base tier ─ tidy ─ rustfmt ─┴─ build ─┬─ faults tier ───┴─ compat tier ───────────────┬─
-//!                                       └─ clippy and type check, at the lowest priority ┘
+//!                             ┌─ set-up ──────────────────────────┐
+//! base tier ─ tidy ─ rustfmt ─┴─ build ─┬─ faults tier ───────────┴─ compat tier ─ unit tier ─┬─
+//!                                       └─ clippy and type check, at the lowest priority ─────┘
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -14,12 +14,14 @@ use std::process::Command;
 use std::thread::{self, ScopedJoinHandle};
 
 use clap::Args;
-use launch::workspace::{self, cargo, quoted_step, root, step};
+use launch::workspace::{cargo, quoted_step, root, step, target_folder};
+use serde_json::Value;
 
-use crate::forward::differential_program;
 use crate::rust_tests::RustTests;
+use crate::test_report::Slowest;
 use crate::tidy;
 use crate::tiers::{self, Tier};
+use crate::timings::Timings;
 
 type Outcome = Result<(), String>;
 
@@ -29,16 +31,22 @@ const LOWEST_PRIORITY: i32 = 19;
 const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
 
 /// The options that select what to run instead of the default (base) tier of tests.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub struct Options {
+    /// Run each crate's own tests, the simulators, and the generators that need no PostgreSQL.
+    #[arg(long)]
+    unit: bool,
     /// Run the fault tests: real nodes and clusters under kills, cut links, bad clocks and failing
     /// disks.
     #[arg(long)]
     faults: bool,
-    /// Run the tests of third-party clients and the comparison with a running PostgreSQL. Installs
-    /// what they need.
+    /// Run the tests that need third-party programs or root. Installs what they need.
     #[arg(long)]
     compat: bool,
+    /// Run the tests of tests/variants.txt, which CI leaves to the release check. Needs the same as
+    /// --compat.
+    #[arg(long)]
+    variants: bool,
     /// Run the seeded tests at their full length. CI runs only their short forms.
     #[arg(long)]
     long: bool,
@@ -48,115 +56,188 @@ pub struct Options {
     check: bool,
 }
 
-pub fn check() -> Outcome {
-    style()?;
-    lints()
+impl Options {
+    fn tiers(&self) -> Vec<Tier> {
+        let tiers = [
+            (self.faults, Tier::Faults),
+            (self.compat, Tier::Compat),
+            (self.unit, Tier::Unit),
+            (self.variants, Tier::Variants),
+            (self.long, Tier::Long),
+        ];
+        let chosen: Vec<Tier> = tiers.into_iter().filter(|one| one.0).map(|one| one.1).collect();
+        if chosen.is_empty() && !self.check { vec![Tier::Base] } else { chosen }
+    }
 }
 
-pub fn test(options: &Options) -> Outcome {
-    if options.faults || options.compat || options.long || options.check {
-        other_tiers(options)
-    } else {
-        base_tier()
-    }
+pub fn check() -> Outcome {
+    test(&Options { check: true, ..Options::default() })
 }
 
 pub fn all() -> Outcome {
-    let others = Options { faults: true, compat: true, long: false, check: true };
-    combine([base_tier(), other_tiers(&others)])
+    let base = Options::default();
+    let others = Options { unit: true, faults: true, compat: true, check: true, ..base };
+    combine([test(&base), test(&others)])
 }
 
-fn base_tier() -> Outcome {
-    let metadata = tiers::metadata()?;
-    let tests = RustTests::build(Tier::Base, &metadata)?;
-    let server = server()?;
-    let tester = differential_program()?;
-    let differential = |arguments: &[&str]| quoted_step(&mut against(&server, &tester, arguments));
-    let mut doc_tests = cargo();
-    doc_tests.args(["test", "--doc"]);
-    for (package, _) in tiers::targets(&metadata).filter(|(_, target)| target["doctest"] == true) {
-        doc_tests.args(["--package", tiers::name(package)]);
-    }
-    let rust = tests.run(&server);
-    // The first run keeps two servers busy, and the others mostly one.
-    let stored = differential(&["diff-postgres", "--stored"]);
-    let rest = in_parallel(
-        || {
-            combine([
-                differential(&["diff-postgres", "--stored", "--tiny-thresholds=1", TINY_AREAS]),
-                step(&mut doc_tests),
-            ])
-        },
-        || {
-            combine([
-                differential(&["reference-plan"]),
-                differential(&[
-                    "diff-postgres",
-                    "--interleavings=mixed",
-                    "--seed=1",
-                    "--rounds=12",
-                ]),
-            ])
-        },
-    );
-    combine([rust, stored, rest])
+pub fn test(options: &Options) -> Outcome {
+    let given_server = std::env::var_os("QUORATE_BIN").map(std::path::absolute).transpose();
+    let run = Run {
+        metadata: tiers::metadata()?,
+        given_server: given_server.map_err(|error| format!("QUORATE_BIN: {error}"))?,
+        timings: Timings::start(),
+        slowest: Slowest::default(),
+    };
+    let outcome = run.all_steps(&options.tiers(), options.check);
+    println!("\n{}{}", run.slowest.table(), run.timings.table());
+    outcome
 }
 
-fn other_tiers(options: &Options) -> Outcome {
-    if options.check {
-        style()?;
-    }
-    thread::scope(|scope| {
-        let set_up = || step(&mut Command::new(root().join("tests/setup")));
-        let set_up = options.compat.then(|| scope.spawn(set_up));
-        let metadata = tiers::metadata()?;
-        let mut compat = None;
-        if let Some(set_up) = set_up {
-            // Build the Rust driver's example too, because `tests/run failover` starts it.
-            step(cargo().args(["build", "--workspace", "--tests", "--example", "transfers"]))?;
-            let tests = RustTests::build(Tier::Compat, &metadata)?;
-            compat = Some((set_up, tests, differential_program()?));
+struct Run {
+    metadata: Value,
+    /// The server under test, if it is not the debug build.
+    given_server: Option<PathBuf>,
+    timings: Timings,
+    slowest: Slowest,
+}
+
+impl Run {
+    fn all_steps(&self, tiers: &[Tier], with_checks: bool) -> Outcome {
+        if with_checks {
+            self.timings.measure("tidy and rustfmt", 45, style)?;
         }
-        let mut built = Vec::new();
-        for (tier, is_chosen) in [(Tier::Faults, options.faults), (Tier::Long, options.long)] {
-            if is_chosen {
-                built.push(RustTests::build(tier, &metadata)?);
+        if tiers.is_empty() {
+            return self.lints();
+        }
+        thread::scope(|scope| {
+            let install = || step(&mut Command::new(root().join("tests/setup")));
+            let mut set_up = (tiers.iter().any(|tier| tier.needs_setup()))
+                .then(|| scope.spawn(move || self.timings.measure("set-up", 300, install)));
+            let budget = if tiers == [Tier::Base] { 600 } else { 420 };
+            let built = self.timings.measure("build", budget, || self.build(tiers))?;
+            let mut tests = || {
+                combine(built.iter().map(|tests| {
+                    set_up.take_if(|_| tests.tier.needs_setup()).map_or(Ok(()), joined)?;
+                    self.tier(tests)
+                }))
+            };
+            // Documentation tests need cargo's build lock, which the lints hold while they run.
+            let examples = if tiers.contains(&Tier::Unit) { self.doc_tests() } else { Ok(()) };
+            let rest = if !with_checks {
+                tests()
+            } else if built.iter().any(RustTests::needs_build_lock) {
+                combine([self.lints(), tests()])
+            } else {
+                in_parallel(tests, || self.background_lints())
+            };
+            combine([examples, rest])
+        })
+    }
+
+    /// Builds what CI needs in one call, so that cargo keeps every core busy.
+    fn build(&self, tiers: &[Tier]) -> Result<Vec<RustTests>, String> {
+        let mut build = cargo();
+        build.args(["build", "--package=differential", "--bin=differential"]);
+        if self.given_server.is_none() {
+            build.args(["--package=node", "--bin=quorate"]);
+        }
+        match tiers {
+            [Tier::Base] => build
+                .args(Tier::Base.cargo_targets())
+                .args(["--package=simulation-core", "--bin=simulation-core"]),
+            // `tests/run failover` starts this example of the Rust driver.
+            _ if tiers.contains(&Tier::Compat) || tiers.contains(&Tier::Unit) => {
+                build.args(["--workspace", "--tests", "--example=transfers"])
+            }
+            _ => build.arg("--package=workspace-hack"),
+        };
+        step(&mut build)?;
+        tiers.iter().copied().map(RustTests::build).collect()
+    }
+
+    fn tier(&self, tests: &RustTests) -> Outcome {
+        let rust = |name, budget| {
+            self.timings.measure(name, budget, || tests.run(&self.server(), &self.slowest))
+        };
+        match tests.tier {
+            Tier::Base => combine([
+                rust("base tests", 210),
+                self.differential("stored corpus", 90, "diff-postgres --stored"),
+                self.timings.measure("simulation of the commit protocol", 10, short_simulation),
+            ]),
+            Tier::Unit => combine([rust("unit tests and simulators", 420), self.generators()]),
+            Tier::Faults => rust("fault tests", 540),
+            Tier::Compat => combine([rust("tests that need set-up", 120), self.clients()]),
+            Tier::Variants => rust("variants", 600),
+            Tier::Long => rust("long tests", 1500),
+        }
+    }
+
+    fn generators(&self) -> Outcome {
+        let tiny = format!("diff-postgres --stored --tiny-thresholds=1 {TINY_AREAS}");
+        let mixed = "diff-postgres --interleavings=mixed --seed=1 --rounds=12";
+        in_parallel(
+            || self.differential("reference plans", 90, "reference-plan"),
+            || {
+                combine([
+                    self.differential("corpus with tiny thresholds", 60, &tiny),
+                    self.differential("interleavings", 30, mixed),
+                ])
+            },
+        )
+    }
+
+    fn clients(&self) -> Outcome {
+        let run = |parts: &[&str]| {
+            let mut script = self.against_server(&root().join("tests/run"));
+            self.timings.measure(&parts.join(", "), 180, || step(script.args(parts)))
+        };
+        let [first, second] = tiers::CLIENT_PARTS;
+        in_parallel(|| run(first), || run(second))
+    }
+
+    fn doc_tests(&self) -> Outcome {
+        let mut tests = cargo();
+        tests.args(["test", "--doc"]);
+        for (package, target) in tiers::targets(&self.metadata) {
+            if target["doctest"] == true {
+                tests.args(["--package", tiers::name(package)]);
             }
         }
-        let server = server()?;
-        let mut all_built = built.iter().chain(compat.iter().map(|(_, tests, _)| tests));
-        let needs_build_lock = all_built.any(RustTests::needs_build_lock);
-        let tests = || {
-            let rust = combine(built.iter().map(|tests| tests.run(&server)));
-            let compat = compat.map_or(Ok(()), |(set_up, tests, tester)| {
-                joined(set_up)?;
-                combine([tests.run(&server), client_tests(&server, &tester)])
-            });
-            combine([rust, compat])
-        };
-        if !options.check {
-            tests()
-        } else if needs_build_lock {
-            combine([lints(), tests()])
-        } else {
-            in_parallel(tests, background_lints)
-        }
-    })
+        self.timings.measure("documentation tests", 15, || step(&mut tests))
+    }
+
+    /// Starts the differential tester directly, because `cargo run` would wait for the build lock.
+    fn differential(&self, name: &str, budget: u64, arguments: &str) -> Outcome {
+        let mut tester = self.against_server(&target_folder().join("debug/differential"));
+        self.timings.measure(name, budget, || quoted_step(tester.args(arguments.split(' '))))
+    }
+
+    fn server(&self) -> PathBuf {
+        self.given_server.clone().unwrap_or_else(|| target_folder().join("debug/quorate"))
+    }
+
+    fn against_server(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(root()).env("QUORATE_BIN", self.server());
+        command
+    }
+
+    fn background_lints(&self) -> Outcome {
+        // On Linux, this lowers the priority only of the calling thread and of the processes that
+        // it starts.
+        rustix::process::setpriority_process(None, LOWEST_PRIORITY)
+            .map_err(|error| format!("could not lower the priority: {error}"))?;
+        self.timings.measure("clippy and type check, beside the tests", 1350, lints)
+    }
+
+    fn lints(&self) -> Outcome {
+        self.timings.measure("clippy and type check", 480, lints)
+    }
 }
 
-/// The server under test: `QUORATE_BIN`, or a debug build.
-fn server() -> Result<PathBuf, String> {
-    std::env::var_os("QUORATE_BIN").map_or_else(workspace::debug_program, |path| {
-        std::path::absolute(path).map_err(|error| format!("QUORATE_BIN: {error}"))
-    })
-}
-
-fn background_lints() -> Outcome {
-    // On Linux, this lowers the priority only of the calling thread and of the processes that it
-    // starts.
-    rustix::process::setpriority_process(None, LOWEST_PRIORITY)
-        .map_err(|error| format!("could not lower the priority: {error}"))?;
-    lints()
+fn short_simulation() -> Outcome {
+    quoted_step(Command::new(target_folder().join("debug/simulation-core")).arg("--seeds=4000"))
 }
 
 fn style() -> Outcome {
@@ -179,50 +260,6 @@ fn lints() -> Outcome {
         release.arg("--config").arg(format!("profile.dev.{setting}"));
     }
     step(&mut release)
-}
-
-/// Runs the tests of third-party clients, and the comparisons with PostgreSQL.
-///
-/// `tester` is the binary of the differential tester. It is started directly, because `cargo run`
-/// would wait for cargo's build lock, which the lints hold while they run in parallel.
-fn client_tests(server: &Path, tester: &Path) -> Outcome {
-    let differential = |arguments: &[&str]| quoted_step(&mut against(server, tester, arguments));
-    let clients = |parts| step(&mut against(server, &root().join("tests/run"), parts));
-    let [first, second] = tiers::CLIENT_PARTS;
-    let random_changes = ["diff-postgres", "--random-changes", "--seed", "1", "--rounds", "4"];
-    let interleavings = ["diff-postgres", "--interleavings=locking", "--seed=1", "--rounds=12"];
-    let short = |generator, rounds| differential(&["diff-postgres", generator, "--seed=1", rounds]);
-    let tiny = |generator| {
-        differential(&["diff-postgres", generator, "--tiny-thresholds=2", "--seed=5", "--rounds=2"])
-    };
-    in_parallel(
-        || {
-            combine([
-                clients(first),
-                differential(&random_changes),
-                tiny("--random-changes"),
-                tiny("--random"),
-                short("--programs", "--rounds=6"),
-                short("--effects", "--rounds=6"),
-                differential(&["imports", "--seed=1", "--rounds=1"]),
-            ])
-        },
-        || {
-            combine([
-                clients(second),
-                differential(&["diff-postgres"]),
-                differential(&interleavings),
-                short("--lock-order", "--rounds=5"),
-            ])
-        },
-    )
-}
-
-/// The command that runs a test program against the binary `server`.
-fn against(server: &Path, program: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(program);
-    command.args(arguments).current_dir(root()).env("QUORATE_BIN", server);
-    command
 }
 
 fn in_parallel(

@@ -1,11 +1,10 @@
-//! Passes a command line on to the test program that implements the command.
+//! Passes a command line on to the program that implements the command.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::Command;
 
-use launch::workspace::{release_program, test_program};
+use launch::workspace::{debug_program, release_program, test_program};
 
 // Arguments that `xtask` passes on to another program without parsing them, including `--help`.
 #[derive(clap::Args)]
@@ -29,13 +28,12 @@ impl Forwarded {
     }
 }
 
-/// Builds the program of `tests/differential`.
-pub fn differential_program() -> Result<PathBuf, String> {
-    test_program("differential", &[])
+pub fn to_demo(forwarded: &Forwarded) -> Result<(), String> {
+    forwarded.exec(Command::new(debug_program()?).arg("demo"))
 }
 
 pub fn to_differential(command: &str, forwarded: &Forwarded) -> Result<(), String> {
-    forwarded.exec(Command::new(differential_program()?).arg(command))
+    forwarded.exec(Command::new(test_program("differential", &[])?).arg(command))
 }
 
 /// Runs the program of `tests/shapes` on `QUORATE_BIN`, or else on a release build.

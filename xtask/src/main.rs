@@ -6,17 +6,20 @@
 
 mod bench;
 mod blackbox;
+mod campaign;
 mod ci;
 mod dist;
 mod forward;
 mod hosts;
 mod release_check;
 mod rolling_upgrade;
+mod runner;
 mod rust_tests;
 mod simulate;
 mod test_report;
 mod tidy;
 mod tiers;
+mod timings;
 
 use std::process::ExitCode;
 
@@ -33,18 +36,22 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
+    /// Run `quorate demo` from the quick, unoptimized build that the tests use.
+    Demo(Forwarded),
     /// Check formatting, lints and project rules, without running tests.
     Check,
-    /// Run the base tier of tests, which needs only Rust: unit, simulator, SQL, wire protocol and
-    /// smoke tests. The options select other tiers instead.
+    /// Run the base tier of tests, which needs only Rust: SQL, wire protocol, stored formats, a
+    /// failover and a simulation. The options select other tiers instead.
     Test(ci::Options),
     /// Check project rules: file headers and sizes, dependencies, wording and links.
     Tidy,
-    /// Run all tests, and the formatting, lint and project-rule checks of `cargo xtask check`.
+    /// Run the base, unit, faults and compat tiers, and the checks of `cargo xtask check`.
     Ci,
-    /// Run the tests, the upgrade, the applications, the campaigns and the benchmarks on one
-    /// optimized binary, and write their figures into the manual. A second call resumes.
+    /// Run the tests, the upgrade, the applications and the benchmarks on one optimized binary with
+    /// fixed seeds, and write their figures into the manual. A second call resumes.
     ReleaseCheck(release_check::Options),
+    /// Search for faults with new seeds, and print a replay command for each finding.
+    Campaign(campaign::Options),
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
     /// Regenerate the SQL reference in docs/reference/sql.
@@ -81,17 +88,19 @@ enum Task {
 /// tables of built-in functions. With `UPDATE_SQL_REFERENCE` set, that test rewrites the pages.
 fn docs_sql() -> Result<(), String> {
     let mut tests = cargo();
-    tests.args(["test", "--package", "ddl", "--test", "reference"]);
+    tests.args(["test", "--package", "ddl", "--test", "ddl", "reference"]);
     step(tests.env("UPDATE_SQL_REFERENCE", "1"))
 }
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().task {
+        Task::Demo(forwarded) => forward::to_demo(&forwarded),
         Task::Check => ci::check(),
         Task::Test(options) => ci::test(&options),
         Task::Tidy => tidy::run(),
         Task::Ci => ci::all(),
         Task::ReleaseCheck(options) => release_check::run(&options),
+        Task::Campaign(options) => campaign::run(&options),
         Task::Dist(options) => dist::run(&options),
         Task::DocsSql => docs_sql(),
         Task::DiffPostgres(forwarded) => forward::to_differential("diff-postgres", &forwarded),
@@ -119,6 +128,13 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
+
+    /// Checks the arguments of a shell command, if it calls this program.
+    pub fn assert_parses(command: &str) {
+        if command.starts_with("cargo xtask ") {
+            assert!(Arguments::try_parse_from(command.split(' ').skip(1)).is_ok(), "{command}");
+        }
+    }
 
     #[test]
     fn xtask_command_line_definition_is_consistent() {

@@ -1,45 +1,42 @@
-//! `cargo xtask release-check`: runs the [`steps`] on one optimized binary, and writes their figures
-//! into the [`pages`].
+//! `cargo xtask release-check`: runs the [`steps`] on one optimized binary with fixed seeds, and
+//! writes their figures into the [`pages`].
 //!
-//! The outcome of each step is kept in the [`state`] of that binary, so a later call runs only the
-//! steps that have not passed. A step that fails does not stop the others.
+//! A step that fails does not stop the others. Each outcome is kept in the [`state`] of the binary,
+//! so a later call runs only the steps that have none: a failure stands until the binary or the
+//! command changes, or `--restart` is given. The pages are written only when every step has an
+//! outcome, so they never mix the figures of two builds.
 
+mod benchmarks;
+mod checks;
 mod pages;
 mod pattern;
 mod state;
-mod steps;
+pub mod steps;
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
-use std::thread;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
+use std::{fs, thread};
 
 use launch::process::output;
-use launch::workspace::{release_program, root, target_folder};
+use launch::workspace::{self, root};
 
 use self::pages::Pages;
 use self::state::{Run, State};
-use self::steps::{Kind, Length, STEPS, Step};
-
-/// The steps that run at the same time, unless they must run alone.
-const WORKERS: usize = 2;
-/// The lines of each of its two logs that are shown when a step fails.
-const QUOTED_LINES: usize = 15;
+use self::steps::{PHASES, Phase, Step};
+use crate::rolling_upgrade;
+use crate::runner::{self, Runner, failed};
+use crate::timings::Timings;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// Give each campaign and benchmark about a minute, instead of hours in all.
-    #[arg(long)]
-    short: bool,
-    /// List the steps and their commands, without running them.
+    /// List the steps with their budgets and commands, without running them.
     #[arg(long)]
     list: bool,
     /// Run only these steps.
     #[arg(long, value_name = "STEP", value_delimiter = ',')]
     only: Vec<String>,
-    /// Also repeat the steps that have passed on this binary.
+    /// Also repeat the steps that have already run on this binary.
     #[arg(long)]
     restart: bool,
     /// The optimized `quorate` binary to check. Without this option, it is built.
@@ -51,23 +48,29 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
-    let chosen = steps::choose(&options.only)?;
-    let length = if options.short { Length::Short } else { Length::Full };
+    let is_unknown = |name: &&String| steps::all(PHASES).all(|step| step.name != *name);
+    if let Some(name) = options.only.iter().find(is_unknown) {
+        return Err(format!("there is no step {name}; --list shows the steps"));
+    }
+    let is_chosen =
+        |step: &Step| options.only.is_empty() || options.only.iter().any(|name| name == step.name);
+    let chosen = || steps::all(PHASES).filter(|step| is_chosen(step));
     if options.list {
-        chosen.iter().for_each(|step| println!("{:<15} {}", step.name, step.command(length)));
+        chosen().for_each(|one| println!("{:<15} {:>4} s  {}", one.name, one.budget, one.command));
         return Ok(());
     }
-    let pages = Pages::new(root());
-    pages.check(STEPS)?;
-    let check = Check::prepare(options, length, pages)?;
-    if options.restart {
-        chosen.iter().try_for_each(|step| check.state.forget(step))?;
+    let check = Check::prepare(options)?;
+    if chosen().any(|step| step.name == "upgrade") {
+        check.timings.measure(
+            "build the last release",
+            420,
+            rolling_upgrade::build_last_release,
+        )?;
     }
-    check.run_all(&chosen)
-}
-
-fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
-    move |error| format!("{}: {error}", path.display())
+    if options.restart {
+        chosen().try_for_each(|step| check.state.forget(step))?;
+    }
+    check.run_all(PHASES, is_chosen)
 }
 
 /// The checkout's commit. Changes to Markdown files do not count, since the check makes them.
@@ -79,198 +82,161 @@ fn checkout() -> Result<String, String> {
     Ok(if is_clean { commit } else { format!("{commit} with changes") })
 }
 
+fn machine() -> String {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let processors = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = processors.lines().find_map(|line| line.strip_prefix("model name\t: "));
+    format!("{cores} cores ({})", model.unwrap_or(std::env::consts::ARCH).replace("(R)", ""))
+}
+
 struct Check {
-    /// A copy of the binary, which a later build does not replace.
-    program: PathBuf,
-    /// The binary's version and commit.
+    runner: Runner,
+    /// The binary's version and commit, and the machine.
     build: String,
-    /// The version and commit of the checkout.
-    source: String,
-    length: Length,
     state: State,
-    pages: Mutex<Pages>,
+    pages: Pages,
+    timings: Timings,
 }
 
 impl Check {
-    fn prepare(options: &Options, length: Length, pages: Pages) -> Result<Check, String> {
-        let checkout = checkout()?;
-        let built = options.program.clone().map_or_else(release_program, Ok)?;
-        let built = built.canonicalize().map_err(failed(&built))?;
-        if built.ends_with("debug/quorate") {
-            return Err(format!("{} is not an optimized build", built.display()));
+    fn prepare(options: &Options) -> Result<Check, String> {
+        let (pages, timings, checkout) = (Pages::new(root()), Timings::start(), checkout()?);
+        pages.check(steps::all(PHASES))?;
+        let program = options.program.as_deref();
+        if let Some(path) = program
+            && path.canonicalize().map_err(failed(path))?.ends_with("debug/quorate")
+        {
+            return Err(format!("{} is not an optimized build", path.display()));
         }
-        let hash = output(Command::new("sha256sum").arg(&built), "sha256sum")?;
-        let hash: String = hash.chars().filter(char::is_ascii_hexdigit).take(12).collect();
-        let folder = target_folder().join("release-check").join(&hash);
-        let state = State::open(&folder)?;
-        let program = folder.join("quorate");
-        if !program.exists() {
-            let partial = program.with_extension("partial");
-            fs::copy(&built, &partial).map_err(failed(&partial))?;
-            fs::rename(&partial, &program).map_err(failed(&program))?;
-        }
-        let version = output(Command::new(&program).arg("--version"), "quorate --version")?;
-        let version = version.trim_start_matches("quorate ");
-        let origin = match (&options.commit, state.origin(), &options.program) {
+        let set_up = || workspace::step(Command::new(root().join("tests/setup")).arg("--all"));
+        timings.measure("install programs", 300, set_up)?;
+        let runner =
+            timings.measure("release build", 1080, || Runner::prepare("release-check", program))?;
+        timings.measure("build the test programs", 600, runner::build_test_programs)?;
+        let state = State { folder: runner.folder.clone() };
+        let version = output(Command::new(runner.program()).arg("--version"), "quorate --version")?;
+        let hash = runner.folder.file_name().unwrap_or_default().display();
+        let origin = match (&options.commit, state.origin(), program) {
             (Some(commit), ..) => commit.clone(),
             (None, Some(known), _) => known,
-            (None, None, None) => checkout.clone(),
+            (None, None, None) => checkout,
             (None, None, Some(_)) => format!("binary with SHA-256 {hash}"),
         };
         state.set_origin(&origin)?;
-        let build = format!("{version} ({origin})");
-        let source = format!("{} (source of {checkout})", env!("CARGO_PKG_VERSION"));
-        println!("checking {build}; logs are in {}", folder.display());
-        Ok(Check { program, build, source, length, state, pages: Mutex::new(pages) })
+        let build =
+            format!("{} ({origin}) on {}", version.trim_start_matches("quorate "), machine());
+        println!("checking {build}; logs are in {}", runner.folder.display());
+        Ok(Check { runner, build, state, pages, timings })
     }
 
-    fn run_all(&self, chosen: &[&Step]) -> Result<(), String> {
-        let failures = Mutex::new(Vec::new());
-        for group in chosen.chunk_by(|a, b| !a.runs_alone() && !b.runs_alone()) {
-            let queue = Mutex::new(group.iter());
-            let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
-            let work = || {
-                while let Some(step) = next() {
-                    if let Err(problem) = self.finish(step) {
-                        println!("FAILED  {}: {problem}", step.name);
-                        failures.lock().unwrap_or_else(PoisonError::into_inner).push(step.name);
+    fn run_all(
+        &self,
+        phases: &[Phase<'_>],
+        is_chosen: impl Fn(&Step) -> bool + Sync,
+    ) -> Result<(), String> {
+        for phase in phases {
+            runner::for_each(phase.steps, phase.workers, |step| {
+                if is_chosen(step) {
+                    match self.finish(step, phase.prelude) {
+                        Ok(seconds) => println!("ok      {}, {seconds} s", step.name),
+                        Err(problem) => println!("FAILED  {}: {problem}", step.name),
                     }
                 }
-            };
-            thread::scope(|scope| (0..WORKERS).for_each(|_| drop(scope.spawn(work))));
+            });
         }
-        let failures = failures.into_inner().unwrap_or_else(PoisonError::into_inner);
-        println!("{} of {} steps passed", chosen.len() - failures.len(), chosen.len());
+        println!("\n{}", self.timings.table());
+        let results: Vec<_> = steps::all(phases).map(|step| (step, self.figures(step))).collect();
+        match steps::all(phases).filter(|step| self.state.last_run(step).is_none()).count() {
+            0 => self.pages.write(&self.build, &results)?,
+            count => println!("the pages are unchanged, because {count} steps have not run"),
+        }
+        let failures = results.iter().filter(|(step, found)| is_chosen(step) && found.is_none());
+        let failures: Vec<&str> = failures.map(|(step, _)| step.name).collect();
         if failures.is_empty() { Ok(()) } else { Err(format!("failed: {}", failures.join(", "))) }
     }
 
-    /// Runs `step` unless it has passed already, and writes its figures.
-    fn finish(&self, step: &Step) -> Result<(), String> {
-        let run = match self.state.passed(step, self.length) {
-            Some(run) => run,
-            None => self.execute(step)?,
-        };
-        let [report, errors] = self
-            .state
-            .logs(step)
-            .map(|path| fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
-        let logs = report.and_then(|report| Ok([report, errors?]));
-        let [report, errors] = logs.map_err(|error| format!("its logs: {error}"))?;
-        let build = if step.kind == Kind::Source { &run.source } else { &self.build };
-        let pages = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
-        let written = pages.write(step, &run, build, &report);
-        if !run.has_passed {
-            return Err(format!("{}{}{}", run.command, last_lines(&report), last_lines(&errors)));
-        }
-        written.or_else(|problem| self.state.forget(step).and(Err(problem)))?;
-        println!("ok      {}, {} s", step.name, run.seconds);
-        Ok(())
+    /// The figures of a step that has passed and has printed them all.
+    fn figures(&self, step: &Step) -> Option<Vec<String>> {
+        self.state.last_run(step).filter(|run| run.has_passed)?;
+        let [report, _] = self.runner.logs(step.name);
+        step.figures.iter().map(|figure| figure.read(&report)).collect()
     }
 
-    fn execute(&self, step: &Step) -> Result<Run, String> {
-        let command = step.command(self.length);
+    /// Runs `step` unless it has run already, and returns its time in seconds.
+    fn finish(&self, step: &Step, prelude: &str) -> Result<u64, String> {
+        let run = self.state.last_run(step).map_or_else(|| self.execute(step, prelude), Ok)?;
+        let has_figures = self.figures(step).is_some();
+        self.timings.record(step.name, step.budget, run.seconds, has_figures);
+        if has_figures {
+            return Ok(run.seconds);
+        }
+        let problem = if run.has_passed { "its output lacks a figure" } else { step.command };
+        Err(format!("{problem}{}", self.runner.quote(step.name)))
+    }
+
+    fn execute(&self, step: &Step, prelude: &str) -> Result<Run, String> {
+        let command = step.command.to_owned();
         println!("start   {}: {command}", step.name);
         // An interrupted step must not keep the outcome of an earlier run beside its new logs.
         self.state.forget(step)?;
-        let [report, errors] =
-            self.state.logs(step).map(|path| File::create(&path).map_err(failed(&path)));
-        let mut script = command.to_owned();
-        if step.kind == Kind::Benchmark {
-            script.insert_str(0, "PG_BIN=$(tests/setup --path postgres-16); export PG_BIN; ");
-        }
-        let mut shell = Command::new("sh");
-        shell.args(["-e", "-c", &script]).current_dir(root()).env("QUORATE_BIN", &self.program);
-        // Remove the variables that `cargo()` removes, so that nothing is rebuilt.
-        for (name, _) in launch::workspace::cargo().get_envs() {
-            shell.env_remove(name);
-        }
         let begun = Instant::now();
-        let status = shell.stdin(Stdio::null()).stdout(report?).stderr(errors?).status();
-        let run = Run {
-            command: command.to_owned(),
-            has_passed: status.map_err(|error| format!("sh: {error}"))?.success(),
-            seconds: begun.elapsed().as_secs(),
-            cores: thread::available_parallelism().map_or(1, usize::from),
-            source: self.source.clone(),
-        };
+        let has_passed = self.runner.run(step.name, &format!("{prelude}{command}"), step.budget)?;
+        let run = Run { command, has_passed, seconds: begun.elapsed().as_secs() };
         self.state.record(step, &run).map(|()| run)
     }
 }
 
-fn last_lines(log: &str) -> String {
-    let skipped = log.lines().count().saturating_sub(QUOTED_LINES);
-    log.lines().skip(skipped).flat_map(|line| ["\n        ", line]).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::steps::Figure;
+    use std::path::Path;
+
+    use super::pages::Figure::Row;
+    use super::pages::tests::{PAGE, page_in, pages_in};
+    use super::steps::step;
     use super::*;
 
-    /// A check whose "binary" is a folder, in which the steps leave traces.
-    fn check(folder: &Path, binary: &str, length: Length) -> Check {
-        let program = folder.join(binary);
-        let state = State::open(&program).unwrap();
-        let pages = Mutex::new(pages::tests::pages_in(folder));
-        Check { program, build: binary.to_owned(), source: String::new(), length, state, pages }
-    }
+    const FIRST: Step = step("first", 1, "echo first >>$QUORATE_BIN; echo 7 seeds")
+        .gives(&[Row("row", &[("{} seeds", "{0} good")])]);
+    const SECOND: Step = step("second", 1, "echo second >>$QUORATE_BIN");
 
-    fn trace(check: &Check) -> String {
-        let path = check.program.join("trace");
-        let text = fs::read_to_string(&path).unwrap_or_default();
-        fs::write(path, "").unwrap();
-        text.replace('\n', " ")
-    }
-
-    const fn step(name: &'static str, full: &'static str, short: &'static str) -> Step {
-        Step { name, kind: Kind::Alone, full, short, is_short_measured: true, figures: &[] }
-    }
-
-    const FIRST: Step =
-        step("first", "echo full >>$QUORATE_BIN/trace", "echo short >>$QUORATE_BIN/trace");
-    const BROKEN: &str = "echo broken >>$QUORATE_BIN/trace; test -e $QUORATE_BIN/mended";
-
-    #[test]
-    fn release_check_continues_after_a_failure_and_repeats_only_the_failed_step() {
-        let folder = tempfile::tempdir().unwrap();
-        let steps = [&step("broken", BROKEN, BROKEN), &FIRST];
-        let again = || check(folder.path(), "a", Length::Full);
-        assert_eq!(again().run_all(&steps), Err("failed: broken".to_owned()));
-        assert_eq!(trace(&again()), "broken full ");
-        fs::write(again().program.join("mended"), "").unwrap();
-        assert_eq!(again().run_all(&steps), Ok(()));
-        assert_eq!(trace(&again()), "broken ");
-        assert_eq!(again().run_all(&steps), Ok(()));
-        assert_eq!(trace(&again()), "");
-        again().state.forget(&FIRST).unwrap();
-        assert_eq!(again().run_all(&steps), Ok(()));
-        assert_eq!(trace(&again()), "full ");
+    /// Runs the steps except `omitted`, on fresh pages. Returns the result, and the names that the
+    /// steps have appended to the "binary".
+    fn check(folder: &Path, binary: &str, steps: &[Step], omitted: &str) -> (bool, String) {
+        let runner = Runner { folder: folder.join(binary) };
+        fs::create_dir_all(&runner.folder).unwrap();
+        fs::write(runner.program(), "").unwrap();
+        let (state, pages) = (State { folder: runner.folder.clone() }, pages_in(folder));
+        let check = Check { runner, build: binary.into(), state, pages, timings: Timings::start() };
+        let phases = [Phase { steps, workers: 1, prelude: "" }];
+        let result = check.run_all(&phases, |step| step.name != omitted);
+        (result.is_ok(), fs::read_to_string(check.runner.program()).unwrap().replace('\n', " "))
     }
 
     #[test]
-    fn release_check_reuses_only_runs_of_the_same_binary_that_were_long_enough() {
+    fn release_check_continues_after_a_failure_and_keeps_it_until_the_command_changes() {
         let folder = tempfile::tempdir().unwrap();
-        for (binary, length, expected) in [
-            ("a", Length::Short, "short "),
-            ("a", Length::Short, ""),
-            ("a", Length::Full, "full "),
-            ("a", Length::Short, ""),
-            ("b", Length::Short, "short "),
-        ] {
-            let check = check(folder.path(), binary, length);
-            assert_eq!(check.run_all(&[&FIRST]), Ok(()));
-            assert_eq!(trace(&check), expected);
-        }
+        let steps = [step("second", 1, "echo broken >>$QUORATE_BIN; false"), FIRST];
+        assert_eq!(check(folder.path(), "a", &steps, ""), (false, "broken first ".into()));
+        assert_eq!(check(folder.path(), "a", &steps, ""), (false, String::new()));
+        assert_eq!(check(folder.path(), "a", &[SECOND, FIRST], ""), (true, "second ".into()));
     }
 
     #[test]
-    fn release_check_repeats_a_step_that_printed_no_figures() {
+    fn release_check_writes_figures_only_when_all_steps_have_run_on_one_binary() {
+        let (folder, steps) = (tempfile::tempdir().unwrap(), [FIRST, SECOND]);
+        let folder = folder.path();
+        assert_eq!(check(folder, "a", &steps, "second"), (true, "first ".into()));
+        assert_eq!(page_in(folder), PAGE);
+        assert_eq!(check(folder, "b", &steps, "first"), (true, "second ".into()));
+        assert_eq!(page_in(folder), PAGE);
+        assert_eq!(check(folder, "a", &steps, ""), (true, "second ".into()));
+        assert!(page_in(folder).contains("| 7 good |"));
+    }
+
+    #[test]
+    fn release_check_fails_a_step_that_printed_no_figures() {
         let folder = tempfile::tempdir().unwrap();
-        let figures = &[Figure::Row("row", &[("{} seeds", "{0} seeds")])];
-        let check = check(folder.path(), "a", Length::Full);
-        for _ in 0..2 {
-            assert!(check.run_all(&[&Step { figures, ..FIRST }]).is_err());
-            assert_eq!(trace(&check), "full ");
-        }
+        assert!(!check(folder.path(), "a", &[SECOND.gives(FIRST.figures)], "").0);
+        assert!(page_in(folder.path()).contains("| **failed** |"));
     }
 }

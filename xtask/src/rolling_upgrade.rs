@@ -6,6 +6,7 @@ use std::process::Command;
 
 use launch::workspace::{cargo, release_program, root, step, target_folder};
 
+/// The releases, newest first.
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Release {
     #[value(name = "0.4.0")]
@@ -48,6 +49,10 @@ pub fn run(options: &Options) -> Result<(), String> {
     let mut test = cargo();
     test.args(["run", "--package", "tests", "--example", "rolling_upgrade", "--"]);
     step(test.arg(old).env("QUORATE_BIN", new))
+}
+
+pub fn build_last_release() -> Result<PathBuf, String> {
+    build(<Release as clap::ValueEnum>::value_variants()[0].commit())
 }
 
 /// Makes the path of an existing file absolute, because the test runs with the workspace's root as

@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use launch::workspace::{cargo, step, target_folder};
-use serde_json::Value;
 
-use crate::test_report;
-use crate::tiers::{LONG_VARIABLE, Tier};
+use crate::test_report::{Report, Slowest};
+use crate::tiers::{self, LONG_VARIABLE, Tier};
 
 pub struct RustTests {
-    tier: Tier,
+    pub tier: Tier,
     targets: Vec<String>,
     /// A file that lists the test binaries, so that cargo-nextest need not call `cargo test` to
     /// find them. `None` if cargo-nextest is not installed.
@@ -18,8 +17,8 @@ pub struct RustTests {
 }
 
 impl RustTests {
-    pub fn build(tier: Tier, metadata: &Value) -> Result<RustTests, String> {
-        let targets = tier.cargo_targets(metadata)?;
+    pub fn build(tier: Tier) -> Result<RustTests, String> {
+        let targets = tier.cargo_targets();
         step(cargo().args(["test", "--no-run"]).args(&targets))?;
         let has_nextest = cargo().args(["nextest", "--version"]).output();
         if !has_nextest.is_ok_and(|output| output.status.success()) {
@@ -40,16 +39,14 @@ impl RustTests {
         self.nextest_binaries.is_none()
     }
 
-    pub fn run(&self, server: &Path) -> Result<(), String> {
+    pub fn run(&self, server: &Path, slowest: &Slowest) -> Result<(), String> {
         // Use more threads than there are cores, because tests wait for elections and disks. Those
         // that inject faults spend most of their time waiting, except for a few, which only
         // cargo-nextest can limit.
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let threads = if self.tier == Tier::Faults && self.nextest_binaries.is_some() {
-            2 * cores
-        } else {
-            cores + 1
-        };
+        let has_faults = matches!(self.tier, Tier::Faults | Tier::Variants);
+        let threads =
+            if has_faults && self.nextest_binaries.is_some() { 2 * cores } else { cores + 1 };
         let threads = ["--test-threads", &threads.to_string()];
         let mut tests = cargo();
         match &self.nextest_binaries {
@@ -61,11 +58,23 @@ impl RustTests {
                 tests.args(["test", "--no-fail-fast"]).args(&self.targets).arg("--").args(threads)
             }
         };
+        // Tiers that can run at the same time have their own profiles, and so their own reports.
+        let profile = match self.tier {
+            Tier::Base | Tier::Unit | Tier::Faults | Tier::Compat => "default",
+            Tier::Variants => "variants",
+            Tier::Long => "long",
+        };
         if self.tier == Tier::Long {
-            tests.env(LONG_VARIABLE, "1").env("NEXTEST_PROFILE", "long");
+            tests.env(LONG_VARIABLE, "1");
         }
-        test_report::remove();
-        step(tests.args(self.tier.filter()).env("QUORATE_BIN", server))
-            .map_err(|error| error + &test_report::failures())
+        tests.args(self.tier.filter(&tiers::read_variants_file()?));
+        if std::env::var_os("PROPTEST_RNG_SEED").is_none() {
+            tests.env("PROPTEST_RNG_SEED", "1");
+        }
+        Report::remove(profile);
+        let outcome = step(tests.env("NEXTEST_PROFILE", profile).env("QUORATE_BIN", server));
+        let report = Report::read(profile)?;
+        slowest.add(&report);
+        outcome.map_err(|error| error + &report.failures())
     }
 }

@@ -113,6 +113,7 @@ fn check(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(tiers::check(&metadata, &files));
     let script = std::fs::read_to_string(root.join(tiers::CLIENT_SCRIPT));
     findings.extend(tiers::check_client_parts(&script.map_err(|error| error.to_string())?));
+    findings.extend(tiers::check_variants(&crate::tiers::read_variants_file()?, &files));
     findings.sort();
     findings.dedup();
     Ok(findings)

@@ -1,20 +1,27 @@
 //! Assigns each test to a tier, a group of tests that are run together.
 //!
-//! A Rust test belongs to the tier of its Cargo target. The exception is a test in a module named
-//! `needs_setup`, which belongs to [`Tier::Compat`] wherever it is. `tidy/tiers.rs` checks the
-//! tables in this file against the source tree.
+//! A Rust test belongs to the tier of its Cargo target, with two exceptions. A test that
+//! [`VARIANTS_FILE`] lists belongs to [`Tier::Variants`]. Any other test in a module named
+//! `needs_setup` belongs to [`Tier::Compat`]. `tidy/tiers.rs` checks the tables in this file against
+//! the source tree.
 
-use launch::workspace::cargo;
+use std::collections::BTreeSet;
+
+use launch::workspace::{cargo, root};
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// Tests that need only Rust and a C compiler.
+    /// Tests of the server that need only Rust and a C compiler, and compile little else.
     Base,
+    /// Each crate's own tests, and the simulators.
+    Unit,
     /// Tests that inject faults into real nodes.
     Faults,
     /// Tests that need root, or the software that `tests/setup` installs.
     Compat,
+    /// Slow tests of mechanisms that have another test in CI. The release check runs them.
+    Variants,
     /// The tests of [`LONG_PACKAGES`] again, at their full length. CI runs their short forms.
     Long,
 }
@@ -29,8 +36,10 @@ pub const LONG_PACKAGES: &[&str] =
 /// The test filter for tests that need third-party programs, mounts or network namespaces.
 pub const NEEDS_SETUP: &str = "needs_setup::";
 
-/// The integration test targets that start real nodes, each with its package and tier. The tests of
-/// packages that are not listed, and all unit tests, are in [`Tier::Base`].
+pub const VARIANTS_FILE: &str = "tests/variants.txt";
+
+/// The integration test targets that start real nodes, each with its package and tier. The unit
+/// tests of these packages are in [`Tier::Faults`], and all other packages in [`Tier::Unit`].
 pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
     ("tests", "formats", Tier::Base),
     ("tests", "smoke", Tier::Base),
@@ -46,21 +55,15 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
 
 /// The test suites of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in
 /// parallel, and the suites of each list run in order.
-pub const CLIENT_PARTS: [&[&str]; 2] = [
-    &["psql", "catalogs", "drivers", "failover", "pgbench", "recycle", "applications-quick"],
-    &["orms", "deploy", "console", "consumers", "tokens"],
-];
-
-/// The test suites of the `tests/run` script that no tier lists. `dumps` runs as part of `orms`.
-/// `crates` and `applications` are left out because they take a long time.
-pub const OTHER_CLIENT_PARTS: &[&str] = &["dumps", "crates", "applications"];
+pub const CLIENT_PARTS: [&[&str]; 2] =
+    [&["psql", "catalogs", "drivers", "pgbench", "applications-quick"], &["lints", "failover"]];
 
 /// The tier of an integration test target. Returns `None` if [`SERVER_TESTS`] lists the package but
 /// not this target.
 pub fn of_target(package: &str, target: &str) -> Option<Tier> {
     let mut listed = SERVER_TESTS.iter().filter(|entry| entry.0 == package).peekable();
     if listed.peek().is_none() {
-        return Some(Tier::Base);
+        return Some(Tier::Unit);
     }
     listed.find(|entry| entry.1 == target).map(|entry| entry.2)
 }
@@ -89,73 +92,78 @@ pub fn name(value: &Value) -> &str {
     value["name"].as_str().unwrap_or_default()
 }
 
+/// The names of the tests in the text of [`VARIANTS_FILE`].
+pub fn variants(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+pub fn read_variants_file() -> Result<String, String> {
+    std::fs::read_to_string(root().join(VARIANTS_FILE))
+        .map_err(|error| format!("{VARIANTS_FILE}: {error}"))
+}
+
 impl Tier {
-    /// Cargo's arguments for the targets that hold this tier's tests.
-    pub fn cargo_targets(self, metadata: &Value) -> Result<Vec<String>, String> {
-        let mut arguments = vec!["--workspace"];
-        match self {
-            Tier::Base => {
-                // `--bins` would also build the programs that have `test = false`.
-                let is_tested =
-                    |target: &Value| target["kind"][0] == "bin" && target["test"] == true;
-                let programs = targets(metadata).filter(|(_, target)| is_tested(target));
-                arguments.push("--lib");
-                arguments.extend(programs.flat_map(|(_, target)| ["--bin", name(target)]));
-            }
-            Tier::Faults => {}
-            Tier::Compat => return Ok(vec!["--workspace".to_owned(), "--tests".to_owned()]),
-            Tier::Long => {
-                let packages = LONG_PACKAGES.iter().map(|package| format!("--package={package}"));
-                return Ok(packages.chain(["--tests".to_owned()]).collect());
-            }
-        }
-        for (package, target) in targets(metadata).filter(|(_, target)| target["kind"][0] == "test")
-        {
-            let tier = of_target(name(package), name(target));
-            if tier.ok_or_else(|| format!("test target {} is in no tier", name(target)))? == self {
-                arguments.extend(["--test", name(target)]);
-            }
-        }
-        Ok(arguments.into_iter().map(str::to_owned).collect())
+    pub fn needs_setup(self) -> bool {
+        matches!(self, Tier::Compat | Tier::Variants)
+    }
+
+    /// Cargo's arguments for the packages and targets that hold this tier's tests.
+    pub fn cargo_targets(self) -> Vec<String> {
+        let own = || SERVER_TESTS.iter().filter(|entry| entry.2 == self);
+        let own_targets = each("--test", own().map(|entry| entry.1));
+        let server_packages = |option| each(option, SERVER_TESTS.iter().map(|entry| entry.0));
+        // `--lib` would also compile the libraries that have `test = false`, which `--tests` omits.
+        let arguments = match self {
+            Tier::Base => each("--package", own().map(|entry| entry.0)) + &own_targets,
+            Tier::Unit => server_packages("--exclude") + "--workspace --tests",
+            Tier::Faults => server_packages("--package") + &own_targets + "--lib",
+            Tier::Compat => "--workspace --tests".to_owned(),
+            Tier::Variants => server_packages("--package") + "--tests",
+            Tier::Long => each("--package", LONG_PACKAGES.iter().copied()) + "--tests",
+        };
+        arguments.split_whitespace().map(str::to_owned).collect()
     }
 
     /// The filter arguments that select this tier's tests from the targets that `cargo_targets`
-    /// returns.
-    pub fn filter(self) -> &'static [&'static str] {
+    /// returns. Names match substrings both ways, so each test that is skipped as a variant runs as
+    /// one.
+    pub fn filter(self, variants_file: &str) -> Vec<&str> {
+        let without_variants = variants(variants_file).flat_map(|name| ["--skip", name]);
         match self {
-            Tier::Base | Tier::Faults | Tier::Long => &["--skip", NEEDS_SETUP],
-            Tier::Compat => &[NEEDS_SETUP],
+            Tier::Unit | Tier::Long => vec!["--skip", NEEDS_SETUP],
+            Tier::Base | Tier::Faults => without_variants.chain(["--skip", NEEDS_SETUP]).collect(),
+            Tier::Compat => without_variants.chain([NEEDS_SETUP]).collect(),
+            Tier::Variants => variants(variants_file).collect(),
         }
     }
 }
 
+/// Repeats `option` for each distinct value.
+fn each<'a>(option: &str, values: impl Iterator<Item = &'a str>) -> String {
+    BTreeSet::from_iter(values).into_iter().flat_map(|value| [option, "=", value, " "]).collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
-    fn metadata(server_test: &str) -> Value {
-        let test = |name: &str| json!({ "name": name, "kind": ["test"] });
-        let program =
-            |name: &str, test: bool| json!({ "name": name, "kind": ["bin"], "test": test });
-        json!({ "packages": [
-            { "name": "tools", "targets": [program("tested", true), program("untested", false)] },
-            { "name": "storage", "targets": [{ "name": "storage", "kind": ["lib"] }, test("model")] },
-            { "name": "tests", "targets": [test("wire"), test(server_test)] },
-        ]})
+    #[test]
+    fn each_server_test_target_is_selected_by_one_test_tier() {
+        for (package, target, own) in SERVER_TESTS {
+            for tier in [Tier::Base, Tier::Faults] {
+                let has = |argument| tier.cargo_targets().contains(&argument);
+                let is_run = has(format!("--package={package}")) && has(format!("--test={target}"));
+                assert_eq!(is_run, tier == *own, "{target} in {tier:?}");
+            }
+            assert!(Tier::Unit.cargo_targets().contains(&format!("--exclude={package}")));
+        }
     }
 
     #[test]
-    fn each_cargo_test_target_is_selected_by_one_test_tier() {
-        let selected = |tier: Tier| tier.cargo_targets(&metadata("backup")).unwrap().join(" ");
-        assert_eq!(selected(Tier::Base), "--workspace --lib --bin tested --test model --test wire");
-        assert_eq!(selected(Tier::Faults), "--workspace --test backup");
-    }
-
-    #[test]
-    fn server_test_target_without_a_test_tier_is_an_error() {
-        let error = Tier::Base.cargo_targets(&metadata("new")).unwrap_err();
-        assert_eq!(error, "test target new is in no tier");
+    fn variants_are_skipped_by_ci_and_selected_by_their_own_tier() {
+        let filter = |tier: Tier| tier.filter("# Kills. CI runs: a::one\na::two\n\n").join(" ");
+        assert_eq!(filter(Tier::Faults), "--skip a::two --skip needs_setup::");
+        assert_eq!(filter(Tier::Compat), "--skip a::two needs_setup::");
+        assert_eq!(filter(Tier::Variants), "a::two");
     }
 }

@@ -57,7 +57,7 @@ pub struct Options {
     /// With any generator but --random: print a short script that reproduces each difference.
     #[arg(long)]
     shrink: bool,
-    /// How long to run random queries, in seconds.
+    /// How long to run random queries, in seconds, unless --rounds is given.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     /// The seed of the first round of random statements; each later round adds one. The default is
@@ -119,7 +119,8 @@ pub fn run(options: &Options, servers: &Servers) -> Result<(), String> {
     let seed = options.seed.unwrap_or_else(seed_from_clock);
     println!("seed {seed}");
     let begun = Instant::now();
-    let limit = Duration::from_secs(options.seconds);
+    let has_rounds = options.rounds != u64::MAX;
+    let limit = if has_rounds { Duration::MAX } else { Duration::from_secs(options.seconds) };
     let progress = Progress {
         next_round: AtomicU64::new(0),
         queries: AtomicU64::new(0),

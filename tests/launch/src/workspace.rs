@@ -8,6 +8,8 @@ use std::time::Instant;
 
 /// The number of lines of output that [`quoted_step`] repeats.
 const QUOTED_LINES: usize = 25;
+/// The length at which a command is cut off in messages.
+const SHOWN_CHARACTERS: usize = 400;
 
 /// The folder that holds the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
@@ -109,7 +111,10 @@ fn timed(
         .map(|(name, value)| format!("{}={}", name.display(), value.display()))
         .chain([command.get_program().display().to_string()])
         .chain(command.get_args().map(|argument| argument.display().to_string()));
-    let shown = words.collect::<Vec<_>>().join(" ");
+    let mut shown = words.collect::<Vec<_>>().join(" ");
+    if let Some((end, _)) = shown.char_indices().nth(SHOWN_CHARACTERS) {
+        shown.replace_range(end.., "…");
+    }
     eprintln!("\n── {shown}");
     let begun = Instant::now();
     let (status, detail) = run(command).map_err(|error| format!("{shown}: {error}"))?;

@@ -180,11 +180,12 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let answered = Arc::new(AtomicU64::new(0));
         let mut writers = Vec::new();
+        let mut seeds = StdRng::seed_from_u64(crate::seed());
         for server in servers {
             for _ in 0..WRITERS_PER_NODE {
                 let client = connect_soon(server).await;
                 let (stop, next, answered) = (stop.clone(), next.clone(), answered.clone());
-                let seed = rand::random();
+                let seed = seeds.random();
                 writers.push(tokio::spawn(write_paced(client, seed, stop, next, answered, pause)));
             }
         }

@@ -84,7 +84,7 @@ pub struct Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Finding { target, arguments, violation, replay } = self;
-        write!(out, "{target} with {arguments}: {violation}\n    {replay}")
+        write!(out, "{target} with {arguments}: {violation}\n    replay: {replay}")
     }
 }
 

@@ -126,7 +126,7 @@ fn summarize(setup: &Setup, results: &[(Shape, Vec<Finding>)]) -> usize {
     let mounts = if *mounts { "" } else { " --no-mounts" };
     for (shape, findings) in results.iter().filter(|(_, findings)| !findings.is_empty()) {
         println!(
-            "\ncargo xtask shapes --nodes {nodes} --percent {percent}{mounts} --shape {shape}"
+            "\nreplay: cargo xtask shapes --nodes {nodes} --percent {percent}{mounts} --shape {shape}"
         );
         findings.iter().for_each(|finding| println!("    {finding}"));
     }

@@ -4,9 +4,8 @@
 //! cache on both systems, because data beyond the default cache takes too long to load.
 
 use super::pages::Figure::{Report, Row};
+use super::pages::Parts;
 use super::steps::{Step, step};
-
-type Parts = &'static [(&'static str, &'static str)];
 
 const SPEED: &str = "**{0}** (median {1}, lowest {2})";
 const CPU: &str = "{0} per CPU-second (median {1}, lowest {2})";

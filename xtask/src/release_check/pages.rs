@@ -1,27 +1,69 @@
-//! Writes the figures of a step into the README and the manual. There are two kinds of places:
+//! Writes the figures of all steps into the README and the manual. There are two kinds of places:
 //!
 //! ```text
-//! | what was measured <!-- figure NAME --> | result | build and length | command, if the row has it |
+//! | what was measured <!-- figure NAME --> | result | command, if the row has it |
 //!
 //! <!-- begin NAME -->
-//! a command, its whole report, and the build
+//! a command and its whole report
 //! <!-- end NAME -->
 //! ```
 //!
-//! Each place names the build that it describes. So the figures of a step that has not run stay
-//! those of an earlier build, and say so. A failed run replaces the figures that it would have
-//! measured with that fact.
+//! The section `build` of each page names the build and the machine. The figures of a failed step
+//! are replaced with that fact.
 
 use std::fs;
 use std::path::PathBuf;
 
-use super::state::Run;
-use super::steps::{Figure, Step};
-use super::{failed, pattern};
+use super::pattern;
+use super::steps::Step;
+use crate::runner::failed;
 
 const PAGES: [&str; 3] =
     ["README.md", "docs/internals/evidence.md", "docs/reference/benchmarks.md"];
 const FAILED: &str = "**failed**";
+const BUILD: &str = "build";
+
+/// Pairs of a [`pattern`] and a template.
+pub type Parts = &'static [(&'static str, &'static str)];
+
+/// A figure, by the name of its markers.
+pub enum Figure {
+    /// A table row. Without parts, its result is "passed".
+    Row(&'static str, Parts),
+    /// The command's whole stdout, which is Markdown.
+    Report(&'static str),
+}
+
+impl Figure {
+    /// Reads the figure from the stdout of its step.
+    pub fn read(&self, report: &str) -> Option<String> {
+        match self {
+            Figure::Row(_, []) => Some("passed".to_owned()),
+            Figure::Row(_, parts) => {
+                let parts = parts.iter().map(|(found, shown)| pattern::read(report, found, shown));
+                Some(parts.collect::<Option<Vec<_>>>()?.join("; "))
+            }
+            Figure::Report(_) => Some(report.trim().to_owned()).filter(|text| !text.is_empty()),
+        }
+    }
+
+    fn marker(&self) -> String {
+        match self {
+            Figure::Row(name, _) => format!("figure {name}"),
+            Figure::Report(name) => format!("begin {name}"),
+        }
+    }
+
+    /// Returns `None` if the page has no place for this figure.
+    fn replace(&self, page: &str, result: &str, command: &str) -> Option<String> {
+        match self {
+            Figure::Row(name, _) => replace_rows(page, name, [result, &format!("`{command}`")]),
+            Figure::Report(name) => {
+                replace_section(page, name, &format!("```sh\n{command}\n```\n\n{result}"))
+            }
+        }
+    }
+}
 
 pub struct Pages {
     root: PathBuf,
@@ -32,83 +74,47 @@ impl Pages {
         Pages { root }
     }
 
-    /// Checks that every figure has a place, before hours are spent on measuring it.
-    pub fn check(&self, steps: &[Step]) -> Result<(), String> {
-        let pages = PAGES.map(|page| self.root.join(page));
-        let texts = pages.iter().map(|path| fs::read_to_string(path).map_err(failed(path)));
-        let texts = texts.collect::<Result<Vec<_>, _>>()?;
-        for figure in steps.iter().flat_map(|step| step.figures) {
-            let has_place = |text: &String| match figure {
-                Figure::Row(name, _) => replace_rows(text, name, ["", "", ""]).is_some(),
-                Figure::Report(name) => replace_section(text, name, "").is_some(),
-            };
-            if !texts.iter().any(has_place) {
-                let (Figure::Row(name, _) | Figure::Report(name)) = figure;
-                return Err(format!("none of {} has a marker for {name}", PAGES.join(", ")));
+    /// Checks that every figure has a place, and that no place would keep an earlier figure.
+    pub fn check<'a>(&self, steps: impl IntoIterator<Item = &'a Step>) -> Result<(), String> {
+        let mut figures: Vec<&Figure> = steps.into_iter().flat_map(|step| step.figures).collect();
+        figures.push(&Figure::Report(BUILD));
+        let mut unplaced = figures.clone();
+        for page in PAGES {
+            let path = self.root.join(page);
+            let text = fs::read_to_string(&path).map_err(failed(&path))?;
+            replace_section(&text, BUILD, "").ok_or(format!("{page} does not name its build"))?;
+            unplaced.retain(|figure| figure.replace(&text, "", "").is_none());
+            for (marker, _) in text.split("<!-- ").filter_map(|rest| rest.split_once(" -->")) {
+                let is_place = marker.starts_with("figure ") || marker.starts_with("begin ");
+                if is_place && figures.iter().all(|figure| figure.marker() != marker) {
+                    return Err(format!("no step writes `{marker}` in {page}"));
+                }
             }
+        }
+        unplaced.first().map_or(Ok(()), |figure| Err(format!("no page has `{}`", figure.marker())))
+    }
+
+    /// Writes the figures of each step, which are `None` if the step has failed.
+    pub fn write(&self, build: &str, steps: &[(&Step, Option<Vec<String>>)]) -> Result<(), String> {
+        for path in PAGES.map(|page| self.root.join(page)) {
+            let text = fs::read_to_string(&path).map_err(failed(&path))?;
+            let build = format!("Measured with Quorate {build}.");
+            let mut text = replace_section(&text, BUILD, &build).unwrap_or(text);
+            for (step, results) in steps {
+                for (index, figure) in step.figures.iter().enumerate() {
+                    let result = results.as_ref().map_or(FAILED, |results| &results[index]);
+                    text = figure.replace(&text, result, step.command).unwrap_or(text);
+                }
+            }
+            fs::write(&path, text).map_err(failed(&path))?;
         }
         Ok(())
     }
-
-    /// Writes the figures of `run`, whose stdout is `report`. If a run has passed but its report
-    /// lacks a figure, the pages call it failed, and this function returns an error.
-    pub fn write(&self, step: &Step, run: &Run, build: &str, report: &str) -> Result<(), String> {
-        let results: Option<Vec<String>> =
-            step.figures.iter().map(|figure| read(figure, report)).collect();
-        let results = results.filter(|_| run.has_passed);
-        let is_full = run.command == step.full;
-        let outcome = match results {
-            None if run.has_passed => Err("its output lacks the expected figures".to_owned()),
-            _ => Ok(()),
-        };
-        if !is_full && !step.is_short_measured {
-            return outcome;
-        }
-        let length = if is_full { "" } else { "short run of " };
-        let origin = format!("{build}, {length}{} on {} cores", duration(run.seconds), run.cores);
-        let command = &run.command;
-        for path in PAGES.map(|page| self.root.join(page)) {
-            let before = fs::read_to_string(&path).map_err(failed(&path))?;
-            let mut text = before.clone();
-            for (index, figure) in step.figures.iter().enumerate() {
-                let result = results.as_ref().map_or(FAILED, |results| &results[index]);
-                let replaced = match figure {
-                    Figure::Row(name, _) => {
-                        replace_rows(&text, name, [result, &origin, &format!("`{command}`")])
-                    }
-                    Figure::Report(name) => {
-                        let body = format!("```sh\n{command}\n```\n\n{result}\n\nBuild {origin}.");
-                        replace_section(&text, name, &body)
-                    }
-                };
-                text = replaced.unwrap_or(text);
-            }
-            if text != before {
-                fs::write(&path, text).map_err(failed(&path))?;
-            }
-        }
-        outcome
-    }
-}
-
-fn read(figure: &Figure, report: &str) -> Option<String> {
-    match figure {
-        Figure::Row(_, []) => Some("passed".to_owned()),
-        Figure::Row(_, parts) => {
-            let parts = parts.iter().map(|(found, shown)| pattern::read(report, found, shown));
-            Some(parts.collect::<Option<Vec<_>>>()?.join("; "))
-        }
-        Figure::Report(_) => Some(report.trim().to_owned()).filter(|text| !text.is_empty()),
-    }
-}
-
-fn duration(seconds: u64) -> String {
-    if seconds < 180 { format!("{seconds} s") } else { format!("{} min", (seconds + 30) / 60) }
 }
 
 /// Replaces the cells after the marker in each row that has it. A row keeps its number of cells.
 /// Returns `None` if there is no such row.
-fn replace_rows(page: &str, name: &str, cells: [&str; 3]) -> Option<String> {
+fn replace_rows(page: &str, name: &str, cells: [&str; 2]) -> Option<String> {
     let marker = format!("<!-- figure {name} --> |");
     let replace = |line: &str| match line.split_once(&marker) {
         Some((before, after)) => {
@@ -134,20 +140,14 @@ fn replace_section(page: &str, name: &str, body: &str) -> Option<String> {
 pub mod tests {
     use std::path::Path;
 
-    use super::super::steps::{Kind, STEPS};
+    use super::super::steps::{self, PHASES, step};
     use super::*;
 
-    const PAGE: &str = "Prose\n| a <!-- figure row --> | 1 seed | 0.3.0 | `old` |\n\
-        | a <!-- figure row --> | 1 seed | 0.3.0 |\n| b <!-- figure row-2 --> | 2 seeds | 0.3.0 |\n\
+    pub const PAGE: &str = "<!-- begin build -->\nold\n<!-- end build -->\n\
+        | a <!-- figure row --> | old | `old` |\n| a <!-- figure row --> | old |\n\
         <!-- begin all -->\nold\n<!-- end all -->\nProse\n";
-    const STEP: Step = Step {
-        name: "step",
-        kind: Kind::Alone,
-        full: "long",
-        short: "brief",
-        is_short_measured: true,
-        figures: &[Figure::Row("row", &[("{} seeds", "{0} good")]), Figure::Report("all")],
-    };
+    const STEP: Step =
+        step("step", 1, "new").gives(&[Figure::Row("row", &[]), Figure::Report("all")]);
 
     pub fn pages_in(folder: &Path) -> Pages {
         for path in PAGES.map(|page| folder.join(page)) {
@@ -157,53 +157,32 @@ pub mod tests {
         Pages::new(folder.to_owned())
     }
 
-    fn run(command: &str) -> Run {
-        let (command, source) = (command.to_owned(), String::new());
-        Run { command, has_passed: true, seconds: 600, cores: 2, source }
+    pub fn page_in(folder: &Path) -> String {
+        fs::read_to_string(folder.join(PAGES[1])).unwrap()
     }
 
-    /// The result of writing twice, and the page afterwards.
-    fn written(step: &Step, run: &Run, report: &str) -> (Result<(), String>, String) {
+    /// The page after writing twice.
+    fn written(results: Option<Vec<String>>) -> String {
         let folder = tempfile::tempdir().unwrap();
-        let pages = pages_in(folder.path());
-        let result = pages.write(step, run, "0.4.0 (abc)", report);
-        assert_eq!(pages.write(step, run, "0.4.0 (abc)", report), result);
-        (result, fs::read_to_string(folder.path().join(PAGES[1])).unwrap())
+        let (pages, steps) = (pages_in(folder.path()), [(&STEP, results)]);
+        (0..2).for_each(|_| pages.write("1.0 (abc)", &steps).unwrap());
+        page_in(folder.path())
     }
 
     #[test]
-    fn passed_step_replaces_its_own_figures_and_names_the_build_and_length() {
-        let origin = "0.4.0 (abc), short run of 10 min on 2 cores";
-        let expected = format!(
-            "Prose\n| a <!-- figure row --> | 7 good | {origin} | `brief` |\n\
-             | a <!-- figure row --> | 7 good | {origin} |\n\
-             | b <!-- figure row-2 --> | 2 seeds | 0.3.0 |\n\
-             <!-- begin all -->\n\n```sh\nbrief\n```\n\n7 seeds\n\nBuild {origin}.\n\n\
-             <!-- end all -->\nProse\n"
-        );
-        assert_eq!(written(&STEP, &run("brief"), "7 seeds\n"), (Ok(()), expected));
+    fn passed_step_replaces_its_figures_and_the_page_names_the_build_once() {
+        let expected = "<!-- begin build -->\n\nMeasured with Quorate 1.0 (abc).\n\n\
+            <!-- end build -->\n\
+            | a <!-- figure row --> | 7 good | `new` |\n| a <!-- figure row --> | 7 good |\n\
+            <!-- begin all -->\n\n```sh\nnew\n```\n\n7 seeds\n\n<!-- end all -->\nProse\n";
+        assert_eq!(written(Some(vec!["7 good".into(), "7 seeds".into()])), expected);
     }
 
     #[test]
-    fn failed_step_and_unreadable_report_leave_no_figure() {
-        let failure = Run { has_passed: false, ..run("long") };
-        let (_, page) = written(&STEP, &failure, "7 seeds");
+    fn failed_step_leaves_no_earlier_figure() {
+        let page = written(None);
         assert_eq!(page.matches(FAILED).count(), 3, "{page}");
-        assert!(!page.contains('7') && !page.contains("1 seed"), "{page}");
-        let (result, unreadable) = written(&STEP, &run("long"), "7 rounds");
-        assert!(result.is_err());
-        assert_eq!(unreadable, page);
-    }
-
-    #[test]
-    fn short_run_of_a_benchmark_of_large_data_keeps_the_earlier_figures() {
-        let step = Step { is_short_measured: false, ..STEP };
-        assert_eq!(written(&step, &run("brief"), "7 seeds"), (Ok(()), PAGE.to_owned()));
-        let failure = Run { has_passed: false, ..run("brief") };
-        assert_eq!(written(&step, &failure, "").1, PAGE);
-        assert!(
-            written(&step, &run("long"), "7 seeds").1.contains("| 7 good | 0.4.0 (abc), 10 min")
-        );
+        assert!(!page.contains("old"), "{page}");
     }
 
     #[test]
@@ -214,9 +193,17 @@ pub mod tests {
     }
 
     #[test]
-    fn manual_has_a_place_for_every_figure_of_the_release_check() {
-        let pages = Pages::new(launch::workspace::root());
-        assert_eq!(pages.check(STEPS), Ok(()));
-        assert!(pages.check(&[STEP]).is_err());
+    fn figure_without_a_place_and_place_without_a_step_are_errors() {
+        let folder = tempfile::tempdir().unwrap();
+        let pages = pages_in(folder.path());
+        assert_eq!(pages.check([&STEP]), Ok(()));
+        assert_eq!(pages.check([]), Err("no step writes `figure row` in README.md".into()));
+        let other = STEP.gives(&[Figure::Report("other")]);
+        assert_eq!(pages.check([&STEP, &other]), Err("no page has `begin other`".into()));
+    }
+
+    #[test]
+    fn manual_has_exactly_the_figures_of_the_release_check() {
+        assert_eq!(Pages::new(launch::workspace::root()).check(steps::all(PHASES)), Ok(()));
     }
 }

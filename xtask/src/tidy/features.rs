@@ -36,7 +36,7 @@ pub fn check(metadata: &Value, files: &[SourceFile]) -> Vec<Finding> {
             list(&package["dependencies"]).iter().partition(|one| name(one) == WORKSPACE_HACK);
         if on_hack.is_empty() {
             report(format!("`{WORKSPACE_HACK}` is missing from the dev-dependencies"));
-        } else if name(package) != "xtask" && on_hack.iter().any(|one| one["kind"] != "dev") {
+        } else if on_hack.iter().any(|one| one["kind"] != "dev") {
             report(format!("`{WORKSPACE_HACK}` must be a dev-dependency, or releases include it"));
         }
         for dependency in dependencies {

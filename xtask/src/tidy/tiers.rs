@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{Finding, SourceFile, relative};
-use crate::tiers::{self, CLIENT_PARTS, LONG_PACKAGES, LONG_VARIABLE, OTHER_CLIENT_PARTS, name};
+use crate::campaign::searches::{self, GROUPS};
+use crate::release_check::steps::{self, PHASES};
+use crate::tiers::{self, CLIENT_PARTS, LONG_PACKAGES, LONG_VARIABLE, VARIANTS_FILE, name};
 
 const RULE: &str = "tier";
 pub const CLIENT_SCRIPT: &str = "tests/run";
@@ -110,21 +112,50 @@ fn first_doc_test(file: &SourceFile) -> Option<usize> {
     fences.step_by(2).find(|(_, info)| is_rust(info)).map(|(line, _)| line)
 }
 
-/// Checks that every test suite of the `tests/run` script is listed in the tables of test tiers.
-/// The suites are the arms of that script's `case $one in`.
+/// Checks that every test suite of the `tests/run` script runs in CI, the release check or the
+/// campaign. The suites are the arms of that script's `case $one in`.
 pub fn check_client_parts(script: &str) -> Vec<Finding> {
     let arms = script.lines().map(str::trim).skip_while(|line| *line != "case $one in");
     let parts: BTreeSet<&str> = arms
         .take_while(|line| *line != "*)")
         .filter_map(|line| Some(line.split_once(") ")?.0))
         .collect();
-    let listed: BTreeSet<&str> =
-        CLIENT_PARTS.into_iter().flatten().chain(OTHER_CLIENT_PARTS).copied().collect();
+    let commands = steps::all(PHASES).map(|step| step.command);
+    let commands = commands.chain(searches::all(GROUPS).map(|search| search.command));
+    let outside_ci = commands.filter_map(|command| command.split_once("tests/run "));
+    let mut listed: BTreeSet<&str> = outside_ci.flat_map(|(_, parts)| parts.split(' ')).collect();
+    // `dumps` runs as a part of `orms`.
+    listed.extend(CLIENT_PARTS.into_iter().flatten().chain(&["dumps"]));
     let report = |part| {
-        let message = format!("part `{part}` is either only here or only in xtask/src/tiers.rs");
+        let message = format!("part `{part}` is missing here, or no tier or campaign runs it");
         Finding::new(CLIENT_SCRIPT, 1, RULE, message)
     };
     parts.symmetric_difference(&listed).map(report).collect()
+}
+
+/// Checks that each test that [`VARIANTS_FILE`] names exists, and that CI does run the tests that
+/// its comments name after `CI runs:`.
+pub fn check_variants(text: &str, files: &[SourceFile]) -> Vec<Finding> {
+    let sources =
+        files.iter().filter(|file| file.path.starts_with("tests/") && file.has_ending("rs"));
+    let functions = sources.flat_map(|file| file.text.split("fn ").skip(1));
+    let functions: BTreeSet<&str> = functions.filter_map(|rest| rest.split('(').next()).collect();
+    let mut findings = Vec::new();
+    for (index, line) in text.lines().enumerate() {
+        let mut report =
+            |message| findings.push(Finding::new(VARIANTS_FILE, index + 1, RULE, message));
+        let kept =
+            line.split_once(". CI runs: ").into_iter().flat_map(|(_, names)| names.split(", "));
+        for test in kept.clone().chain(tiers::variants(line)) {
+            if !functions.contains(test.rsplit("::").next().unwrap_or(test)) {
+                report(format!("there is no test {test}"));
+            }
+        }
+        for test in kept.filter(|test| tiers::variants(text).any(|name| test.contains(name))) {
+            report(format!("CI does not run {test}"));
+        }
+    }
+    findings
 }
 
 #[cfg(test)]
@@ -179,6 +210,17 @@ mod tests {
         let found = |text| paths("storage", "lib", &[("a/main.rs", text)]).len();
         assert_eq!(found("//! ```text\n//! picture\n//! ```\n"), 0);
         assert_eq!(found("/// ```\n/// assert!(true);\n/// ```\n"), 1);
+    }
+
+    #[test]
+    fn tidy_reports_an_unknown_variant_and_a_mechanism_without_a_test_in_ci() {
+        let files = [SourceFile::new("tests/a.rs", "fn one() {}\nasync fn two() {}\n")];
+        let messages = |text| -> Vec<String> {
+            check_variants(text, &files).into_iter().map(|finding| finding.message).collect()
+        };
+        assert_eq!(messages("# Kills. CI runs: a::one\na::two\n"), [""; 0]);
+        assert_eq!(messages("a::three\n"), ["there is no test a::three"]);
+        assert_eq!(messages("# Kills. CI runs: a::one\na::one\n"), ["CI does not run a::one"]);
     }
 
     #[test]

@@ -1,0 +1,172 @@
+//! The searches of `campaign`. Most take a minute or two, so that a short campaign runs many kinds.
+
+/// Stands for the seed in a command. A command without it runs once in a campaign.
+pub const SEED: &str = "{seed}";
+
+pub struct Search {
+    pub name: &'static str,
+    /// The seconds that one run should take on 2 cores.
+    pub budget: u64,
+    /// A shell command, which finds the binary in `QUORATE_BIN`.
+    pub command: &'static str,
+}
+
+pub const fn search(name: &'static str, budget: u64, command: &'static str) -> Search {
+    Search { name, budget, command }
+}
+
+pub struct Group<'a> {
+    pub searches: &'a [Search],
+    /// How many searches run at the same time.
+    pub workers: usize,
+}
+
+pub const GROUPS: &[Group<'_>] = &[
+    Group { searches: SHORT, workers: 2 },
+    Group { searches: TIMED, workers: 1 },
+    Group { searches: LONG, workers: 2 },
+];
+
+pub fn all<'a>(groups: &[Group<'a>]) -> impl Iterator<Item = &'a Search> {
+    groups.iter().flat_map(|group| group.searches)
+}
+
+const SHORT: &[Search] = &[
+    search("sim-core", 30, "cargo xtask sim --first {seed} --seeds 20000"),
+    search("queries", 45, "cargo xtask diff-postgres --random --seed {seed} --rounds 14"),
+    search("sim-cluster", 120, "cargo xtask sim --cluster --debug --first {seed} --seeds 40"),
+    search("histories", 150, "cargo xtask blackbox --seed {seed} --nemeses mixed,mixed-links"),
+    search("changes", 60, "cargo xtask diff-postgres --random-changes --seed {seed} --rounds 20"),
+    search("programs", 60, "cargo xtask diff-postgres --programs --seed {seed} --rounds 40"),
+    search("effects", 45, "cargo xtask diff-postgres --effects --seed {seed} --rounds 50"),
+    search("lock-order", 60, "cargo xtask diff-postgres --lock-order --seed {seed} --rounds 16"),
+    search(
+        "interleavings",
+        60,
+        "cargo xtask diff-postgres --interleavings locking --seed {seed} --rounds 24",
+    ),
+    search(
+        "mixed-modes",
+        60,
+        "cargo xtask diff-postgres --interleavings mixed --seed {seed} --rounds 48",
+    ),
+    search(
+        "tiny-changes",
+        60,
+        "cargo xtask diff-postgres --random-changes --tiny-thresholds {seed} --seed {seed} \
+         --rounds 10",
+    ),
+    search("plans", 90, "cargo xtask reference-plan --seed {seed} --rounds 25"),
+    search("plans-divided", 90, "cargo xtask reference-plan --divided --seed {seed} --rounds 2"),
+    search(
+        "plans-locale",
+        45,
+        "cargo xtask reference-plan --locale en-US --seed {seed} --rounds 8",
+    ),
+    search("imports", 90, "cargo xtask imports --seed {seed} --rounds 20"),
+    search(
+        "sim-large",
+        150,
+        "cargo xtask sim --cluster --debug --plan large --first {seed} --seeds 16",
+    ),
+    search(
+        "sim-tenants",
+        60,
+        "cargo xtask sim --cluster --debug --plan tenants --first {seed} --seeds 16",
+    ),
+    search(
+        "histories-locking",
+        90,
+        "cargo xtask blackbox --seed {seed} --nemeses mixed --concurrency locking \
+         --folder target/histories-locking",
+    ),
+    search("shapes", 300, "cargo xtask shapes --seed {seed} --count 8"),
+    search("shapes-cluster", 240, "cargo xtask shapes --seed {seed} --count 2 --nodes 3"),
+    search("consumers", 240, "SEED={seed} CONSUMERS_MINUTES=2 tests/run consumers"),
+    search(
+        "crashes",
+        60,
+        "SEED={seed} CRASH_ROUNDS=40 cargo test -p tests --test operations random_kills",
+    ),
+    search(
+        "large-commits",
+        90,
+        "SEED={seed} LARGE_KILLS=6 cargo test -p tests --test transactions size::crashes",
+    ),
+    search(
+        "restores",
+        90,
+        "SEED={seed} cargo test -p tests --test backup restores_from_a_directory",
+    ),
+    search(
+        "pauses",
+        90,
+        "SEED={seed} SILENCE_ROUNDS=3 cargo test -p tests --test cluster long_pauses",
+    ),
+    search(
+        "ddl-races",
+        90,
+        "SEED={seed} RACES=150 cargo test -p tests --test transactions ddl_races",
+    ),
+    search(
+        "policies",
+        60,
+        "SEED={seed} POLICY_ROUNDS=200 cargo test -p tests --test sql random_policies",
+    ),
+    search(
+        "messages",
+        45,
+        "SEED={seed} SECURITY_FUZZ_SECONDS=30 cargo test -p tests --test wire mutated_messages",
+    ),
+    search(
+        "storage",
+        180,
+        "SEED={seed} PROPTEST_RNG_SEED={seed} cargo test -p storage -p crossbar -p encoding \
+         -p adjudicator",
+    ),
+];
+
+/// Searches with limits on time, which another search would disturb.
+const TIMED: &[Search] = &[
+    search("oversized", 60, "cargo run -p tests --example oversized -- --seed {seed} --count 300"),
+    search("costs", 120, "cargo xtask bench costs --only generated --seed {seed} --rounds 3"),
+];
+
+const LONG: &[Search] = &[
+    search("long-tier", 1500, "cargo xtask test --long"),
+    search(
+        "bad-days",
+        500,
+        "cargo xtask blackbox --bad-days --seed {seed} --folder target/bad-days",
+    ),
+    search(
+        "every-fault",
+        1000,
+        "cargo xtask blackbox --seed {seed} --seconds 20 --folder target/every-fault",
+    ),
+    search("divided", 240, "cargo xtask diff-postgres --stored --divided"),
+    search(
+        "recycling",
+        150,
+        "RECYCLE_SECONDS=120 RECYCLE_CLIENTS=64 cargo test -p tests --test operations \
+         recycling_query_processor",
+    ),
+    search("rust-orms", 900, "tests/run crates"),
+    search("logical", 180, "cargo xtask bench logical"),
+    search("vectors", 360, "cargo xtask bench vectors"),
+    search("large-import", 300, "cargo xtask bench import --rows 1000000"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::assert_parses;
+
+    #[test]
+    fn campaign_searches_have_distinct_names_and_valid_xtask_commands() {
+        for search in all(GROUPS) {
+            assert_eq!(all(GROUPS).filter(|other| other.name == search.name).count(), 1);
+            assert_parses(&search.command.replace(SEED, "1"));
+        }
+    }
+}
