@@ -24,8 +24,8 @@ const MAX_REPLAYS: usize = 20;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// How long to search, after the programs are built.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    /// How long to search, after the programs are built. The default suffices for every search.
+    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     minutes: u64,
     /// The seed of the first pass over the searches [default: random].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]

@@ -15,6 +15,15 @@ use crate::tiers::Tier;
 /// A command is stopped as hanging after this multiple of its budget, plus [`GRACE_SECONDS`].
 const BUDGETS_UNTIL_STOP: u64 = 3;
 const GRACE_SECONDS: u64 = 600;
+/// Runs script `$2` for at most `$1` seconds. `timeout` makes a process group, which Ctrl-C does not
+/// reach by itself. What remains of the group is killed, so that it disturbs no later benchmark.
+const SUPERVISE: &str = r#"
+    env --default-signal=INT,QUIT timeout --kill-after=30 "$1" bash -e -c "$2" &
+    trap 'kill $!; wait $!' INT TERM HUP
+    wait $!
+    status=$?
+    kill -KILL -- -$! 2>/dev/null
+    exit $status"#;
 /// The exit code of `timeout` when it has stopped its command.
 const TIMED_OUT: i32 = 124;
 /// The lines of each of its two logs that are shown when a command fails.
@@ -61,9 +70,8 @@ impl Runner {
             self.log_paths(name).map(|path| File::create(&path).map_err(failed(&path)));
         let mut errors = errors?;
         let limit = (BUDGETS_UNTIL_STOP * budget + GRACE_SECONDS).to_string();
-        let mut shell = Command::new("timeout");
-        // Without --foreground, Ctrl-C would not reach the command.
-        shell.args(["--foreground", "--kill-after=30", &limit, "bash", "-e", "-c", script]);
+        let mut shell = Command::new("bash");
+        shell.args(["-c", SUPERVISE, "bash", &limit, script]);
         shell.current_dir(root()).env("QUORATE_BIN", self.program());
         // Remove the variables that `cargo()` removes, so that nothing is rebuilt.
         for (name, _) in cargo().get_envs() {
@@ -71,7 +79,7 @@ impl Runner {
         }
         shell.env_remove("SEED").stdin(Stdio::null()).stdout(report?);
         shell.stderr(errors.try_clone().map_err(failed(&self.folder))?);
-        let status = shell.status().map_err(|error| format!("timeout: {error}"))?;
+        let status = shell.status().map_err(|error| format!("bash: {error}"))?;
         if status.code() == Some(TIMED_OUT) {
             writeln!(errors, "stopped after {limit} s").map_err(failed(&self.folder))?;
         }
@@ -115,4 +123,18 @@ pub fn for_each<T: Sync>(items: &[T], workers: usize, work: impl Fn(&T) + Sync) 
             scope.spawn(|| std::iter::from_fn(next).for_each(&work));
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn runner_kills_the_processes_that_a_command_leaves_behind() {
+        let folder = tempfile::tempdir().unwrap();
+        let runner = Runner { folder: folder.path().to_owned() };
+        let holder = "exec 9>$QUORATE_BIN; flock 9; sleep 120 & false";
+        assert_eq!(runner.run("holder", holder, 1), Ok(false));
+        assert_eq!(runner.run("waiter", "flock --wait 60 $QUORATE_BIN true", 1), Ok(true));
+    }
 }

@@ -38,7 +38,7 @@ pub struct Options {
     /// Run only these suites.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "SUITE")]
     only: Vec<Suite>,
-    /// How long to run generated queries, after the other suites.
+    /// How long to run generated queries, after the other suites, unless --rounds is given.
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     /// The seed of the first round of generated queries; each later round adds one. The default is
@@ -149,7 +149,8 @@ pub fn run(options: &Options) -> Result<(), String> {
             continue;
         }
         let is_generated = suite == Suite::Generated;
-        let deadline = is_generated.then(|| Instant::now() + Duration::from_secs(options.seconds));
+        let is_timed = is_generated && options.rounds.is_none();
+        let deadline = is_timed.then(|| Instant::now() + Duration::from_secs(options.seconds));
         for number in 0..if is_generated { options.rounds.unwrap_or(u64::MAX) } else { 1 } {
             let round = Round { options, suite, seed: first_seed.wrapping_add(number), deadline };
             if round.is_over() {

@@ -180,7 +180,10 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let answered = Arc::new(AtomicU64::new(0));
         let mut writers = Vec::new();
-        let mut seeds = StdRng::seed_from_u64(crate::seed());
+        // Each load of a test makes other transfers.
+        static LOADS: AtomicU64 = AtomicU64::new(0);
+        let mut seeds =
+            StdRng::seed_from_u64(crate::seed() + LOADS.fetch_add(1, Ordering::Relaxed));
         for server in servers {
             for _ in 0..WRITERS_PER_NODE {
                 let client = connect_soon(server).await;

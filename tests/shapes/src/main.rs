@@ -23,7 +23,7 @@ struct Arguments {
     /// Selects the shapes and their order [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Begin no shape after this many minutes.
+    /// Begin no shape after this many minutes, unless --count is given.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
     /// Run at most this many shapes.
@@ -72,7 +72,9 @@ async fn main() -> ExitCode {
 
     let [mut interrupt, mut terminate] = [SignalKind::interrupt(), SignalKind::terminate()]
         .map(|kind| signal(kind).expect("signals can be handled"));
-    let (limit, mut results) = (Duration::from_secs(arguments.minutes * 60), Vec::new());
+    let limit =
+        arguments.count.map_or(Duration::from_secs(arguments.minutes * 60), |_| Duration::MAX);
+    let mut results = Vec::new();
     // A signal drops the campaign, which kills its nodes and unmounts their disks.
     let is_complete = tokio::select! {
         biased;

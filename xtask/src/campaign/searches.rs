@@ -82,6 +82,7 @@ const SHORT: &[Search] = &[
     ),
     search("shapes", 300, "cargo xtask shapes --seed {seed} --count 8"),
     search("shapes-cluster", 240, "cargo xtask shapes --seed {seed} --count 2 --nodes 3"),
+    search("fuzz", 60, "FUZZ_SECONDS=5 cargo test -p fuzz"),
     search("consumers", 240, "SEED={seed} CONSUMERS_MINUTES=2 tests/run consumers"),
     search(
         "crashes",
@@ -133,7 +134,7 @@ const TIMED: &[Search] = &[
 ];
 
 const LONG: &[Search] = &[
-    search("long-tier", 1500, "cargo xtask test --long"),
+    search("long-tier", 2100, "cargo xtask test --long"),
     search(
         "bad-days",
         500,
@@ -150,6 +151,11 @@ const LONG: &[Search] = &[
         150,
         "RECYCLE_SECONDS=120 RECYCLE_CLIENTS=64 cargo test -p tests --test operations \
          recycling_query_processor",
+    ),
+    search(
+        "applications",
+        700,
+        "APPLICATIONS='optuna pandas prefect synapse wagtail' tests/run applications",
     ),
     search("rust-orms", 900, "tests/run crates"),
     search("logical", 180, "cargo xtask bench logical"),

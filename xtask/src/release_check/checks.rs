@@ -22,8 +22,6 @@ const SHAPES: Parts =
 /// Checks that can share the machine with another. The longest come first, so that both workers end
 /// at about the same time.
 pub const CHECKS: &[Step] = &[
-    step("applications", 780, "tests/run applications")
-        .gives(&[Row("applications", &[("on Quorate, {} s;", "{n} applications work")])]),
     step("variants", 600, "cargo xtask test --variants").gives(&[Row("variants", &[])]),
     step("tests", 240, "cargo xtask test").gives(&[Row("tests", &[])]),
     step("upgrade", 180, "cargo xtask rolling-upgrade").gives(&[Row(
@@ -33,6 +31,13 @@ pub const CHECKS: &[Step] = &[
             "none of {0} pgbench transactions, {1} transfers and {2} migrations lost",
         )],
     )]),
+    step(
+        "applications",
+        300,
+        "APPLICATIONS='django gitea graphile-worker pg-boss pgbouncer postgraphile postgres-fdw \
+         procrastinate' tests/run applications",
+    )
+    .gives(&[Row("applications", &[("on Quorate, {} s;", "{n} applications work")])]),
     step("tools", 300, "tests/run deploy console consumers tokens").gives(&[Row("tools", PASSED)]),
     step("orms", 240, "tests/run orms").gives(&[Row("orms", PASSED)]),
     step("clients", 120, "tests/run psql catalogs drivers pgbench recycle")
@@ -72,7 +77,7 @@ pub const CHECKS: &[Step] = &[
     )]),
     step("mutants", 40, "cargo xtask sim --mutants --seeds 10000")
         .gives(&[Row("mutants", &[("| {} | {} of {} |", "all {n} mutants are detected")])]),
-    step("imports", 45, "cargo xtask imports --seed 1 --rounds 6").gives(&[Row(
+    step("imports", 60, "cargo xtask imports --seed 1 --rounds 10").gives(&[Row(
         "imports",
         &[(
             "{} imports, {} cut-overs, {} retreats, {} refusals, 0 with findings",
