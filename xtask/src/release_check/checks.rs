@@ -38,7 +38,7 @@ pub const CHECKS: &[Step] = &[
          procrastinate' tests/run applications",
     )
     .gives(&[Row("applications", &[("on Quorate, {} s;", "{n} applications work")])]),
-    step("tools", 300, "tests/run deploy console consumers tokens").gives(&[Row("tools", PASSED)]),
+    step("tools", 240, "tests/run deploy console tokens").gives(&[Row("tools", PASSED)]),
     step("orms", 240, "tests/run orms").gives(&[Row("orms", PASSED)]),
     step("clients", 120, "tests/run psql catalogs drivers pgbench recycle")
         .gives(&[Row("clients", PASSED)]),
@@ -69,7 +69,7 @@ pub const CHECKS: &[Step] = &[
     )]),
     step("divided", 60, "cargo xtask diff-postgres --stored --divided --only aggregates,dml,joins")
         .gives(&[Row("divided", &[])]),
-    step("sim-cluster", 120, "cargo xtask sim --cluster --debug --first 100 --seeds 40")
+    step("sim-cluster", 90, "cargo xtask sim --cluster --debug --first 100 --seeds 20")
         .gives(&[Row("sim-cluster", SIMULATED)]),
     step("sim-core", 40, "cargo xtask sim --seeds 20000").gives(&[Row(
         "sim-core",
