@@ -113,7 +113,7 @@ impl Run {
             let install = || step(&mut Command::new(root().join("tests/setup")));
             let mut set_up = (tiers.iter().any(|tier| tier.needs_setup()))
                 .then(|| scope.spawn(move || self.timings.measure("set-up", 300, install)));
-            let budget = if tiers == [Tier::Base] { 600 } else { 420 };
+            let budget = if tiers == [Tier::Base] { 570 } else { 420 };
             let built = self.timings.measure("build", budget, || self.build(tiers))?;
             let mut tests = || {
                 combine(built.iter().map(|tests| {
@@ -165,7 +165,7 @@ impl Run {
                 self.differential("stored corpus", 90, "diff-postgres --stored"),
                 self.timings.measure("simulation of the commit protocol", 10, short_simulation),
             ]),
-            Tier::Unit => combine([rust("unit tests and simulators", 420), self.generators()]),
+            Tier::Unit => combine([rust("unit tests and simulators", 390), self.generators()]),
             Tier::Faults => rust("fault tests", 540),
             Tier::Compat => combine([rust("tests that need set-up", 120), self.clients()]),
             Tier::Variants => rust("variants", 600),
