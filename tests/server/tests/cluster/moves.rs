@@ -167,6 +167,11 @@ async fn full_node_joins_and_resyncs_from_two_halves() {
     // The journal of a joined node lacks the first entries, so empty storage needs a resync.
     full.kill();
     std::fs::remove_dir_all(full.data_directory().join("storage")).expect("removed");
+    // A peer that remembers the node's last report of its storage would make it refuse to start.
+    for half in &mut servers {
+        half.kill();
+        half.restart();
+    }
     full.restart();
     assert!(full.log().contains("fetching a snapshot"), "{}", full.log());
     assert_complete_when_ready(&full).await;
