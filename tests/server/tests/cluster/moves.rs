@@ -67,6 +67,18 @@ fn wait_for_slots(server: &Server, count: f64) {
     wait_until(server, "moved", || states() == [Some(count), Some(0.0), Some(0.0)]);
 }
 
+/// The journals are trimmed once every node has flushed its storage and reported that.
+async fn wait_for_trimming(servers: &[Server]) {
+    let flushes = |server: &Server| metric(server, "quorate_storage_persists_total").unwrap_or(0.0);
+    let before: Vec<f64> = servers.iter().map(flushes).collect();
+    let has_flushed = || async {
+        // An idle node does not flush.
+        try_rows(&servers[0], "update t set n = n where id = 4096").await?;
+        servers.iter().zip(&before).all(|(one, before)| flushes(one) >= before + 2.0).then_some(())
+    };
+    assert!(poll_async(PLACED_LIMIT, has_flushed).await.is_some(), "{}", servers[0].log());
+}
+
 async fn assert_has_rows(server: &Server) {
     let found = poll_async(PLACED_LIMIT, || try_rows(server, CONTENT)).await;
     assert_eq!(found.unwrap_or_default(), EXPECTED, "{}", server.log());
@@ -158,6 +170,7 @@ async fn full_node_joins_and_resyncs_from_two_halves() {
     let half = |zone, share| in_zone(zone).with(&["--role=storage", "--share", share]);
     let mut servers = start(vec![half('b', "1/2"), half('c', "2/2")]).await;
     succeed(&servers[0], &["cluster", "set", "--placement", "manual"]);
+    wait_for_trimming(&servers).await;
     succeed(&servers[1], &["node", "decommission", "1", "--force"]);
     assert!(servers.remove(0).wait_exit().success());
     let mut full = forming::join(&servers[0], vec![in_zone('a')]).remove(0);
@@ -167,11 +180,6 @@ async fn full_node_joins_and_resyncs_from_two_halves() {
     // The journal of a joined node lacks the first entries, so empty storage needs a resync.
     full.kill();
     std::fs::remove_dir_all(full.data_directory().join("storage")).expect("removed");
-    // A peer that remembers the node's last report of its storage would make it refuse to start.
-    for half in &mut servers {
-        half.kill();
-        half.restart();
-    }
     full.restart();
     assert!(full.log().contains("fetching a snapshot"), "{}", full.log());
     assert_complete_when_ready(&full).await;
