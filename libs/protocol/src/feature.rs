@@ -117,6 +117,8 @@ features! {
         UnpaddedHashKeys: "New hash-partitioned tables ignore the padding of `char(n)` keys.",
         ArchiveKeyRing: "An encrypted archive has a key ring, and its key can be rotated.",
     }
+    V5 {
+    }
 }
 
 #[cfg(test)]
