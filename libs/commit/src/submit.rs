@@ -127,6 +127,7 @@ pub(crate) async fn decide(
             Outcome::Unknown { reason } => return Err(CommitFailure::Unknown { attempt, reason }),
             Outcome::Refused(refusal) => refusal,
         };
+        tracing::debug!(%id, tries_made, ?refusal, "commit refused");
         let is_own_vote = probes.iter().chain([&id]).any(|own| meets_own_vote(&refusal, *own));
         let revalidation =
             revalidation.filter(|known| is_own_vote || known.may_be_spurious(&refusal));
