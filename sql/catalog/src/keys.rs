@@ -288,7 +288,7 @@ fn add_equal(catalog: &Catalog, kind: Kind, value: &Datum, to: &mut BTreeSet<Oid
         }
         (Name, Datum::Text(name)) => to.extend(catalog.named(name)),
         (TypeName, Datum::Text(name)) => {
-            let names = [&**name].into_iter().chain(name.strip_prefix('_'));
+            let names = [&**name].into_iter().chain(crate::objects::element_names(catalog, name));
             to.extend(names.flat_map(|name| catalog.named(name)));
         }
         (ConstraintName, Datum::Text(name)) => {

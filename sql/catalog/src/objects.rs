@@ -58,6 +58,23 @@ fn truncated(part: &str) -> &str {
     &part[..part.floor_char_boundary(MAXIMUM_NAME_BYTES)]
 }
 
+pub fn array_type_name(element: &str) -> String {
+    truncated(&format!("_{element}")).to_owned()
+}
+
+/// The names that the element type of the array type `array` may have. There are several if
+/// [`array_type_name`] may have truncated it.
+pub(crate) fn element_names<'a>(
+    catalog: &'a Catalog,
+    array: &'a str,
+) -> impl Iterator<Item = &'a str> {
+    let element = array.strip_prefix('_');
+    let cut = element.filter(|_| array.len() + size_of::<char>() > MAXIMUM_NAME_BYTES);
+    let longer = cut.into_iter().flat_map(|start| catalog.named_with_prefix(start));
+    let longer = longer.map(|(name, _)| name).filter(move |name| array_type_name(name) == array);
+    element.into_iter().chain(longer)
+}
+
 /// The parts of a name, up to one more than the maximum. Long ones are truncated, as identifiers are.
 fn first_parts(text: &str) -> Option<Vec<String>> {
     let mut parts = Vec::new();
@@ -190,12 +207,11 @@ pub fn type_in(catalog: &Catalog, schema: Oid, name: &str) -> Option<Oid> {
         return Some(user_type.oid);
     }
     let row_type = catalog.relation_by_name(schema, name).map(|relation| relation.type_oid);
-    let array = || {
-        let element = name.strip_prefix('_')?;
+    let array = |element: &str| {
         let of_type = catalog.user_type_by_name(schema, element).map(|found| found.array_oid);
         of_type.or_else(|| Some(catalog.relation_by_name(schema, element)?.array_type_oid))
     };
-    row_type.or_else(array).filter(|ty| *ty != 0)
+    row_type.or_else(|| element_names(catalog, name).find_map(array)).filter(|ty| *ty != 0)
 }
 
 /// Resolves a type name: SQL's spellings, arrays, and user-defined types along the search path.

@@ -185,9 +185,10 @@ fn type_message(table: &Table, type_oid: Oid, charset: Charset) -> Option<Vec<u8
             .map(|one| (one.type_oid, one.schema, &one.name)))
     };
     let (schema, name) = match user_defined(base).or_else(|| user_defined(element)) {
-        Some((own, schema, name)) => {
-            (table.schema_name(schema), if own == base { name.clone() } else { format!("_{name}") })
-        }
+        Some((own, schema, name)) => (
+            table.schema_name(schema),
+            if own == base { name.clone() } else { catalog::objects::array_type_name(name) },
+        ),
         None => ("", types::builtin::type_info(base).map_or("unknown", |one| one.name).to_owned()),
     };
     Some(encoded_in(&Message::Type { oid: type_oid, schema, name: &name }, charset))

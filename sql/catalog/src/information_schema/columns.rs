@@ -60,7 +60,7 @@ pub(super) fn udt_name(scope: &Scope<'_>, type_oid: Oid) -> (Oid, Datum) {
     }
     let element = functions::type_catalog::element_type(catalog, base);
     match own(element) {
-        Some((schema, name)) => (schema, text(&format!("_{name}"))),
+        Some((schema, name)) => (schema, text(&crate::objects::array_type_name(&name))),
         None => (PG_CATALOG, Datum::Null),
     }
 }
@@ -259,6 +259,26 @@ pub(super) fn domains(builder: &mut Builder<'_>) {
         ];
         row.extend(size_columns(scope, *base, *modifier));
         builder.row(&row);
+    }
+}
+
+/// The domains whose base type the current role owns.
+pub(super) fn domain_udt_usage(builder: &mut Builder<'_>) {
+    let scope = builder.scope;
+    for domain in scope.catalog.user_types() {
+        if let UserTypeKind::Domain { base, .. } = domain.kind
+            && super::owns(scope, type_owner(scope, base))
+        {
+            let (udt_schema, udt) = udt_name(scope, base);
+            builder.row(&[
+                ("udt_catalog", builder.database()),
+                ("udt_schema", builder.schema(udt_schema)),
+                ("udt_name", udt),
+                ("domain_catalog", builder.database()),
+                ("domain_schema", builder.schema(domain.schema)),
+                ("domain_name", text(&domain.name)),
+            ]);
+        }
     }
 }
 

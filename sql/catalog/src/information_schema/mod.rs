@@ -148,6 +148,7 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
         "columns" => columns::columns(&mut builder),
         "attributes" => columns::attributes(&mut builder),
         "domains" => columns::domains(&mut builder),
+        "domain_udt_usage" => columns::domain_udt_usage(&mut builder),
         "element_types" => columns::element_types(&mut builder),
         "column_udt_usage" | "column_domain_usage" => columns::usage(&mut builder),
         "user_defined_types" => user_defined_types(&mut builder),
@@ -160,6 +161,9 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
         "domain_constraints" => constraints::domain_constraints(&mut builder),
         "table_privileges" | "role_table_grants" => grants::table_privileges(&mut builder),
         "column_privileges" | "role_column_grants" => grants::column_privileges(&mut builder),
+        "routine_privileges" | "role_routine_grants" => grants::routine_privileges(&mut builder),
+        "usage_privileges" | "role_usage_grants" => grants::usage_privileges(&mut builder),
+        "udt_privileges" | "role_udt_grants" => grants::udt_privileges(&mut builder),
         "enabled_roles" => grants::enabled_roles(&mut builder),
         "applicable_roles" | "administrable_role_authorizations" => {
             grants::applicable_roles(&mut builder);
@@ -186,23 +190,32 @@ pub fn rows(scope: &Scope<'_>) -> Vec<Row> {
                 ("default_collate_name", text("C.UTF-8")),
             ]);
         }
-        "collations" => {
-            let fixed =
-                ["default", "C", "POSIX", "ucs_basic"].map(|name| (crate::PG_CATALOG, name));
-            let own = scope.catalog.collations().map(|one| (one.schema, one.name.as_str()));
-            for (schema, name) in fixed.into_iter().chain(own) {
-                let database = builder.database();
-                builder.row(&[
-                    ("collation_catalog", database),
-                    ("collation_schema", text(&scope.schema_name(schema))),
-                    ("collation_name", text(name)),
-                    ("pad_attribute", text("NO PAD")),
-                ]);
-            }
+        "collations" => collation_rows(&mut builder, ("pad_attribute", "NO PAD")),
+        "collation_character_set_applicability" => {
+            collation_rows(&mut builder, ("character_set_name", "UTF8"));
         }
         _ => {}
     }
     builder.rows
+}
+
+/// The schema, name and owner of each listed collation.
+fn collations<'a>(scope: &Scope<'a>) -> impl Iterator<Item = (Oid, &'a str, Oid)> + use<'a> {
+    let fixed = ["default", "C", "POSIX", "ucs_basic"];
+    let fixed = fixed.map(|name| (crate::PG_CATALOG, name, crate::snapshot::BOOTSTRAP_ROLE));
+    let own = scope.catalog.collations().map(|one| (one.schema, one.name.as_str(), one.owner));
+    fixed.into_iter().chain(own)
+}
+
+fn collation_rows(builder: &mut Builder<'_>, (column, value): (&str, &str)) {
+    for (schema, name, _) in collations(builder.scope) {
+        builder.row(&[
+            ("collation_catalog", builder.database()),
+            ("collation_schema", builder.schema(schema)),
+            ("collation_name", text(name)),
+            (column, text(value)),
+        ]);
+    }
 }
 
 fn schemata(builder: &mut Builder<'_>) {

@@ -1,6 +1,7 @@
 //! `pg_operator`, `pg_cast` and `pg_aggregate`, and the dependencies of their user-defined entries.
 
-use functions::definition::OperatorDef;
+use functions::definition::{CastContext, CastMethod, OperatorDef};
+use functions::extensions::of_type;
 use functions::tables;
 use types::{Datum, Oid, Row, oid};
 
@@ -57,8 +58,37 @@ pub fn pg_operator(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
+/// The rows of `pg_cast` for the casts of the created extensions. Their OIDs are below those of
+/// user-defined objects, so pg_dump omits them.
+fn extension_casts(scope: &Scope<'_>) -> Vec<Row> {
+    const FIRST_OID: Oid = 16_100;
+    let extensions = |source, target| of_type(source).into_iter().chain(of_type(target));
+    let mut casts: Vec<_> = tables::all_casts()
+        .filter(|cast| extensions(cast.source, cast.target).next().is_some())
+        .collect();
+    casts.sort_by_key(|cast| (cast.source, cast.target));
+    let is_created = |name| scope.catalog.extensions().any(|known| known.name == name);
+    let shown = (FIRST_OID..).zip(casts);
+    let shown = shown.filter(|(_, cast)| extensions(cast.source, cast.target).all(is_created));
+    let rows = shown.map(|(number, cast)| {
+        let context = match cast.context {
+            CastContext::Implicit => 'i',
+            CastContext::Assignment => 'a',
+            CastContext::Explicit => 'e',
+        };
+        let method = match cast.method {
+            CastMethod::Binary => 'b',
+            CastMethod::InputOutput => 'i',
+            CastMethod::Function(_) | CastMethod::UserDefined(_) => 'f',
+        };
+        let oids = [number, cast.source, cast.target, cast.function].map(Datum::Oid);
+        oids.into_iter().chain([letter(context), letter(method)]).collect()
+    });
+    rows.collect()
+}
+
 /// The rows of `pg_cast`: PostgreSQL's rows for the built-in casts that Quorate implements, and a
-/// row for each user-defined cast.
+/// row for each cast of an extension or a user.
 pub fn pg_cast(scope: &Scope<'_>) -> Vec<Row> {
     let exists = |row: &&Row| match row.get(1..3) {
         Some([Datum::Oid(source), Datum::Oid(target)]) => tables::cast(*source, *target).is_some(),
@@ -74,7 +104,8 @@ pub fn pg_cast(scope: &Scope<'_>) -> Vec<Row> {
             letter(cast.method),
         ]
     });
-    facts::rows("pg_cast").iter().filter(exists).cloned().chain(user_defined).collect()
+    let built_in = facts::rows("pg_cast").iter().filter(exists).cloned();
+    built_in.chain(extension_casts(scope)).chain(user_defined).collect()
 }
 
 fn aggregate_row(aggregate: Oid, parts: &AggregateParts) -> Row {

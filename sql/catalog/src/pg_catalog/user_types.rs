@@ -164,7 +164,7 @@ fn user_type_rows(scope: &Scope<'_>, user_type: &UserType, rows: &mut Vec<Row>) 
     }
     rows.push(row);
     if user_type.array_oid != 0 {
-        let name = format!("_{}", user_type.name);
+        let name = crate::objects::array_type_name(&user_type.name);
         let (schema, owner) = (user_type.schema, user_type.owner);
         let array = array_parts(user_type.array_oid, &name, schema, owner, user_type.oid);
         rows.push(type_row(scope, &array));
@@ -204,7 +204,7 @@ pub fn pg_type(scope: &Scope<'_>) -> Vec<Row> {
         };
         rows.push(type_row(scope, &row_type));
         if array != 0 {
-            let name = format!("_{}", relation.name);
+            let name = crate::objects::array_type_name(&relation.name);
             let parts =
                 array_parts(array, &name, relation.schema, relation.owner, relation.type_oid);
             rows.push(type_row(scope, &parts));
