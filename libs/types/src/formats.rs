@@ -86,6 +86,8 @@ pub struct Formats {
     pub time_zone: String,
     /// `array_nulls`: an unquoted NULL in an array literal is a null element.
     pub array_nulls: bool,
+    /// `xmloption` is `document`.
+    pub xml_documents_only: bool,
     pub quote_all_identifiers: bool,
     /// The locale settings, such as `lc_monetary`, that currently name a locale for which Quorate
     /// has no built-in formats.
@@ -116,6 +118,7 @@ impl Default for Formats {
             extra_float_digits: 1,
             time_zone: "UTC".to_owned(),
             array_nulls: true,
+            xml_documents_only: false,
             quote_all_identifiers: false,
             unsupported_locales: Vec::new(),
             sent_tids: Arc::default(),

@@ -13,6 +13,7 @@ mod scalar;
 #[cfg(test)]
 mod tests;
 mod text;
+mod xml;
 
 pub use array::{parse_array, write_array};
 pub use binary::{receive, receive_bounds, receive_elements, receive_fields, send};

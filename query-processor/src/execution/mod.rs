@@ -24,7 +24,7 @@ pub(crate) mod prepared;
 pub(crate) mod privileges;
 mod role_usage;
 pub(crate) mod routines;
-mod sequences;
+pub(crate) mod sequences;
 pub(crate) mod session_cell;
 mod statistics_views;
 pub(crate) mod subscription_state;

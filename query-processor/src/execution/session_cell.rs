@@ -430,6 +430,9 @@ impl SessionCell {
     /// Sets a parameter to a value that the caller has validated. A rollback undoes the change. If
     /// `local` is set, a commit undoes it too.
     pub fn set(&self, name: &str, value: Option<String>, local: bool) {
+        if name == crate::settings::SEED.name {
+            return value.iter().flat_map(|seed| seed.parse()).for_each(|seed| self.set_seed(seed));
+        }
         self.change(|inner| {
             // Changing a `default_transaction_*` setting must not affect the open transaction. So
             // first fix the matching `transaction_*` setting at its current value, as SET LOCAL

@@ -98,6 +98,17 @@ pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "rol
 /// setting, because its name is neither that of a built-in setting nor a valid custom name.
 pub const SESSION_USER_OID: &str = "session_user_oid";
 
+/// `SET seed` acts like `setseed`. The value is not kept, and `pg_settings` omits it.
+pub const SEED: Setting = Setting {
+    name: "seed",
+    kind: Kind::Real { minimum: -1.0, maximum: 1.0 },
+    context: Context::User,
+    effect: Effect::Applied,
+    unit: "",
+    default: "unavailable",
+    category: "Ungrouped",
+};
+
 /// Looks up a setting, ignoring case.
 pub fn find(name: &str) -> Option<&'static Setting> {
     let alias = match name {
@@ -114,7 +125,7 @@ fn by_name() -> &'static HashMap<String, &'static Setting> {
     static INDEX: LazyLock<HashMap<String, &'static Setting>> = LazyLock::new(|| {
         let exact = SETTINGS.iter().map(|setting| (setting.name.to_owned(), setting));
         let lower = SETTINGS.iter().map(|setting| (setting.name.to_ascii_lowercase(), setting));
-        exact.chain(lower).collect()
+        exact.chain(lower).chain([(SEED.name.to_owned(), &SEED)]).collect()
     });
     &INDEX
 }
@@ -484,6 +495,14 @@ impl Settings {
         if role_limits::NAMES.contains(&name) && self.reset_value("is_superuser") != "on" {
             return self.values.get(name).cloned();
         }
+        // As in PostgreSQL, a custom setting that was once set stays defined, with an empty value.
+        let stays_defined = || {
+            self.values.contains_key(name)
+                && !self.reset.contains_key(name)
+                && name.contains('.')
+                && find(name).is_none()
+        };
+        let value = value.or_else(|| stays_defined().then(String::new));
         self.bytes += value_bytes(name, value.as_ref());
         let before = match value {
             Some(value) => self.values.insert(name.to_owned(), value),
@@ -529,6 +548,7 @@ impl Settings {
             extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
             time_zone: text("TimeZone"),
             array_nulls: self.is_on("array_nulls"),
+            xml_documents_only: self.get("xmloption") == Some("document"),
             quote_all_identifiers: self.is_on("quote_all_identifiers"),
             unsupported_locales: types::formats::LocaleSetting::ALL
                 .into_iter()

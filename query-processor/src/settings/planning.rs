@@ -11,7 +11,7 @@ use planner::optimize::cost;
 
 use super::find;
 
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 19] = [
     "array_nulls",
     "bytea_output",
     "DateStyle",
@@ -30,6 +30,7 @@ const NAMES: [&str; 18] = [
     "standard_conforming_strings",
     "TimeZone",
     "transform_null_equals",
+    "xmloption",
 ];
 
 pub fn is_in_key(name: &str) -> bool {

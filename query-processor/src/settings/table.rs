@@ -399,6 +399,6 @@ pub const SETTINGS: &[Setting] = &[
     setting("wal_writer_flush_after", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::Sighup, Effect::ReadOnly, "8kB", "128", "Write-Ahead Log / Settings"),
     setting("work_mem", Kind::Integer { minimum: 64, maximum: 2147483647 }, Context::User, Effect::Applied, "kB", "4096", "Resource Usage / Memory"),
     setting("xmlbinary", Kind::Enum(&["base64", "hex"]), Context::User, Effect::Ignored, "", "base64", "Client Connection Defaults / Statement Behavior"),
-    setting("xmloption", Kind::Enum(&["content", "document"]), Context::User, Effect::Ignored, "", "content", "Client Connection Defaults / Statement Behavior"),
+    setting("xmloption", Kind::Enum(&["content", "document"]), Context::User, Effect::Applied, "", "content", "Client Connection Defaults / Statement Behavior"),
     setting("zero_damaged_pages", Kind::Bool, Context::Superuser, Effect::Ignored, "", "off", "Developer Options"),
 ];

@@ -52,6 +52,7 @@ pub(super) async fn run_ddl(
         plan_ddl(session, &shared_statement).await?;
     audited(&environment, |auditor| auditor.ddl(&environment.catalog, statement, &effects))?;
     finish_exclusion_checks(session, &environment, &effects).await?;
+    super::ddl_checks::check_changed_relations(session, statement, &environment, &effects).await?;
     require_no_pending_checks(&environment, &effects)?;
     events::record(&environment, statement, &effects, jobs.first())?;
     let with_triggers = match statement {

@@ -4,6 +4,7 @@ pub(crate) mod arguments;
 pub(crate) mod copy;
 pub(crate) mod cursors;
 mod ddl;
+mod ddl_checks;
 mod detach;
 pub(crate) mod function_requests;
 mod lock_table;

@@ -44,7 +44,7 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                 return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
             }
             let canonical = Settings::canonical_name(name)?;
-            if canonical.starts_with("transaction_") && canonical != "transaction_timeout" {
+            if MODES.contains(&canonical.as_str()) || canonical == crate::settings::SEED.name {
                 return Err(SqlError::new(
                     sqlstate::FEATURE_NOT_SUPPORTED,
                     format!("parameter \"{canonical}\" cannot be reset"),
@@ -59,11 +59,7 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                         _ => Ok((String::new(), String::new())),
                     })?;
             }
-            // As in PostgreSQL, a custom parameter stays defined after RESET, with an empty value.
-            let is_known =
-                session.cell.with_settings(|settings| settings.get(&canonical).is_some());
-            let left = (find(name).is_none() && is_known).then(String::new);
-            session.cell.set(&canonical, left, local);
+            session.cell.set(&canonical, None, local);
             return tag(if set.value == SetValue::Reset { "RESET" } else { "SET" });
         }
         SetValue::FromCurrent => drop(session.cell.with_settings(|settings| settings.show(name))?),

@@ -23,6 +23,7 @@ use types::{Oid, SqlError, SqlResult};
 pub use names::object_name;
 pub use placement::leading_type;
 pub use range_type::multirange_name;
+pub use sequence::check_sequence_value;
 pub use stored::{
     Migration, StaleIndex, migrate, recorded_reindex_reason, stale_indexes, unmigrated,
 };

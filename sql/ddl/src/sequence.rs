@@ -311,23 +311,29 @@ pub(crate) fn set_sequence_options(
     apply_options(descriptor, &parsed, false, &type_name)?;
     if let Some(restart) = parsed.restart {
         let next = restart.unwrap_or(descriptor.start);
-        if next < descriptor.minimum {
-            return invalid(format!(
-                "RESTART value ({next}) cannot be less than MINVALUE ({})",
-                descriptor.minimum
-            ));
-        }
-        if next > descriptor.maximum {
-            return invalid(format!(
-                "RESTART value ({next}) cannot be greater than MAXVALUE ({})",
-                descriptor.maximum
-            ));
-        }
+        check_sequence_value(descriptor, next)?;
         ddl.effects_mut().schedule(RowWork::SetSequence { sequence, next });
     }
     descriptor.generation += 1;
     ddl.put_relation(relation);
     ddl.effects_mut().record_schema_change(sequence, Rows::Unaffected);
+    Ok(())
+}
+
+/// Fails unless the value at which a sequence continues is within its bounds.
+pub fn check_sequence_value(descriptor: &Sequence, next: i64) -> SqlResult<()> {
+    if next < descriptor.minimum {
+        return invalid(format!(
+            "RESTART value ({next}) cannot be less than MINVALUE ({})",
+            descriptor.minimum
+        ));
+    }
+    if next > descriptor.maximum {
+        return invalid(format!(
+            "RESTART value ({next}) cannot be greater than MAXVALUE ({})",
+            descriptor.maximum
+        ));
+    }
     Ok(())
 }
 

@@ -289,7 +289,13 @@ impl Interpreter {
             Err(failure) => failure,
         };
         // Exception handlers cannot catch a cancellation.
-        self.host.check_interrupts()?;
+        self.host.check_interrupts().map_err(|interrupt| {
+            let mut named = block.handlers.iter().flat_map(|handler| &handler.conditions).flatten();
+            match named.any(|condition| condition == interrupt.sqlstate()) {
+                true => interrupt.hint("An exception handler cannot catch this error in Quorate."),
+                false => interrupt,
+            }
+        })?;
         let state = failure.sqlstate();
         let handler = block.handlers.iter().find(|handler| {
             handler.conditions.iter().any(|condition| covers(condition.as_deref(), state))

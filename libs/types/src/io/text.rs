@@ -41,6 +41,9 @@ pub fn input(
         oid::FLOAT4 => Datum::Float4(parse_float4(text)?),
         oid::FLOAT8 => Datum::Float8(parse_float8(text)?),
         oid::NUMERIC => Datum::Numeric(Numeric::parse(text)?),
+        oid::XML if context.formats.xml_documents_only && !super::xml::is_document(text) => {
+            return Err(SqlError::new("2200M", "invalid XML document"));
+        }
         oid::TEXT
         | oid::VARCHAR
         | oid::BPCHAR

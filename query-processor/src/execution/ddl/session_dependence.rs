@@ -121,11 +121,12 @@ pub fn needs_statement(environment: &StatementEnvironment, expression: &Expr) ->
 /// Whether the session's formatting settings, such as `TimeZone` and `DateStyle`, differ from the
 /// defaults that a background job uses.
 pub fn has_other_formats(environment: &StatementEnvironment) -> bool {
-    const SETTINGS: [&str; 8] = [
+    const SETTINGS: [&str; 9] = [
         "TimeZone",
         "DateStyle",
         "IntervalStyle",
         "array_nulls",
+        "xmloption",
         "bytea_output",
         "lc_monetary",
         "lc_numeric",

@@ -2,6 +2,8 @@
 
 use std::cmp::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use icu_casemap::CaseMapper;
 use icu_properties::CodePointMapData;
@@ -79,20 +81,32 @@ fn uuid_parts(value: &Datum) -> Option<(i16, u64)> {
     is_standard.then(|| (value.get_version_num() as i16, value.as_u64_pair().0))
 }
 
-/// The time of a new UUID of version 7, in milliseconds since 1970. `shift` is an interval.
-pub(crate) fn uuid_milliseconds(
+/// A new UUID of version 7, whose time is moved by the interval `shift`. The 12 bits after the
+/// milliseconds count quarters of a microsecond. No two calls in a process use the same quarter, so
+/// the values ascend even if the clock stands still or is set back.
+pub(crate) fn ascending_uuid(
     context: &dyn EvalContext,
     shift: Option<&Datum>,
-) -> SqlResult<u64> {
-    let mut time = context.clock_time();
+) -> SqlResult<uuid::Uuid> {
+    const TICKS_PER_MICROSECOND: i64 = 4;
+    static NEXT_TICK: AtomicI64 = AtomicI64::new(i64::MIN);
+    NEXT_TICK.fetch_max(context.clock_time() * TICKS_PER_MICROSECOND, Relaxed);
+    let tick = NEXT_TICK.fetch_add(1, Relaxed);
+    let mut time = tick.div_euclid(TICKS_PER_MICROSECOND);
     if let Some(Datum::Interval(shift)) = shift {
         time = datetime::timestamptz_plus_interval(time, shift, &Zone::of(context.formats()))?;
     }
-    let milliseconds = u64::try_from(time.saturating_add(UNIX_EPOCH).div_euclid(1_000));
-    milliseconds
+    let milliseconds = u64::try_from(time.saturating_add(UNIX_EPOCH).div_euclid(1_000))
         .ok()
         .filter(|value| value >> 48 == 0)
-        .ok_or_else(|| SqlError::new("22008", "timestamp out of range for UUID version 7"))
+        .ok_or_else(|| SqlError::new("22008", "timestamp out of range for UUID version 7"))?;
+    let fraction =
+        time.rem_euclid(1_000) * TICKS_PER_MICROSECOND + tick.rem_euclid(TICKS_PER_MICROSECOND);
+    let (version, variant, random) = (7 << 12, 0b10 << 62, rand::random::<u64>() >> 2);
+    Ok(uuid::Uuid::from_u64_pair(
+        (milliseconds << 16) | version | fraction as u64,
+        variant | random,
+    ))
 }
 
 /// `value AT LOCAL`.

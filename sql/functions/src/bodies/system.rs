@@ -105,13 +105,7 @@ system_functions! {
         let generated = uuid::Builder::from_random_bytes(bytes).into_uuid();
         Ok(Datum::Uuid(generated))
     };
-    uuidv7(c, a) => {
-        let mut bytes = [0u8; 10];
-        rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
-        let milliseconds = super::newer::uuid_milliseconds(c, a.first())?;
-        let generated = uuid::Builder::from_unix_timestamp_millis(milliseconds, &bytes).into_uuid();
-        Ok(Datum::Uuid(generated))
-    };
+    uuidv7(c, a) => super::newer::ascending_uuid(c, a.first()).map(Datum::Uuid);
     pg_size_pretty(c, a) => Ok(Datum::text(pretty_size(i128::from(integer(&a[0])?))));
     pg_size_pretty_numeric(c, a) => {
         Ok(Datum::text(pretty_size(numeric(a, 0)?.trunc(0).to_i128()?)))

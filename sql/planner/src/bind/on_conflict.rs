@@ -9,6 +9,7 @@ use types::{SqlResult, sqlstate};
 use super::assignments::bind_assignments;
 use super::expressions::bind_expr;
 use super::insert::target_item;
+use super::key_formats::text_format;
 use super::scope::{Clause, Item};
 use super::select::bind_condition;
 use super::state::Privileges;
@@ -123,16 +124,43 @@ fn bind_arbiters(
                     _ => None,
                 });
             }
-            infer_arbiters(binder.catalog, &target, &keys, Some(terms)).or_else(|failure| {
+            let found = infer_arbiters(binder.catalog, &target, &keys, Some(terms));
+            let found = found.or_else(|failure| {
                 if !has_parameters || !values.is_empty() {
                     return Err(failure);
                 }
                 // This plan only describes the statement. Each execution is planned for its values.
                 binder.columns.needs_values = true;
                 infer_arbiters(binder.catalog, &target, &keys, None)
-            })
+            })?;
+            with_named_collations(binder.catalog, &target, found, elements.iter().zip(&keys))
         }
     }
+}
+
+/// Keeps the arbiters in which equality means what it does under the collations that the conflict
+/// target names. All deterministic collations agree on equality.
+fn with_named_collations<'a>(
+    catalog: &dyn CatalogView,
+    target: &Target,
+    mut arbiters: Vec<usize>,
+    elements: impl Iterator<Item = (&'a ast::IndexElement, &'a Expr)>,
+) -> SqlResult<Vec<usize>> {
+    for (element, expr) in elements {
+        let Some(name) = &element.collation else { continue };
+        let named = (catalog.find_collation(name.schema(), name.name()))
+            .ok_or_else(|| catalog::collations::undefined(&name.parts.join(".")))?;
+        let wanted = text_format(catalog, named).filter(|format| !format.is_deterministic);
+        let wanted = wanted.map(|format| format.locale);
+        arbiters.retain(|position| {
+            let TargetIndex { keys, index, .. } = &target.indexes[*position];
+            keys.iter().zip(&index.columns).any(|(key, column)| {
+                let format = column.sort_key.as_ref().filter(|format| !format.is_deterministic);
+                walk::same(key, expr) && format.map(|format| &format.locale) == wanted.as_ref()
+            })
+        });
+    }
+    require_arbiter(arbiters)
 }
 
 /// The position of the index behind the constraint that ON CONSTRAINT names.
@@ -198,6 +226,10 @@ fn infer_arbiters(
     let found: Vec<usize> = (0..target.indexes.len())
         .filter(|position| is_arbiter(&target.indexes[*position]))
         .collect();
+    require_arbiter(found)
+}
+
+fn require_arbiter(found: Vec<usize>) -> SqlResult<Vec<usize>> {
     if found.is_empty() {
         return Err(error(
             sqlstate::INVALID_COLUMN_REFERENCE,

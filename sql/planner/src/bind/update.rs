@@ -160,7 +160,7 @@ fn bind_update_clauses(
         policy_checks,
         delta_columns: Vec::new(),
     };
-    if through.is_none() && !relation.is_partitioned() {
+    if relation.kind != RelationKind::View && !relation.is_partitioned() {
         bound.delta_columns = deltas::delta_columns(&mut bound);
     }
     Ok(bound)

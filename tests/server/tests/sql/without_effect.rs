@@ -4,6 +4,8 @@
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
 
+use crate::cases::{Case, check_cases};
+
 #[tokio::test]
 async fn unsupported_locale_is_rejected_only_where_it_affects_results() {
     let server = Server::start(Options::default());
@@ -57,4 +59,36 @@ async fn some_harmless_statements_are_accepted_although_postgresql_refuses_them(
         failure(&client, "copy (select 1) to stdout (format csv, format text)").await,
         "42601"
     );
+}
+
+/// PostgreSQL 18 gives the same answers, except that it refuses the last TRUNCATE.
+#[rustfmt::skip]
+const WITH_EFFECT: &[Case] = &[
+    ("select bool_and(id > before and uuid_extract_version(id) = 7) from (select id, lag(id) over (order by n) as before
+        from (select n, uuidv7() as id from generate_series(1, 3000) n offset 0) made) pairs", "t"),
+    ("select uuid_extract_timestamp(uuidv7('-1 day')) between now() - interval '25h' and now() - interval '23h'", "t"),
+    (r#"select jsonb_path_query('"2024-05-01T10:00:00.5Z"', '$.datetime()')"#, r#""2024-05-01T10:00:00.5+00:00""#),
+    (r#"select jsonb_path_query('"2024-05-01Z"', '$.datetime()')"#, "ERROR 22031"),
+    ("create collation folded (provider = icu, locale = 'und-u-ks-level2', deterministic = false)", ""),
+    ("create table login (name text unique); create unique index on login (name collate folded)", ""),
+    ("insert into login values ('ann')", ""),
+    ("insert into login values ('ANN') on conflict (name collate folded) do nothing", ""),
+    (r#"insert into login values ('ANN') on conflict (name collate "default") do nothing"#, "ERROR 23505"),
+    ("insert into login values ('ANN') on conflict (name collate missing) do nothing", "ERROR 42704"),
+    ("create extension citext", ""),
+    ("select castcontext from pg_cast where castsource = 'citext'::regtype and casttarget = 'text'::regtype", "i"),
+    ("set xmloption = document", ""),
+    (r#"select length('<?xml version="1.0"?><!DOCTYPE a [<!ENTITY b "]>">]><a c=">"><![CDATA[<]]><d/></a><!-- -->'::xml::text) > 0"#, "t"),
+    ("select '<a/><b/>'::xml", "ERROR 2200M"),
+    ("select value::xml from (values ('text')) given (value)", "ERROR 2200M"),
+    ("reset xmloption; select '<a/><b/>'::xml", "<a/><b/>"),
+    ("create table visit (name text references login (name) initially deferred)", ""),
+    ("insert into visit values ('nobody'); truncate visit", "ERROR 55006"),
+    ("insert into visit values ('ann'); truncate visit", ""),
+];
+
+#[tokio::test]
+async fn clauses_and_settings_that_can_change_a_result_take_effect() {
+    let server = Server::start(Options::default());
+    check_cases(&connect(&server).await, WITH_EFFECT).await;
 }

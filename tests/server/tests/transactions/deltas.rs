@@ -232,3 +232,18 @@ async fn deltas_survive_a_crash() {
     run(&client, ADD).await;
     assert_eq!(rows(&client, "select n from c where id = 1").await, ["3"]);
 }
+
+#[tokio::test]
+async fn deltas_merge_through_a_view_unless_it_filters_by_the_counter() {
+    let (_server, one, two) = start().await;
+    for (row, filter, expected) in
+        [(1, "name = 'one'", Ok(())), (3, "n < 1", Err("40001".to_owned()))]
+    {
+        let view =
+            format!("create or replace view v as select n as hits, id from c where {filter}");
+        run(&one, &view).await;
+        let add = for_row(row, "update v set hits = hits + 1 where id = 1");
+        assert_eq!(race(&one, &two, &add, &add).await, expected, "{filter}");
+    }
+    assert_eq!(rows(&one, "select n from c where id in (1, 3) order by id").await, ["2", "1"]);
+}

@@ -36,6 +36,11 @@ impl DatetimeItem {
         if let Some(template) = template {
             return DatetimeItem::by_template(text, template);
         }
+        let local = text.trim_end().strip_suffix(['Z', 'z']).filter(|local| local.contains(':'));
+        if let Some(local) = local {
+            let with_offset = format!("{}+00", local.trim_end());
+            return DatetimeItem::read(&with_offset, None).map_err(|_| not_recognized(text));
+        }
         let mut iso = String::from("YYYY-MM-DD");
         if let Some((head, clock)) = text.split_once(':') {
             match (head.contains('-'), head.contains('T')) {

@@ -683,6 +683,8 @@ fn double(item: &Item<'_>) -> SqlResult<Numeric> {
         }
     };
     match types::io::parse_float8(&text) {
+        // A JSON number is only checked for its range, and keeps all its digits.
+        Ok(value) if value.is_finite() && kind == "numeric" => Numeric::parse(&text),
         Ok(value) if value.is_finite() => Ok(Numeric::from_f64(value)),
         Ok(_) => Err(error(
             sqlstate::NON_NUMERIC_SQL_JSON_ITEM,

@@ -1,0 +1,23 @@
+-- Settings whose effect outlasts their value.
+begin;
+set local lasting.one = 'x';
+commit;
+select current_setting('lasting.one');
+begin;
+set lasting.two = 'x';
+rollback;
+select current_setting('lasting.two', true);
+set lasting.three = 'x';
+reset all;
+select current_setting('lasting.three', true), current_setting('lasting.never', true);
+set seed = 0.25;
+create temporary table drawn as select random() as value;
+select setseed(0.25);
+insert into drawn select random();
+select set_config('seed', '0.25', false);
+insert into drawn select random();
+select count(distinct value) from drawn;
+drop table drawn;
+show seed;
+set seed = 2;
+reset seed;
