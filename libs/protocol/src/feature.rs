@@ -118,6 +118,8 @@ features! {
         ArchiveKeyRing: "An encrypted archive has a key ring, and its key can be rotated.",
     }
     V5 {
+        EarlyDeltaResults: "Storage applies the deltas of a large commit in parts.",
+        JobAttempts: "A schema change job counts its attempts, and fails after too many.",
     }
 }
 
