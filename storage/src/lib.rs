@@ -83,7 +83,7 @@ mod watches;
 
 pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
-pub use crate::engine::disk::{DiskEngine, DiskOptions};
+pub use crate::engine::disk::{DiskEngine, DiskOptions, is_damage};
 pub use crate::engine::memory::MemoryEngine;
 pub use crate::engine::paged::{PageOptions, PagedEngine};
 pub use crate::engine::{EngineError, KvEngine};

@@ -6,7 +6,7 @@
 //!                                oldest run   ▭ ▭ ▭ ▭ ▭  ◀── merges of adjacent runs
 //! ```
 //!
-//! The library reads and writes single files, and opens the folder. Flushes, compactions and the
+//! The library reads and writes single files. Opening the [`folder`], flushes, compactions and the
 //! manifest are the engine's own, because the library cannot compact in steps of a known size, and
 //! does not survive a full disk. The first byte of each key identifies its `Space`.
 //!
@@ -23,16 +23,18 @@
 //! The previous manifest lists the merge's inputs, which are still there. The next start deletes the
 //! new file, because no manifest lists it.
 //!
-//! Locks are taken in the order `flushing`, `writing`, the merges, the manifest, the tree.
+//! Locks are taken in the order `flushing`, `writing`, the merges, the cleanup, the manifest, the tree.
 
 mod compaction;
 mod flush;
 mod folder;
 mod garbage;
+mod library;
 mod manifest;
 mod merge;
 mod output;
 mod store;
+mod table_file;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -47,6 +49,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use lsm_tree::SeqNo;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use self::compaction::{CONGESTED_RUNS, Compactor};
 use self::store::Store;
@@ -110,6 +113,17 @@ impl DiskEngine {
     /// Opens or creates the engine in `folder`, which must contain nothing else. Opening needs no
     /// free space, unless an earlier release has stopped during a flush.
     pub fn open(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
+        let engine = DiskEngine::open_unchanged(folder, options)?;
+        engine.activate().map(|()| engine)
+    }
+
+    /// Repairs the manifests, deletes the files that they do not list, and lets compactions begin.
+    pub fn activate(&self) -> Result<(), EngineError> {
+        self.store.change(|| self.store.activate())
+    }
+
+    /// Like [`DiskEngine::open`], but changes no file until [`DiskEngine::activate`] or the first flush.
+    pub fn open_unchanged(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
         guarded(|| {
             let store = Arc::new(Store::new(folder, options, folder::open(folder, options)?)?);
             let (tree, next) = store.snapshot();
@@ -171,6 +185,32 @@ fn translate_io(error: io::Error) -> EngineError {
         }
         _ => EngineError::Fatal(error.to_string()),
     }
+}
+
+/// Whether a failed read means that the file is damaged. Other causes, such as permissions or a lack
+/// of file descriptors, say nothing about the file.
+pub fn is_damage(error: &io::Error) -> bool {
+    use ErrorKind::{InvalidData, IsADirectory, NotFound, UnexpectedEof};
+    // A bad sector, and a failed checksum or a damaged structure of the file system.
+    let device = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG, Errno::UCLEAN];
+    matches!(error.kind(), NotFound | IsADirectory | UnexpectedEof | InvalidData)
+        || Errno::from_io_error(error).is_some_and(|errno| device.contains(&errno))
+}
+
+fn damaged(path: &Path, problem: &str) -> EngineError {
+    EngineError::Corrupt(format!("{} {problem}", path.display()))
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> EngineError {
+    if error.kind() == ErrorKind::NotFound {
+        return damaged(path, "is missing");
+    }
+    let kind = if is_damage(error) { EngineError::Corrupt } else { EngineError::Fatal };
+    kind(format!("{} cannot be read: {error}", path.display()))
+}
+
+fn read_file(path: &Path) -> Result<Vec<u8>, EngineError> {
+    std::fs::read(path).map_err(|error| unreadable(path, &error))
 }
 
 fn spaced(space: Space, key: &[u8]) -> Vec<u8> {

@@ -66,7 +66,13 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
     ),
     (
         "thread::sleep(",
-        &["sql/functions/src/bodies/system.rs", "clients/", "xtask/"],
+        &[
+            "sql/functions/src/bodies/system.rs",
+            // This file waits for a file lock, which has no timeout of its own.
+            "storage/src/engine/disk/folder.rs",
+            "clients/",
+            "xtask/",
+        ],
         "wait for an event; only pg_sleep() may sleep on a thread",
     ),
 ];

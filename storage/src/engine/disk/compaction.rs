@@ -172,6 +172,9 @@ impl Shared {
             }
             let flushed_bytes = signals.flushed_bytes.take();
             drop(signals);
+            if !self.store.is_active() {
+                continue;
+            }
             is_settled = false;
             if flushed_bytes.is_some() || !has_stepped {
                 ticks += 1;

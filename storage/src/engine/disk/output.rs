@@ -98,6 +98,7 @@ impl<'a> Output<'a> {
     }
 
     fn begin_file(&mut self) -> Result<Writer, EngineError> {
+        self.store.activate()?;
         let id = self.store.new_id();
         (self.unfinished, self.file_start) = (Some(id), self.bytes);
         let mut writer = Writer::new(self.store.path_of(id), id, 0)

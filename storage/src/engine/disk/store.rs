@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use lsm_tree::{Cache, Checksum, DescriptorTable, Memtable, SeqNo, Table, TableId, TreeId};
+use lsm_tree::{Cache, Checksum, DescriptorTable, Memtable, SeqNo, Table, TableId};
 use parking_lot::{Mutex, RwLock};
 
-use super::folder::Opened;
-use super::manifest::Manifest;
+use super::folder::{Cleanup, Opened};
+use super::manifest::{Manifest, switch_failed};
+use super::table_file::TREE;
 use super::tree::{Run, Tree, file_bytes};
 use super::{DiskOptions, guarded, translate};
 use crate::engine::EngineError;
@@ -28,8 +29,9 @@ pub(super) struct Store {
     folder: PathBuf,
     tables: PathBuf,
     cache: Arc<Cache>,
-    descriptors: Option<Arc<DescriptorTable>>,
-    tree_id: TreeId,
+    descriptors: Arc<DescriptorTable>,
+    /// `None` once the store is active.
+    cleanup: Mutex<Option<Cleanup>>,
     /// The next id of a file or a run.
     next_id: AtomicU64,
     manifest: Mutex<Manifest>,
@@ -42,9 +44,10 @@ pub(super) struct Store {
 
 impl Store {
     pub fn new(folder: &Path, options: &DiskOptions, opened: Opened) -> Result<Store, EngineError> {
-        let Opened { cache, descriptors, tree_id, manifest, runs, unflushed, lock } = opened;
+        let Opened { cache, descriptors, manifest, runs, unflushed, next_id, cleanup, lock } =
+            opened;
         let files: Vec<Table> = runs.iter().flatten().cloned().collect();
-        let next_id = AtomicU64::new(files.iter().map(|file| file.id() + 1).max().unwrap_or(0));
+        let next_id = AtomicU64::new(next_id);
         let seqnos = files.iter().map(Table::get_highest_seqno);
         let highest = seqnos.chain(unflushed.as_ref().and_then(|it| it.get_highest_seqno())).max();
         let run = |files| Run::new(next_id.fetch_add(1, Ordering::Relaxed), files);
@@ -57,7 +60,7 @@ impl Store {
             tables: manifest.folder.join(lsm_tree::file::TABLES_FOLDER),
             cache,
             descriptors,
-            tree_id,
+            cleanup: Mutex::new(Some(cleanup)),
             next_id,
             manifest: Mutex::new(manifest),
             tree: RwLock::new(Arc::new(tree)),
@@ -65,6 +68,20 @@ impl Store {
             failure: OnceLock::new(),
             _lock: lock,
         })
+    }
+
+    /// Must be called before any file is changed.
+    pub fn activate(&self) -> Result<(), EngineError> {
+        let mut cleanup = self.cleanup.lock();
+        if let Some(pending) = &*cleanup {
+            pending.run(&mut self.manifest.lock())?;
+        }
+        *cleanup = None;
+        Ok(())
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.cleanup.lock().is_none()
     }
 
     pub fn tree(&self) -> Arc<Tree> {
@@ -118,6 +135,7 @@ impl Store {
         is_flush: bool,
         change: impl FnOnce(&mut Vec<Run>),
     ) -> Result<(), EngineError> {
+        self.activate()?;
         let mut manifest = self.manifest.lock();
         self.check_failure()?;
         let before = self.tree();
@@ -128,8 +146,7 @@ impl Store {
         // After a failed switch, either manifest may be in effect, so the files of both must stay.
         set_deleted(&runs, false);
         if let Err(error) = manifest.switch(is_flush) {
-            let error = EngineError::Fatal(format!("could not replace the manifest: {error}"));
-            return Err(self.failure.get_or_init(|| error).clone());
+            return Err(self.failure.get_or_init(|| switch_failed(error)).clone());
         }
         // `before` refers to the files meanwhile, so none is deleted between these calls.
         set_deleted(&before.runs, true);
@@ -152,9 +169,9 @@ impl Store {
 
     /// Opens a file that was just written. It is deleted when dropped, unless it is installed.
     pub fn open_file(&self, id: TableId, checksum: Checksum) -> Result<Table, EngineError> {
-        let (cache, descriptors) = (Arc::clone(&self.cache), self.descriptors.clone());
-        let (path, tree) = (self.path_of(id), self.tree_id);
-        let file = Table::recover(path, checksum, 0, tree, cache, descriptors, false, false);
+        let (cache, descriptors) = (Arc::clone(&self.cache), Some(Arc::clone(&self.descriptors)));
+        let path = self.path_of(id);
+        let file = Table::recover(path, checksum, 0, TREE, cache, descriptors, false, false);
         let file = file.map_err(translate)?;
         file.is_deleted.store(true, Ordering::Release);
         metrics::counter!("quorate_storage_file_written_bytes_total").increment(file_bytes(&file));
