@@ -22,7 +22,7 @@ pub const OWN_SUBJECT: &str = "quorate node";
 
 /// Generates a CA and a node certificate for `host`, unless the folder already has a certificate.
 /// If the existing certificate is one that the node generated, and it does not name `host`, it is
-/// reissued.
+/// reissued. An existing CA is never replaced, because clients and other nodes trust it.
 pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
     let request = |mut names: Vec<String>| {
         let host = host.trim_matches(['[', ']']);
@@ -38,7 +38,7 @@ pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
             lifetime: DAY * OWN_DAYS,
         }
     };
-    if Kind::Node.files(folder).iter().all(|file| file.exists()) {
+    let Some(missing) = Kind::Node.files(folder).into_iter().find(|file| !file.exists()) else {
         let chain = files::read(&folder.join(Kind::Node.certificate_file()), Kind::Node);
         if let Ok([own]) = chain.as_deref()
             && own.subject == OWN_SUBJECT
@@ -49,6 +49,13 @@ pub fn ensure(folder: &Path, host: &str, node: u64) -> Result<(), Exit> {
             tracing::warn!(%error, "could not add this node's host names to its certificate");
         }
         return Ok(());
+    };
+    if folder.join("ca.crt").exists() {
+        if !folder.join("ca.key").exists() {
+            let message = format!("{} is missing; see quorate cert create-node", missing.display());
+            return Err(Exit::new(Code::DataDirectory, message));
+        }
+        return Authority::read(folder)?.issue(folder, &request(own_names(node)));
     }
     std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
     let authority = Authority::create(OWN_DAYS)?;
