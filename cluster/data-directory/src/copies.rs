@@ -19,18 +19,18 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use exit::files::{read_json, write_json};
 use exit::{Exit, from_io};
 use membership::Identity;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::DataDirectory;
+use crate::small_files::SmallFile;
 
-const FILE: &str = "last-start.json";
+pub(crate) const FILE: SmallFile<'_> = SmallFile::json::<LastStart>("last-start.json");
 
 /// Whether a data directory is the original or a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,19 +130,18 @@ impl Location {
 }
 
 impl LastStart {
-    fn file(directory: &Path) -> PathBuf {
-        directory.join(FILE)
-    }
-
     fn read(directory: &Path) -> Result<LastStart, Exit> {
-        let stored = read_json(&LastStart::file(directory)).map_err(|exit| {
-            Exit::new(exit.code, format!("{exit}; delete it, unless this directory is a copy"))
+        let stored = FILE.read_json(directory).map_err(|exit| {
+            Exit::new(
+                exit.code,
+                format!("{exit}; delete {}*, unless this directory is a copy", FILE.name),
+            )
         })?;
         Ok(stored.unwrap_or_default())
     }
 
     fn write(&self, directory: &Path) -> Result<(), Exit> {
-        write_json(&LastStart::file(directory), self)
+        FILE.write_json(directory, self)
     }
 }
 
@@ -287,7 +286,7 @@ mod tests {
         assert!(is_original(&first).expect("readable"));
         for copy in [&moved, &detached] {
             std::fs::create_dir(copy).expect("writable");
-            for name in ["quorate.json", FILE] {
+            for name in ["quorate.json", FILE.name] {
                 std::fs::copy(first.join(name), copy.join(name)).expect("copied");
             }
             assert!(!is_original(copy).expect("readable"));

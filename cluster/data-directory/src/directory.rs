@@ -18,16 +18,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::copies::Provenance;
 use crate::origin;
+use crate::small_files::SmallFile;
 
-const IDENTITY_FILE: &str = "quorate.json";
+pub(crate) const IDENTITY: SmallFile<'_> = SmallFile {
+    name: "quorate.json",
+    // An unsupported format is not damage, and the copy must not hide it.
+    is_valid: |bytes| {
+        !parse_identity(Path::new(""), bytes).is_err_and(|it| it.code == Code::Corrupt)
+    },
+};
 const LOCK: &str = "lock";
 /// The temporary file to which `quorate init` writes the identity. The file is then hard-linked
 /// under its final name.
 const INIT_DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless `--certs-dir` names another.
 pub const CERTIFICATES: &str = "certs";
-/// The cached membership table, which is readable before storage opens.
-pub const ADDRESS_CACHE: &str = "nodes.json";
 /// The file that keeps the generated password of role `admin`.
 pub const PASSWORD_FILE: &str = "admin-password";
 
@@ -67,14 +72,16 @@ pub struct DataDirectory {
 /// A locked directory whose identity has not been read or created yet.
 pub struct DirectoryLock {
     path: PathBuf,
-    identity_file: PathBuf,
     lock: File,
 }
 
 impl DirectoryLock {
     /// Creates the directory if it is missing, and locks it.
     pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
-        if path.exists() && !path.join(IDENTITY_FILE).exists() && !is_empty(path)? {
+        if path.exists() && !IDENTITY.exists(path) && !is_empty(path)? {
+            if ["journal", "storage/keyspaces"].iter().all(|name| path.join(name).exists()) {
+                return Err(missing_identity(path));
+            }
             let problem = match is_unfinished_restore(path) {
                 true => {
                     "holds an unfinished restore or clone; repeat that command, or delete the directory"
@@ -94,7 +101,6 @@ impl DirectoryLock {
     }
 
     fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {
-        let identity_file = path.join(IDENTITY_FILE);
         if !path.exists() {
             create_private(path).map_err(|e| from_io(path, "create", &e))?;
         }
@@ -102,15 +108,15 @@ impl DirectoryLock {
         // Remove any `running.json` left by a crash, because the ports in it may belong to another
         // node by now.
         let _ = std::fs::remove_file(path.join("running.json"));
-        Ok(DirectoryLock { path: path.to_owned(), identity_file, lock })
+        Ok(DirectoryLock { path: path.to_owned(), lock })
     }
 
     /// The directory's identity; `None` if it is new. Fails for a decommissioned node.
     pub fn identity(&self) -> Result<Option<Identity>, Exit> {
-        if !self.identity_file.exists() {
+        if !IDENTITY.exists(&self.path) {
             return Ok(None);
         }
-        let identity = read_identity(&self.identity_file)?;
+        let identity = read_identity(&self.path)?;
         if identity.gone {
             return Err(Exit::new(
                 Code::DataDirectory,
@@ -123,15 +129,13 @@ impl DirectoryLock {
     /// Whether `quorate init` has run on the directory and no node has stored anything in it yet.
     pub fn is_init_pending(&self) -> bool {
         let is_unused = ["journal", "storage"].iter().all(|name| !self.path.join(name).exists());
-        is_unused
-            && read_identity(&self.identity_file).is_ok_and(|identity| identity.joined.is_none())
+        is_unused && read_identity(&self.path).is_ok_and(|identity| identity.joined.is_none())
     }
 
     /// Undoes `quorate init` by removing the identity file. Call this only if
     /// [`DirectoryLock::is_init_pending`] is true.
     pub fn undo_init(&self) -> Result<(), Exit> {
-        std::fs::remove_file(&self.identity_file)
-            .map_err(|error| from_io(&self.identity_file, "remove", &error))
+        IDENTITY.remove(&self.path)
     }
 
     /// Opens the directory of a node that a cluster has just admitted, and stores `identity` in it.
@@ -142,7 +146,7 @@ impl DirectoryLock {
         config: &ClusterConfig,
         identity: Identity,
     ) -> Result<DataDirectory, Exit> {
-        write_private(&self.identity_file, identity.to_json().as_bytes())?;
+        IDENTITY.write(&self.path, identity.to_json().as_bytes())?;
         let mut directory = self.open(config, || identity)?;
         directory.is_new = true;
         Ok(directory)
@@ -168,7 +172,7 @@ impl DirectoryLock {
             Some(identity) => (identity, false),
             None => {
                 let identity = new();
-                write_private(&self.identity_file, identity.to_json().as_bytes())?;
+                IDENTITY.write(&self.path, identity.to_json().as_bytes())?;
                 (identity, true)
             }
         };
@@ -221,7 +225,7 @@ fn create_private(path: &Path) -> std::io::Result<()> {
 /// overwrite the directory's contents. To protect unrelated files, `origin.json` must therefore be
 /// valid; it is not enough that a file of that name exists.
 fn is_unfinished_restore(path: &Path) -> bool {
-    !path.join(IDENTITY_FILE).exists()
+    !IDENTITY.exists(path)
         && matches!(origin::Origin::read(path), Ok(Some(origin)) if origin.first_start.is_some())
 }
 
@@ -238,24 +242,27 @@ pub fn check_restorable(path: &Path) -> Result<(), Exit> {
 /// Writes the identity of a new cluster to the directory. This also works while a node started with
 /// `--join` is running on the directory and waiting to join.
 pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
-    let identity_file = path.join(IDENTITY_FILE);
+    let identity_file = path.join(IDENTITY.name);
     std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
-    if !identity_file.exists() && !is_empty(path)? {
+    let taken = || {
+        Exit::new(Code::DataDirectory, format!("{} already belongs to a cluster", path.display()))
+    };
+    if IDENTITY.exists(path) {
+        return Err(taken());
+    }
+    if !is_empty(path)? {
         let message = format!("{} is not empty and not a Quorate data directory", path.display());
         return Err(Exit::new(Code::DataDirectory, message));
     }
     let identity = Identity::new_cluster(config);
     let draft = path.join(INIT_DRAFT);
-    write_private(&draft, identity.to_json().as_bytes())?;
+    write_private(&draft, &IDENTITY.with_trailer(0, identity.to_json().as_bytes()))?;
     let linked =
         std::fs::hard_link(&draft, &identity_file).and_then(|()| File::open(path)?.sync_all());
     let _ = std::fs::remove_file(&draft);
     match linked {
         Ok(()) => Ok(identity),
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(Exit::new(
-            Code::DataDirectory,
-            format!("{} already belongs to a cluster", path.display()),
-        )),
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(taken()),
         Err(error) => Err(from_io(&identity_file, "write", &error)),
     }
 }
@@ -270,7 +277,7 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
     loop {
         let is_decided =
             is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
-        let current = read_identity(&path.join(IDENTITY_FILE));
+        let current = read_identity(path);
         if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
             let message = "no new cluster was created: a node in the --join list already belongs to a cluster, is \
                            creating one, or cannot reach this node; this node's log names it";
@@ -292,10 +299,9 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
 pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
     static UPDATING: Mutex<()> = Mutex::new(());
     let _guard = UPDATING.lock();
-    let identity_file = path.join(IDENTITY_FILE);
-    let mut identity = read_identity(&identity_file)?;
+    let mut identity = read_identity(path)?;
     change(&mut identity);
-    write_private(&identity_file, identity.to_json().as_bytes())?;
+    IDENTITY.write(path, identity.to_json().as_bytes())?;
     Ok(identity)
 }
 
@@ -311,17 +317,17 @@ pub fn removed_message(path: &Path, node: u32) -> String {
 /// The node's role, and the storage shard that says which rows it stores. `None` if the data
 /// directory has no identity.
 pub fn role(path: &Path) -> Option<(Role, StorageShard)> {
-    read_identity(&path.join(IDENTITY_FILE)).ok().map(|identity| (identity.role, identity.share))
+    read_identity(path).ok().map(|identity| (identity.role, identity.share))
 }
 
 /// The directory's identity, even if its node has been decommissioned.
 pub fn identity(path: &Path) -> Option<Identity> {
-    read_identity(&path.join(IDENTITY_FILE)).ok()
+    read_identity(path).ok()
 }
 
 /// Whether the node of a directory has been decommissioned.
 pub fn is_decommissioned(path: &Path) -> bool {
-    read_identity(&path.join(IDENTITY_FILE)).is_ok_and(|identity| identity.gone)
+    read_identity(path).is_ok_and(|identity| identity.gone)
 }
 
 impl DataDirectory {
@@ -381,7 +387,7 @@ fn is_empty(path: &Path) -> Result<bool, Exit> {
     // init or restore may leave the lock file or a temporary file. Certificates may be installed
     // before the first start. A new file system has `lost+found`.
     let unfinished =
-        [IDENTITY_FILE, INIT_DRAFT, origin::FILE].map(|name| temporary_path(Path::new(name)));
+        [IDENTITY.name, INIT_DRAFT, origin::FILE.name].map(|name| temporary_path(Path::new(name)));
     let is_allowed = |name: std::ffi::OsString| {
         [LOCK, INIT_DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
             || unfinished.iter().any(|known| known.as_os_str() == name)
@@ -441,10 +447,18 @@ fn take_lock(path: &Path) -> Result<File, Exit> {
     Ok(file)
 }
 
-fn read_identity(identity_file: &Path) -> Result<Identity, Exit> {
-    let text =
-        std::fs::read_to_string(identity_file).map_err(|e| from_io(identity_file, "read", &e))?;
-    let value: serde_json::Value = serde_json::from_str(&text).map_err(|error| {
+fn missing_identity(path: &Path) -> Exit {
+    let file = path.join(IDENTITY.name);
+    Exit::new(Code::Corrupt, format!("{} and its copy are missing", file.display()))
+}
+
+fn read_identity(path: &Path) -> Result<Identity, Exit> {
+    let bytes = IDENTITY.read(path)?.ok_or_else(|| missing_identity(path))?;
+    parse_identity(&path.join(IDENTITY.name), &bytes)
+}
+
+fn parse_identity(identity_file: &Path, bytes: &[u8]) -> Result<Identity, Exit> {
+    let value: serde_json::Value = serde_json::from_slice(bytes).map_err(|error| {
         Exit::new(Code::Corrupt, format!("{} is damaged: {error}", identity_file.display()))
     })?;
     let format = value.get("format").and_then(serde_json::Value::as_u64).unwrap_or(0);
@@ -513,7 +527,7 @@ mod tests {
         let config = ClusterConfig { secure: true, ..ClusterConfig::default() };
         let taken = initialize(&path, &config).expect_err("already initialized");
         assert!(taken.message.contains("already"), "{}", taken.message);
-        std::fs::write(path.join(IDENTITY_FILE), r#"{"format": 99}"#).expect("writable");
+        std::fs::write(path.join(IDENTITY.name), r#"{"format": 99}"#).expect("writable");
         let newer = DataDirectory::open(&path, None, true).err().expect("newer");
         assert!(newer.message.contains("newer"));
         let foreign = parent.path().join("foreign");

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | this one | the lock, the identity file, and `running.json` |
+//! | [`small_files`] | the checksum and the second copy of each small file |
 //! | [`initialization`] | whether a new node with a `--join` list may create a cluster |
 //! | [`origin`] | the archive that a restored or cloned directory came from |
 //! | [`copies`] | distinguishes a copied directory from its original |
@@ -20,9 +21,10 @@ pub mod origin;
 pub mod platform;
 pub mod recovery;
 pub mod rejoin;
+pub mod small_files;
 
 pub use directory::{
-    ADDRESS_CACHE, CERTIFICATES, DataDirectory, DirectoryLock, PASSWORD_FILE, Running,
-    attribute_to_corruption, check_restorable, identity, initialize, is_decommissioned,
-    removed_message, role, running, update, wait_until_init_is_confirmed,
+    CERTIFICATES, DataDirectory, DirectoryLock, PASSWORD_FILE, Running, attribute_to_corruption,
+    check_restorable, identity, initialize, is_decommissioned, removed_message, role, running,
+    update, wait_until_init_is_confirmed,
 };

@@ -8,14 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use archive::{Archive, KeySource, Location, Parent};
-use exit::files::{read_json, write_json};
 use exit::{Code, Exit};
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use storage::KvEngine;
 use uuid::{Uuid, Version};
 
-pub const FILE: &str = "origin.json";
+use crate::small_files::SmallFile;
+
+pub const FILE: SmallFile<'_> = SmallFile::json::<Origin>("origin.json");
 
 /// A random id for a restored cluster or a clone. Its UUID version tells it from other ids. Only the
 /// first node has `origin.json`, but the nodes and standbys that join it all know this id.
@@ -75,11 +76,11 @@ pub struct FirstStart {
 
 impl Origin {
     pub fn read(directory: &Path) -> Result<Option<Origin>, Exit> {
-        read_json(&directory.join(FILE))
+        FILE.read_json(directory)
     }
 
     pub fn write(&self, directory: &Path) -> Result<(), Exit> {
-        write_json(&directory.join(FILE), self)
+        FILE.write_json(directory, self)
     }
 }
 
@@ -117,8 +118,9 @@ pub fn attach_base(directory: &Path, local: Arc<dyn KvEngine>) -> Result<Arc<dyn
         Exit::new(
             code,
             format!(
-                "this clone needs the archive named in {}: {exit}",
-                directory.join(FILE).display()
+                "this clone needs the archive named in {}: {exit}; if you edit that file, also delete its \
+                 last line, which looks empty and holds a checksum",
+                directory.join(FILE.name).display()
             ),
         )
     })

@@ -1,12 +1,12 @@
 //! [`Platform`] on a real machine: the data directory's files and operating system threads.
 
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
-use exit::files::write_private;
 use exit::from_io;
 use membership::disk::FreeSpace;
+use membership::identity::JoinProgress;
 use membership::platform::Folder;
 use membership::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
@@ -16,8 +16,12 @@ use storage::{
     DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance, PageOptions, PagedEngine, Storage,
 };
 
-use crate::ADDRESS_CACHE;
 use crate::disk_space::SpaceGuard;
+use crate::origin;
+use crate::small_files::{self, ADDRESS_CACHE};
+
+/// How often a running node verifies its small files.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
 
 pub struct SystemPlatform {
     directory: PathBuf,
@@ -28,6 +32,8 @@ pub struct SystemPlatform {
     /// the thread.
     crossbar_ended: Mutex<Option<mpsc::Receiver<()>>>,
     maintenance: Mutex<Option<Maintenance>>,
+    /// The engine of [`Folder::Storage`].
+    engine: Mutex<Weak<DiskEngine>>,
 }
 
 impl SystemPlatform {
@@ -37,8 +43,8 @@ impl SystemPlatform {
         pages: PageOptions,
         space: Arc<SpaceGuard>,
     ) -> SystemPlatform {
-        let (crossbar_ended, maintenance) = Default::default();
-        SystemPlatform { directory, disk, pages, space, crossbar_ended, maintenance }
+        let (crossbar_ended, maintenance, engine) = Default::default();
+        SystemPlatform { directory, disk, pages, space, crossbar_ended, maintenance, engine }
     }
 
     fn path(&self, folder: Folder) -> PathBuf {
@@ -48,6 +54,43 @@ impl SystemPlatform {
             Folder::PartialSnapshot => "storage.partial",
             Folder::CompleteSnapshot => "storage.new",
         })
+    }
+
+    fn engine_failed(&self, folder: Folder, error: EngineError) -> NodeError {
+        let kind = match error {
+            EngineError::Corrupt(_) => NodeError::Corrupt,
+            EngineError::Full { .. } => NodeError::DiskFull,
+            EngineError::Locked | EngineError::Unavailable(_) | EngineError::Fatal(_) => {
+                NodeError::DataDirectory
+            }
+        };
+        kind(format!("storage in {} could not be opened: {error}", self.path(folder).display()))
+    }
+
+    /// Whether storage began with the rows of a backup. Even a complete log cannot rebuild it then.
+    fn has_had_restored_rows(&self) -> bool {
+        crate::identity(&self.directory).is_some_and(|own| {
+            let is_restored =
+                origin::is_restored(own.cluster_id) || origin::FILE.exists(&self.directory);
+            is_restored && own.joined != Some(JoinProgress::Admitted)
+        })
+    }
+
+    /// Begins to repair and delete files. Until the whole node has opened, an operator may need them
+    /// as they are.
+    fn start_repairs(&self) -> Result<(), NodeError> {
+        let engine = self.engine.lock().upgrade().expect("storage is open");
+        engine.activate().map_err(|error| self.engine_failed(Folder::Storage, error))?;
+        let directory = self.directory.clone();
+        small_files::repair(&directory);
+        runtime::spawn(async move {
+            loop {
+                tokio::time::sleep(REPAIR_INTERVAL).await;
+                let directory = directory.clone();
+                drop(runtime::spawn_blocking(move || small_files::repair(&directory)).await);
+            }
+        });
+        Ok(())
     }
 }
 
@@ -61,11 +104,12 @@ impl Platform for SystemPlatform {
     }
 
     fn load_address_cache(&self) -> Option<Vec<u8>> {
-        std::fs::read(self.directory.join(ADDRESS_CACHE)).ok()
+        let cache = ADDRESS_CACHE.read(&self.directory);
+        cache.inspect_err(|error| tracing::warn!(%error, "ignoring the address cache")).ok()?
     }
 
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError> {
-        Ok(write_private(&self.directory.join(ADDRESS_CACHE), bytes)?)
+        Ok(ADDRESS_CACHE.write(&self.directory, bytes)?)
     }
 
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {
@@ -73,17 +117,18 @@ impl Platform for SystemPlatform {
     }
 
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
-        let path = self.path(folder);
-        let disk = DiskEngine::open(&path, &self.disk);
-        let engine = disk.and_then(|disk| PagedEngine::open(Arc::new(disk), &self.pages));
-        let engine = engine.map_err(|error| {
-            let message = format!("storage in {} could not be opened: {error}", path.display());
-            match error {
-                EngineError::Corrupt(_) => NodeError::Corrupt(message),
-                _ => NodeError::DataDirectory(message),
+        let failed = |error| self.engine_failed(folder, error);
+        let disk = DiskEngine::open_unchanged(&self.path(folder), &self.disk).map_err(failed)?;
+        let disk = Arc::new(disk);
+        if folder == Folder::Storage {
+            if disk.approximate_bytes() == 0 && self.has_had_restored_rows() {
+                let reason = "its files are missing, and the log does not have the restored rows";
+                return Err(failed(EngineError::Corrupt(reason.to_owned())));
             }
-        })?;
-        Ok(crate::origin::attach_base(&self.directory, Arc::new(engine))?)
+            *self.engine.lock() = Arc::downgrade(&disk);
+        }
+        let engine = PagedEngine::open(disk, &self.pages).map_err(failed)?;
+        Ok(origin::attach_base(&self.directory, Arc::new(engine))?)
     }
 
     fn exists(&self, folder: Folder) -> bool {
@@ -152,6 +197,7 @@ impl Platform for SystemPlatform {
         storage: Arc<Storage>,
         events: StorageEvents,
     ) -> Result<(), NodeError> {
+        self.start_repairs()?;
         *self.maintenance.lock() = Some(Maintenance::start(storage, events).map_err(no_thread)?);
         Ok(())
     }

@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use exit::files::{read_json, write_json, write_private};
 use exit::{Code, Exit, from_io};
 use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
@@ -38,8 +37,9 @@ use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::DataDirectory;
+use crate::small_files::SmallFile;
 
-pub const FILE: &str = "recovery.json";
+pub const FILE: SmallFile<'_> = SmallFile::json::<Record>("recovery.json");
 /// The folder in which the last entries of each journal are saved before the recovery rewrites
 /// them.
 const TAILS: &str = "recovery";
@@ -92,11 +92,11 @@ pub struct Record {
 
 impl Record {
     pub fn read(directory: &Path) -> Result<Option<Record>, Exit> {
-        read_json(&directory.join(FILE))
+        FILE.read_json(directory)
     }
 
     fn write(&self, directory: &Path) -> Result<(), Exit> {
-        write_json(&directory.join(FILE), self)
+        FILE.write_json(directory, self)
     }
 }
 
@@ -181,12 +181,16 @@ fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Ex
         .map_err(|error| from_io(&folder, "create", &error))?;
     for number in 0..identity.shards().shard_count() {
         let journal = JournalId(number);
-        let file = folder.join(format!("term-{}-journal-{number}", plan.term));
-        if !file.exists() {
-            write_private(&file, &log.tail(journal, plan.cut).map_err(log_failed)?.encode())?;
-        }
-        let tail = std::fs::read(&file).and_then(|bytes| Tail::decode(&bytes));
-        let tail = tail.map_err(|error| from_io(&file, "read", &error))?;
+        let file = SmallFile {
+            name: &format!("term-{}-journal-{number}", plan.term),
+            is_valid: |bytes| Tail::decode(bytes).is_ok_and(|tail| tail.encode() == bytes),
+        };
+        let tail = match file.read(&folder)? {
+            Some(bytes) => Tail::decode(&bytes),
+            None => log.tail(journal, plan.cut),
+        };
+        let tail = tail.map_err(log_failed)?;
+        file.write(&folder, &tail.encode())?;
         let takeover = plan.takeover(number as usize, identity.node_id);
         log.rewrite(journal, tail, plan.cut, &takeover).map_err(log_failed)?;
     }
@@ -265,7 +269,8 @@ impl Recovery {
                 plan.check(&surveys).map_err(|reason| {
                     Exit::failure(format!(
                         "the recovery has changed nothing and cannot continue: {reason}. First stop \
-                         all survivors, delete {FILE} from their data directories and start them"
+                         all survivors, delete {0} and {0}.copy from their data directories and start them",
+ FILE.name
                     ))
                 })?;
                 let cut = if order.keep_later_commits { Timestamp::MAX } else { plan.cut };

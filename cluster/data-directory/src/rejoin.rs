@@ -22,7 +22,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use exit::files::{read_json, write_json};
 use exit::{Code, Exit, from_io};
 use journal::recovery::overwritten_segment;
 use membership::replacement::ask_for_release;
@@ -35,14 +34,15 @@ use uuid::Uuid;
 
 pub use self::monitor::Monitor;
 use crate::copies::Provenance;
-use crate::{ADDRESS_CACHE, DataDirectory, recovery};
+use crate::small_files::{ADDRESS_CACHE, SmallFile};
+use crate::{DataDirectory, recovery};
 
-const FILE: &str = "rejoin.json";
+pub(crate) const FILE: SmallFile<'_> = SmallFile::json::<Rejoin>("rejoin.json");
 const DAMAGED: &str = "damaged";
 /// The files that a node moves aside before it rejoins the cluster under a new id, because they
 /// belong to its old id. Certificates, passwords and access rules stay in place.
-const SET_ASIDE: [&str; 6] =
-    ["journal", "storage", "storage.partial", "storage.new", ADDRESS_CACHE, recovery::FILE];
+const SET_ASIDE: [&str; 4] = ["journal", "storage", "storage.partial", "storage.new"];
+const SMALL_FILES_SET_ASIDE: [SmallFile<'_>; 2] = [ADDRESS_CACHE, recovery::FILE];
 /// How long a node with unusable data keeps asking its peers for permission to rejoin. The peers
 /// may not answer at once, because they may be electing a leader or starting up.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ fn unix_seconds() -> u64 {
 }
 
 fn recent_rejoins(directory: &Path) -> Vec<u64> {
-    let last: Option<Rejoin> = read_json(&directory.join(FILE)).ok().flatten();
+    let last: Option<Rejoin> = FILE.read_json(directory).ok().flatten();
     let mut times = last.map(|last| last.times).unwrap_or_default();
     times.retain(|time| unix_seconds().abs_diff(*time) < 3600);
     times
@@ -82,7 +82,7 @@ impl Rejoin {
     /// still has its old node id. If it does, this function also moves the node's old files to
     /// `damaged/`.
     pub fn resume(directory: &Path) -> Result<Option<(Rejoin, bool)>, Exit> {
-        let Some(rejoin) = read_json::<Rejoin>(&directory.join(FILE))? else { return Ok(None) };
+        let Some(rejoin) = FILE.read_json::<Rejoin>(directory)? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
         if identity.gone && identity.node_id == rejoin.node_id {
             set_aside(directory, rejoin.node_id)?;
@@ -109,8 +109,10 @@ fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
             std::fs::remove_dir_all(&damaged)?;
         }
         std::fs::create_dir_all(&target)?;
-        for name in SET_ASIDE.iter().filter(|name| directory.join(name).exists()) {
-            std::fs::rename(directory.join(name), target.join(name))?;
+        let small = SMALL_FILES_SET_ASIDE.iter().flat_map(|file| file.paths(Path::new("")));
+        let names = small.chain(SET_ASIDE.map(Into::into));
+        for name in names.filter(|name| directory.join(name).exists()) {
+            std::fs::rename(directory.join(&name), target.join(&name))?;
         }
         let folders = [target.as_path(), damaged.as_path(), directory];
         folders.iter().try_for_each(|folder| std::fs::File::open(folder)?.sync_all())
@@ -125,7 +127,8 @@ fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason
     let mut times = recent_rejoins(path);
     times.push(unix_seconds());
     let rejoin = Rejoin { node_id, cluster_id, peers, reason: reason.to_owned(), times };
-    let stored = write_json(&path.join(FILE), &rejoin)
+    let stored = FILE
+        .write_json(path, &rejoin)
         .and_then(|()| crate::update(path, |identity| identity.gone = true));
     let kept = path.join(DAMAGED);
     let message = format!(

@@ -73,7 +73,7 @@ pub fn announce(
             println!("password   same as on the first node");
         }
         (true, None)
-            if !has_password_file && directory.file(data_directory::origin::FILE).exists() =>
+            if !has_password_file && data_directory::origin::FILE.exists(&directory.path) =>
         {
             println!("password   same as in the source cluster");
         }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use data_directory::DataDirectory;
 use data_directory::disk_space::SpaceGuard;
 use data_directory::origin::{self, Origin};
+use data_directory::small_files::ARCHIVE_OPTIONS;
 use exit::Exit;
-use exit::files::{read_json, write_json};
 use journal::WalBudget;
 use membership::trimming::retention;
 use membership::{Member, NodeState, Role};
@@ -22,9 +22,6 @@ use transport::{Caller, Class, Route, Service, Transport};
 
 use super::Server;
 use crate::cli::StartOptions;
-
-/// The file in the data directory that stores the `--archive` options of the node's last start.
-const LAST_OPTIONS: &str = "archive-options.json";
 
 struct MemberCluster {
     member: Arc<Member>,
@@ -156,7 +153,7 @@ pub fn start(
 pub(super) async fn forget_archive(server: &Server) -> Result<(), Exit> {
     let off = SettingsChange { turn_off: true, ..SettingsChange::default() };
     server.status.backup.configure(&off, IfUnavailable::Accept).await?;
-    write_json(&server.directory.file(LAST_OPTIONS), &SettingsChange::default())
+    ARCHIVE_OPTIONS.write_json(&server.directory.path, &SettingsChange::default())
 }
 
 /// Applies only those `--archive` options that have changed since the last start, so that a restart
@@ -166,8 +163,8 @@ pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
     if !directory.identity.role.serves_sql() {
         return Ok(());
     }
-    let (given, path) = (options.backup.change()?, directory.file(LAST_OPTIONS));
-    let last: SettingsChange = read_json(&path)?.unwrap_or_default();
+    let (given, path) = (options.backup.change()?, &directory.path);
+    let last: SettingsChange = ARCHIVE_OPTIONS.read_json(path)?.unwrap_or_default();
     if given != last {
         let joined_archive = status.backup.location().ok().filter(|_| directory.is_new);
         match joined_archive {
@@ -177,7 +174,7 @@ pub(super) async fn activate(server: &Server) -> Result<(), Exit> {
             }
             Some(_) => {}
         }
-        write_json(&path, &given)?;
+        ARCHIVE_OPTIONS.write_json(path, &given)?;
     }
     status.backup.activate().await;
     Ok(())

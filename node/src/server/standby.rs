@@ -9,7 +9,7 @@ use data_directory::DataDirectory;
 use data_directory::copies::{self, Provenance};
 use data_directory::disk_space::SpaceGuard;
 use data_directory::origin::Origin;
-use exit::files::{read_json, write_json};
+use data_directory::small_files::ACCEPTED_UPSTREAM;
 use exit::{Code, Exit};
 use membership::identity::ClusterConfig;
 use membership::{Identity, Member};
@@ -25,8 +25,6 @@ use crate::cli::StartOptions;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const LOST_TRANSACTIONS: &str = "lost-transactions";
-/// The file that stores the last `--standby-of` value that passed the startup checks.
-const ACCEPTED_UPSTREAM: &str = "standby-of.json";
 
 fn seed_archive(options: &StartOptions) -> Result<Option<(Location, Option<KeySource>)>, Exit> {
     let Some(url) = &options.standby.seed_from else { return Ok(None) };
@@ -218,8 +216,8 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
     if addresses.is_empty() {
         return Ok(());
     }
-    let path = server.directory.file(ACCEPTED_UPSTREAM);
-    let accepted: Option<Vec<String>> = read_json(&path).unwrap_or_default();
+    let path = &server.directory.path;
+    let accepted: Option<Vec<String>> = ACCEPTED_UPSTREAM.read_json(path).unwrap_or_default();
     if accepted.as_ref() == Some(&addresses) {
         return Ok(());
     }
@@ -244,7 +242,7 @@ async fn check_upstream(server: &Server) -> Result<(), Exit> {
             }
         }
     }
-    if let Err(error) = write_json(&path, &addresses) {
+    if let Err(error) = ACCEPTED_UPSTREAM.write_json(path, &addresses) {
         tracing::warn!(%error, "could not store --standby-of");
     }
     Ok(())

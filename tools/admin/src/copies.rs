@@ -9,8 +9,8 @@ use std::sync::Arc;
 use archive::WallTime;
 use clap::Args;
 use data_directory::recovery::detach::DetachRecovery;
-use data_directory::{ADDRESS_CACHE, DirectoryLock, copies};
-use exit::files::read_json;
+use data_directory::small_files::ADDRESS_CACHE;
+use data_directory::{DirectoryLock, copies};
 use exit::{Code, Exit};
 use membership::identity::JoinProgress;
 use membership::{Identity, NodeState, Role};
@@ -62,7 +62,7 @@ fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
         node: u32,
         standing: NodeState,
     }
-    let cached: Option<Vec<Cached>> = read_json(&path.join(ADDRESS_CACHE))?;
+    let cached: Option<Vec<Cached>> = ADDRESS_CACHE.read_json(path)?;
     if identity.joined == Some(JoinProgress::Admitted)
         || cached.is_none() && identity.joined.is_some()
     {

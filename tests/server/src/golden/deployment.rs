@@ -187,7 +187,7 @@ impl Deployment {
         let mut tar = Command::new("tar");
         // Leave out the files that describe the node's last start. With them, the node would detect
         // that its unpacked directory is a copy.
-        tar.args(["--exclude=running.json", "--exclude=last-start.json"]);
+        tar.args(["--exclude=running.json", "--exclude=last-start.json*"]);
         tar.args(["--sparse", "-I", "gzip -9", "-cf"]).arg(file);
         succeed(tar.arg("-C").arg(staging.path()).args(members));
     }

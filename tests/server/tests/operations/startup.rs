@@ -134,6 +134,7 @@ fn startup_rejects_a_damaged_directory_or_an_unsupported_format() {
     let (code, stderr_text) = attempt(&newer.to_string());
     assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
     assert_one_error_line(&stderr_text, &["format 1", "pg_dump"]);
+    std::fs::remove_file(marker.with_extension("json.copy")).expect("removed");
     for damaged in ["", "{", "[]", "{\"format\": 3}", &good[..good.len() / 2]] {
         let (code, stderr_text) = attempt(damaged);
         assert_eq!(code, EXIT_CORRUPT, "{damaged:?}: {stderr_text}");
@@ -241,6 +242,24 @@ fn restart_cannot_change_shard_count_or_security_mode() {
     let (code, stderr_text) = refused(start(&server.data_directory()));
     assert_eq!(code, EXIT_DIRECTORY, "made insecure, started secure: {stderr_text}");
     server.restart();
+}
+
+#[tokio::test]
+async fn missing_node_key_does_not_replace_the_certificate_authority() {
+    let mut server = Server::start(Options::secure());
+    let authority = server.authority_file();
+    let trusted = std::fs::read(&authority).expect("readable");
+    let remove = |name| std::fs::remove_file(authority.with_file_name(name)).expect("removed");
+    server.kill();
+    remove("node.key");
+    server.restart();
+    assert_eq!(rows(&connect(&server).await, "select 1").await, ["1"]);
+    server.kill();
+    ["node.key", "ca.key"].into_iter().for_each(remove);
+    let (code, stderr_text) = refused(start(&server.data_directory()));
+    assert_eq!(code, EXIT_DIRECTORY, "{stderr_text}");
+    assert_one_error_line(&stderr_text, &["node.key is missing"]);
+    assert_eq!(std::fs::read(&authority).expect("readable"), trusted);
 }
 
 #[tokio::test]
