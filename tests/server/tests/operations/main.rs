@@ -6,6 +6,7 @@ mod check;
 mod clocks;
 mod configuration;
 mod crash;
+mod damaged_files;
 mod debug_build;
 mod definitions;
 mod disk;
