@@ -13,8 +13,10 @@
 //!
 //! A write to the lock log ([`SystemIndex::LockLog`]) is appended under a unique key, and expires.
 //! A write to [`RANGE_DELETION_TABLE`] is a [range tombstone](crate::range_deletions).
+//! A commit that supersedes many bytes is [written in parts](early).
 
 mod bulk;
+mod early;
 mod newest;
 
 use std::cmp::Ordering;
@@ -30,6 +32,7 @@ use protocol::transaction::{DecidedTransaction, RowDelta};
 use protocol::{Timestamp, TransactionId};
 
 pub use self::bulk::is_bulk;
+pub(crate) use self::early::{EarlyWrites, revert_delta_results};
 use self::newest::{Newest, NewestVersions, Value};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
@@ -41,6 +44,9 @@ use crate::slots::Slots;
 use crate::sorted_reads::SCAN_KEYS_MIN;
 use crate::undo::{Jumps, Superseded};
 
+/// A batch takes no later commit once its transactions and the versions that they supersede have this
+/// size.
+pub const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
 /// The size at which a record of the garbage collection queue is finished and a new one begins. The
 /// limit keeps each step of garbage collection small.
 pub const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
@@ -68,6 +74,7 @@ pub struct BatchBuilder<'a> {
     /// Whether superseded versions go to `Undo` instead of `History`.
     uses_undo: bool,
     batch: WriteBatch,
+    early: EarlyWrites<'a>,
     newest: NewestVersions<'a>,
     deletions: Option<Arc<DeletionSet>>,
     has_new_deletions: bool,
@@ -91,11 +98,13 @@ impl<'a> BatchBuilder<'a> {
         engine: &'a dyn KvEngine,
         uses_undo: bool,
         deletions: Option<Arc<DeletionSet>>,
+        early: EarlyWrites<'a>,
     ) -> BatchBuilder<'a> {
         BatchBuilder {
             engine,
             uses_undo,
             batch: WriteBatch::new(),
+            early,
             newest: NewestVersions::default(),
             deletions,
             has_new_deletions: false,
@@ -139,6 +148,11 @@ impl<'a> BatchBuilder<'a> {
         self.superseded_bytes
     }
 
+    /// The size of the pairs that were written before the batch.
+    pub fn early_bytes(&self) -> usize {
+        self.early.written_bytes
+    }
+
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -158,13 +172,15 @@ impl<'a> BatchBuilder<'a> {
         }
         for write in writes_of(transaction, slots) {
             self.write(write, transaction.id, tau)?;
+            self.early.write_if_full()?;
         }
         for row_delta in
             transaction.row_deltas.iter().filter(|row_delta| slots.stores(&row_delta.key))
         {
             self.apply_delta(row_delta, tau)?;
+            self.early.write_if_full()?;
         }
-        Ok(())
+        self.early.write()
     }
 
     /// Records the transaction's outcome, and returns its commit timestamp.
@@ -266,8 +282,18 @@ impl<'a> BatchBuilder<'a> {
             Ordering::Equal => old.jumps,
             Ordering::Greater => return Err(out_of_order(tau, old.tau)),
         };
-        let value = Some(Value::Owned(sum.into()));
-        self.replace(slot, Newest { tau, value, jumps, changed: true });
+        // An early result can be reverted only to a stored version that has an undo record at `tau`.
+        let is_early = self.writes_early()
+            && self.early.accepts_delta_results
+            && !old.changed
+            && old.tau < tau;
+        let value = if is_early {
+            self.early.put_delta_result(&row_delta.key, tau, &sum);
+            Value::InEngine
+        } else {
+            Value::Owned(sum.into())
+        };
+        self.replace(slot, Newest { tau, value: Some(value), jumps, changed: true });
         Ok(())
     }
 
@@ -276,6 +302,10 @@ impl<'a> BatchBuilder<'a> {
     /// first replaced by a tombstone for this key alone.
     fn newest(&mut self, key: &'a [u8], tau: Timestamp) -> Result<usize, EngineError> {
         let slot = self.newest.slot_of(key, || self.engine.get(Space::Latest, key))?;
+        if self.newest.get(slot).is_some_and(Newest::is_in_engine) {
+            self.early.write()?;
+            self.newest.reload(self.engine, slot)?;
+        }
         let Some(set) = &self.deletions else { return Ok(slot) };
         for deletion in set.over(key) {
             deletion.note_write();
@@ -305,12 +335,22 @@ impl<'a> BatchBuilder<'a> {
         self.note_superseded(key, value);
         if self.uses_undo {
             let old = Superseded { key, tau: old.tau, value, jumps: old.jumps };
-            return old.store(at, self.engine, &mut self.batch).map(Some);
+            return old.store(at, self.engine, self.undo_batch()).map(Some);
         }
         let parts = [&[kind_of(value)], value.unwrap_or_default()];
         self.batch.put(Space::History, &history_key(key, old.tau), &parts);
         encode_garbage(GarbageKind::Version, key, old.tau, &mut self.garbage);
         Ok(None)
+    }
+
+    /// Versions in `History` are never written early, because a read finds them by their key alone.
+    fn writes_early(&self) -> bool {
+        self.uses_undo && self.superseded_bytes >= BATCH_BYTES.get() as u64
+    }
+
+    /// The batch that takes the next undo record.
+    fn undo_batch(&mut self) -> &mut WriteBatch {
+        if self.writes_early() { &mut self.early.part } else { &mut self.batch }
     }
 
     fn note_superseded(&mut self, key: &[u8], value: Option<&[u8]>) {
@@ -355,6 +395,7 @@ impl<'a> BatchBuilder<'a> {
     pub fn finish(mut self, applied: &mut Applied) -> (WriteBatch, Option<Arc<DeletionSet>>) {
         self.close_garbage();
         self.close_outcomes();
+        self.early.finish(&mut self.batch);
         let keys = self.newest.len();
         let bytes = if self.is_bulk { 0 } else { self.size_bytes };
         self.batch.reserve(keys + 1, bytes + keys * LATEST_HEADER_BYTES + APPLIED_BYTES);

@@ -177,8 +177,7 @@ impl WriteBatch {
         (start, self.bytes_since(start))
     }
 
-    /// The size of a key or a value. The batch itself has no such limit, because it also holds
-    /// every row that one transaction supersedes.
+    /// The size of a key or a value. The batch itself has no such limit.
     fn bytes_since(&self, start: usize) -> u32 {
         u32::try_from(self.bytes.len() - start).expect("a row fits into a journal entry")
     }

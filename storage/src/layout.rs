@@ -12,6 +12,7 @@
 //! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped; only from cluster version 3 on |
 //! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal; only after a journal stream |
 //! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
+//! | `Meta` | `early deltas` | the timestamp of a commit whose deltas are applied in part; only from cluster version 5 on |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
 //! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
 //! | `Undo` | timestamp of the superseding commit (8), the key | flags (1), `tau_commit` (8), [jumps](crate::undo) (0 or 24), value |
@@ -41,6 +42,7 @@ pub const HORIZON_KEY: &[u8] = b"horizon";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const HEADS_KEY: &[u8] = b"heads";
 pub const SLOTS_KEY: &[u8] = b"slots";
+pub const EARLY_DELTAS_KEY: &[u8] = b"early deltas";
 pub const UNDO_KEY: &[u8] = b"undo";
 pub const SNAPSHOT_POSITION_KEY: &[u8] = b"snapshot position";
 

@@ -16,7 +16,8 @@
 //!    in `Undo`. The common read, of the newest version, is one point lookup.
 //! 2. Rows, watermark and journal positions are written in one batch. After a crash, storage is
 //!    exactly at one watermark, and the journals redeliver from there. Applying is idempotent:
-//!    transactions at or below the watermark are skipped.
+//!    transactions at or below the watermark are skipped. What a large commit writes before its
+//!    batch is invisible without that batch; see `apply/early.rs`.
 //! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
 //!    reports it durable. A background thread flushes every few seconds, usually every second, while
 //!    transactions are applied.

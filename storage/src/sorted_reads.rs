@@ -7,7 +7,6 @@
 
 use std::ops::Bound;
 
-use bytes::Bytes;
 use protocol::key::PREFIX_BYTES;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
@@ -24,18 +23,8 @@ pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 /// abandoned.
 const PAIRS_PER_KEY: usize = 8;
 
-/// Reads the newest stored version of each key. The keys may be in any order, but only ascending
-/// keys are read together.
-pub fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
-    let mut values = Vec::with_capacity(keys.len());
-    visit(engine, keys, |stored| {
-        values.push(stored.map(Bytes::copy_from_slice));
-        Ok(())
-    })?;
-    Ok(values)
-}
-
-/// Like [`read`], but passes the versions to `found`, in the order of the keys.
+/// Passes the newest stored version of each key to `found`, in the order of the keys. They may be in
+/// any order, but only ascending keys are read together.
 pub fn visit(
     engine: &dyn KvEngine,
     keys: &[&[u8]],
@@ -81,10 +70,21 @@ fn scan(
 mod tests {
     use std::sync::Arc;
 
+    use bytes::Bytes;
+
     use super::*;
     use crate::engine::WriteBatch;
     use crate::engine::memory::MemoryEngine;
     use crate::engine::paged::{PageOptions, PagedEngine};
+
+    fn read(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, EngineError> {
+        let mut values = Vec::with_capacity(keys.len());
+        visit(engine, keys, |stored| {
+            values.push(stored.map(Bytes::copy_from_slice));
+            Ok(())
+        })?;
+        Ok(values)
+    }
 
     #[test]
     fn batched_reads_equal_point_reads() {

@@ -22,7 +22,7 @@ use protocol::threshold::Threshold;
 use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
-use crate::apply::{BatchBuilder, is_bulk};
+use crate::apply::{BATCH_BYTES, BatchBuilder, EarlyWrites, is_bulk, revert_delta_results};
 use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::as_of;
@@ -44,9 +44,7 @@ use crate::sorted_reads::{self, BATCH_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
-/// If the transactions that the crossbar delivers at once exceed this many bytes, together with the
-/// versions that they supersede, they are applied in several batches.
-const BATCH_BYTES: Threshold = Threshold::new(8 << 20, 256..=8_192);
+/// A batch takes no later commit once it has this many.
 const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
 
 /// A value of this size has a page to itself.
@@ -66,6 +64,8 @@ struct Writer {
     uses_undo: bool,
     /// Whether [`Storage::upgrade`] has nothing left to do.
     is_upgraded: bool,
+    /// Whether a crash or a failed write may have left a commit applied in part.
+    may_be_interrupted: bool,
     /// The horizon at which `Undo` was last found to have no garbage.
     undo_collected_to: Timestamp,
     versions: Queue,
@@ -184,6 +184,7 @@ impl Storage {
                 applied,
                 uses_undo,
                 is_upgraded: false,
+                may_be_interrupted: true,
                 undo_collected_to: Timestamp::ZERO,
                 versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
@@ -492,7 +493,10 @@ impl Storage {
     }
 
     fn builder(&self, writer: &Writer) -> BatchBuilder<'_> {
-        BatchBuilder::new(self.engine.as_ref(), writer.uses_undo, self.deletions.current())
+        let engine = self.engine.as_ref();
+        let has_feature = self.version.get().is_some_and(|one| one.has(Feature::EarlyDeltaResults));
+        let early = EarlyWrites::new(engine, &self.batches, has_feature);
+        BatchBuilder::new(engine, writer.uses_undo, self.deletions.current(), early)
     }
 
     fn write_batch(
@@ -512,6 +516,7 @@ impl Storage {
         debug_assert!(last <= applied.watermark, "a batch has no commit above its watermark");
         self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
         if transactions > 0 {
+            let early_bytes = builder.early_bytes();
             let (mut batch, deletions) = builder.finish(&mut applied);
             if let Some(heads) = &writer.heads {
                 batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);
@@ -521,7 +526,7 @@ impl Storage {
             self.mark_dirty();
             writer.stored = applied.clone();
             self.metrics.applied_transactions.increment(transactions as u64);
-            self.metrics.written_bytes.increment(batch.size_bytes() as u64);
+            self.metrics.written_bytes.increment((early_bytes + batch.size_bytes()) as u64);
         }
         self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
         self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
@@ -541,7 +546,11 @@ impl Storage {
         if delivery.watermark <= done {
             return Ok(());
         }
+        if writer.may_be_interrupted {
+            revert_delta_results(self.engine.as_ref(), &self.batches)?;
+        }
         let result = self.apply_batches(&mut writer, delivery);
+        writer.may_be_interrupted = result.is_err();
         writer.keep_for_page(delivery, done);
         result
     }

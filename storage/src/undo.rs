@@ -39,14 +39,14 @@ const TAU_BYTES: usize = 8;
 pub type Jumps = [Timestamp; LEVELS];
 
 /// A decoded record of `Undo`.
-struct Record<'a> {
-    tau: Timestamp,
-    value: Option<&'a [u8]>,
+pub struct Record<'a> {
+    pub tau: Timestamp,
+    pub value: Option<&'a [u8]>,
     jumps: Option<Jumps>,
 }
 
 impl Record<'_> {
-    fn decode(stored: &[u8]) -> Result<Record<'_>, EngineError> {
+    pub fn decode(stored: &[u8]) -> Result<Record<'_>, EngineError> {
         let invalid = || EngineError::Corrupt("invalid undo record".to_owned());
         let (&flags, mut rest) = stored.split_first().ok_or_else(invalid)?;
         let mut timestamp = || {

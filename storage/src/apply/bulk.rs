@@ -47,6 +47,7 @@ impl<'a> BatchBuilder<'a> {
                 values.push(value);
             } else {
                 self.write((key, value), transaction.id, tau)?;
+                self.early.write_if_full()?;
             }
         }
         self.is_bulk = true;
@@ -69,9 +70,9 @@ impl<'a> BatchBuilder<'a> {
                     let old = Superseded { key, tau: written_at, value: old, jumps: None };
                     let is_frequent = value.is_some() && old.is_recent(tau);
                     if is_frequent && updating.includes(self.engine, written_at)? {
-                        old.store(tau, self.engine, &mut self.batch)?;
+                        old.store(tau, self.engine, self.undo_batch())?;
                     } else {
-                        old.store_without_jumps(tau, &mut self.batch);
+                        old.store_without_jumps(tau, self.undo_batch());
                     }
                 }
             }
@@ -81,7 +82,8 @@ impl<'a> BatchBuilder<'a> {
                 encode_garbage(GarbageKind::Tombstone, key, tau, &mut self.garbage);
                 self.limit_garbage();
             }
-            Ok(())
-        })
+            self.early.write_if_full()
+        })?;
+        self.early.write()
     }
 }

@@ -9,7 +9,8 @@ use hashbrown::HashTable;
 use protocol::Timestamp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::engine::{EngineError, KvEngine};
+use super::BATCH_BYTES;
+use crate::engine::{EngineError, KvEngine, Space};
 use crate::layout::{LATEST_HEADER_BYTES, split_latest};
 use crate::sorted_reads;
 use crate::undo::Jumps;
@@ -26,6 +27,8 @@ pub enum Value<'a> {
     /// A value within a transaction.
     Written(&'a [u8]),
     Owned(Bytes),
+    /// A value that was [written early](super::early), and is not kept in memory.
+    InEngine,
 }
 
 impl Deref for Value<'_> {
@@ -35,6 +38,7 @@ impl Deref for Value<'_> {
         match self {
             Value::Written(value) => value,
             Value::Owned(value) => value,
+            Value::InEngine => unreachable!("a value is reloaded before it is used"),
         }
     }
 }
@@ -47,6 +51,12 @@ pub struct Newest<'a> {
     pub jumps: Option<Jumps>,
     /// Whether the current batch wrote this version.
     pub changed: bool,
+}
+
+impl Newest<'_> {
+    pub fn is_in_engine(&self) -> bool {
+        matches!(self.value, Some(Value::InEngine))
+    }
 }
 
 /// The newest version of each key that a batch touches. Each key has a numbered slot, which holds
@@ -82,7 +92,7 @@ impl<'a> NewestVersions<'a> {
     }
 
     /// Reads the newest stored version of each of `keys` from the engine in one sorted pass, so
-    /// that later lookups find the versions in memory.
+    /// that later lookups find the versions in memory. It keeps only about [`BATCH_BYTES`] of them.
     pub fn read_ahead(
         &mut self,
         engine: &dyn KvEngine,
@@ -96,9 +106,24 @@ impl<'a> NewestVersions<'a> {
         self.next = self.versions.len();
         self.versions.reserve(keys.len());
         self.slots.reserve(keys.len(), |slot| hash(self.versions[*slot].0));
-        for (key, stored) in keys.iter().zip(sorted_reads::read(engine, &keys)?) {
-            self.push(key, stored)?;
-        }
+        let (mut unread, mut bytes) = (keys.iter(), 0);
+        sorted_reads::visit(engine, &keys, |stored| {
+            let key = unread.next().expect("each key is visited once");
+            bytes += stored.map_or(0, <[u8]>::len);
+            if stored.is_none() || bytes <= BATCH_BYTES.get() {
+                self.push(key, stored.map(Bytes::copy_from_slice))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Replaces the [`Value::InEngine`] of `slot` with the value itself.
+    pub fn reload(&mut self, engine: &dyn KvEngine, slot: usize) -> Result<(), EngineError> {
+        let (key, version) = &mut self.versions[slot];
+        let version = version.as_mut().expect("the slot has a version");
+        let stored = engine.get(Space::Latest, key)?.unwrap_or_default();
+        assert_eq!(split_latest(&stored)?.0, version.tau, "the early write is the newest version");
+        version.value = Some(Value::Owned(stored.slice(LATEST_HEADER_BYTES..)));
         Ok(())
     }
 
@@ -138,11 +163,11 @@ impl<'a> NewestVersions<'a> {
         })
     }
 
-    /// The versions written in this batch, in key order.
+    /// The new versions that this batch must store, in key order.
     pub fn into_changed(mut self) -> impl Iterator<Item = (&'a [u8], Newest<'a>)> {
         self.versions.sort_by_key(|(key, _)| *key);
         let changed = |(key, version): (_, Option<Newest<'a>>)| {
-            Some((key, version.filter(|one| one.changed)?))
+            Some((key, version.filter(|one| one.changed && !one.is_in_engine())?))
         };
         self.versions.into_iter().filter_map(changed)
     }

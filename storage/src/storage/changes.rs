@@ -22,10 +22,13 @@ impl Storage {
     ) -> Result<Vec<Changed>, ReadError> {
         let mut changed = Vec::new();
         let borrowed: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
-        let stored = sorted_reads::read(self.engine.as_ref(), &borrowed)?;
-        for (position, (key, newest)) in keys.iter().zip(stored).enumerate() {
-            let Some(newest) = newest else { continue };
-            let written_at = split_latest(&newest)?.0;
+        let mut times = Vec::with_capacity(keys.len());
+        sorted_reads::visit(self.engine.as_ref(), &borrowed, |stored| {
+            times.push(stored.map(split_latest).transpose()?.map(|(tau, _)| tau));
+            Ok(())
+        })?;
+        for (position, (key, written_at)) in keys.iter().zip(times).enumerate() {
+            let Some(written_at) = written_at else { continue };
             if written_at > before && before < after {
                 changed.extend(self.change_of(position, (key, written_at), (before, after))?);
             }
