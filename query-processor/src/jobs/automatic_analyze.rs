@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, Relation, RelationKind};
-use executor::RowCodec;
 use executor::large_values::LargeValues;
 use protocol::storage::{Direction, ScanRequest};
 use protocol::{TableId, Timestamp};
@@ -174,7 +173,7 @@ async fn analyze_throttled(
     let open =
         Box::new(move || storage.scan(table_scan(table, tau, None)).map_err(errors::from_read));
     let values = LargeValues::in_storage(&services.storage, tau);
-    let mut sampler = Sampler::new(RowCodec::new(relation)?, values, open)?;
+    let mut sampler = Sampler::new(relation, catalog, values, open)?;
     loop {
         let slice = runtime::spawn_blocking(move || {
             let begun = Instant::now();

@@ -6,13 +6,15 @@ mod sorted;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::Relation;
 use commit::CommitFailure;
 use executor::environment::ReadRequest;
+use executor::large_values::{Wanted, used_columns};
 use executor::rows::split_entry;
 use executor::{Environment, RowCodec};
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
-use protocol::storage::Direction;
+use protocol::storage::{Direction, StoredRow};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse};
 use types::SqlResult;
@@ -22,13 +24,18 @@ use crate::execution::ddl::job_record::Job;
 use crate::execution::ddl::row_work::{could_not_create_unique, while_creating};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::waits::refresh_with_permits;
-use crate::jobs::schema_change::{PAUSE, WorkResult, index_of};
+use crate::jobs::attempts::CommitRetries;
+use crate::jobs::schema_change::{WorkResult, index_of};
 use crate::jobs::system_session::SystemSession;
 
 /// The initial and the maximum number of rows per transaction. The number doubles after a commit
 /// without conflict, and halves after a failure.
 const STEP_ROWS: (Threshold, Threshold) =
     (Threshold::new(500, 1..=4), Threshold::new(4_000, 4..=32));
+/// A transaction also ends once its rows have this size, with the large values that the index uses.
+const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
+/// The number of rows that are read between two checks of that size.
+const READ_ROWS: usize = 32;
 
 /// Writes the index entries of all rows.
 pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<WorkResult<()>> {
@@ -57,6 +64,7 @@ async fn step(
     limit: &mut u64,
 ) -> SqlResult<WorkResult<bool>> {
     let mut contended: Vec<Bytes> = Vec::new();
+    let mut retries = CommitRetries::default();
     loop {
         let environment = system.begin().await?;
         // Lock the rows on which earlier attempts conflicted. Writers of a frequently updated row
@@ -91,9 +99,9 @@ async fn step(
             // Retry with a smaller batch, which is less likely to be interrupted by a leader change
             // or refused as too old. The retry is safe even after an unknown outcome, because
             // writing the entries is idempotent.
-            Err(_) => {
+            Err(failure) => {
                 *limit = (*limit / 2).max(1);
-                tokio::time::sleep(PAUSE).await;
+                retries.pause(&failure).await?;
             }
         }
     }
@@ -109,24 +117,17 @@ fn write_entries(
     let Some((relation, position)) = index_of(&environment.catalog, &job) else {
         return Ok(WorkResult::Obsolete);
     };
-    let first = prefix(relation.table_id, PRIMARY_INDEX).to_vec();
-    let end = prefix_end(&first).expect("not the last table");
-    let mut cursor = environment.scan(ReadRequest {
-        start: first.max(job.next.clone()).into(),
-        end: end.into(),
-        direction: Direction::Ascending,
-        filter: None,
-        limit: Some(limit),
-    })?;
-    let mut stored = Vec::new();
-    while cursor.next_batch(&mut stored, limit as usize).map_err(errors::from_read)? {}
     let codec = RowCodec::new(relation)?;
     let target = environment.target(relation.oid)?;
+    let bound = target.indexes.get(position);
+    let used = bound.map(used_columns::of_index);
+    let wanted =
+        Wanted::whole_rows(relation, |at| used.as_ref().is_none_or(|used| used.contains(&at)));
+    let (stored, more) = read_rows(environment, relation, wanted, &job.next, limit)?;
     let mut rows = Vec::with_capacity(stored.len());
     for row in &stored {
         rows.push((row.key.clone(), codec.decode(&row.value)?));
     }
-    let bound = target.indexes.get(position);
     let index = &relation.indexes[position];
     let entries = executor::build_index_entries(&**environment, &codec, position, bound, &rows)
         .map_err(|error| while_creating(index, error))?;
@@ -149,12 +150,41 @@ fn write_entries(
         transaction.check(Check { key: row.key.clone(), class: ConflictClass::Read });
     }
     transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
-    let more = stored.len() as u64 >= limit;
     if let Some(last) = stored.last() {
         job.next = last.key.to_vec();
         job.next.push(0);
     }
     job.rows += stored.len() as u64;
+    // A later attempt keeps this progress, so the earlier attempts no longer count.
+    job.attempts = job.attempts.min(1);
     transaction.write(job.write(None)?)?;
     Ok(WorkResult::Done((job, more)))
+}
+
+/// Reads the rows of one transaction, from the key `next` on. Also returns whether rows may remain.
+fn read_rows(
+    environment: &StatementEnvironment,
+    relation: &Relation,
+    wanted: Wanted,
+    next: &[u8],
+    limit: u64,
+) -> SqlResult<(Vec<StoredRow>, bool)> {
+    let first = prefix(relation.table_id, PRIMARY_INDEX);
+    let request = ReadRequest {
+        start: Bytes::copy_from_slice(next.max(&first[..])),
+        end: prefix_end(&first).expect("not the last table").into(),
+        direction: Direction::Ascending,
+        filter: None,
+        limit: Some(limit),
+    };
+    let mut cursor =
+        environment.large_values(false).cursor(environment.scan_stored(request, false)?, wanted);
+    let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
+    while more && bytes < STEP_BYTES.get() {
+        let known = rows.len();
+        more = cursor.next_batch(&mut rows, READ_ROWS).map_err(errors::from_read)?;
+        bytes += rows[known..].iter().map(|row| row.value.len()).sum::<usize>();
+    }
+    more |= rows.len() as u64 >= limit;
+    Ok((rows, more))
 }

@@ -16,12 +16,13 @@
 //! `rewrite`.
 //!
 //! The job record holds the worker and its progress. Any node takes over a job that has stalled. If
-//! the first worker is still alive, both write the same entries.
+//! the first worker is still alive, both write the same entries. `attempts` limits the retries.
 //!
 //! Example with a crash: the node is killed after 400,000 of a million rows. After its restart, or
 //! on another node after ten seconds, a worker resumes at the next row. The session that waited for
 //! the job has ended; `sys.jobs` shows the result.
 
+mod attempts;
 pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
@@ -82,12 +83,14 @@ struct Worker {
     /// The schema change jobs that other workers are running, each with the time at which this
     /// worker last saw it make progress.
     watched: HashMap<Oid, (Job, Instant)>,
+    /// The jobs whose last attempt on this worker has failed, each with the time of the failure.
+    failed: HashMap<Oid, Instant>,
 }
 
 impl Default for Worker {
     fn default() -> Worker {
         let name = WorkerName { node: 0, start: Uuid::new_v4().as_u128() };
-        Worker { name, watched: HashMap::new() }
+        Worker { name, watched: HashMap::new(), failed: HashMap::new() }
     }
 }
 
@@ -103,13 +106,18 @@ impl Worker {
         let mut open = job_record::all(services)?;
         open.retain(|job| job.state == State::Running);
         self.watched.retain(|object, _| open.iter().any(|job| job.object == *object));
+        self.failed.retain(|object, at| {
+            open.iter().any(|job| job.object == *object && at.elapsed() < attempts::delay(job))
+        });
         for job in open {
             let object = job.object;
             // A job that keeps failing must not block later jobs.
             if !self.is_running_elsewhere(&job)
+                && !self.failed.contains_key(&object)
                 && let Err(error) = schema_change::run(services, self.name, job).await
             {
                 tracing::warn!(job = object, %error, "job failed and will be retried");
+                self.failed.insert(object, Instant::now());
             }
         }
         Ok(())

@@ -12,18 +12,16 @@
 //! id, and the first copy is garbage collected. If the node is killed after step 4, the restarted
 //! job finds the new definition and only records its success.
 
+mod catch_up;
 mod copy;
 mod step;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use commit::CommitFailure;
-use commit::staged::storage::watched_keys;
 use executor::Environment;
-use executor::large_values::{LargeValues, Wanted};
 use protocol::key::table_of;
 use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::threshold::Threshold;
@@ -31,13 +29,14 @@ use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use self::step::{Definitions, Encoded, Step};
+use self::step::{Definitions, Step, StepOutput};
 use crate::errors;
 use crate::execution::ddl::conflicts;
 use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::ddl::rewrite_plan::{RewritePlan, decoded, encoded};
 use crate::execution::ddl::row_work::{while_rewriting, write_descriptors};
 use crate::execution::environment::StatementEnvironment;
+use crate::jobs::attempts::CommitRetries;
 use crate::jobs::schema_change::PAUSE;
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::read_id;
@@ -117,6 +116,7 @@ struct Rewrite<'a> {
     /// The new table reflects the old table as of this timestamp.
     copied_until: Timestamp,
     _pin: SnapshotPin,
+    retries: CommitRetries,
 }
 
 impl<'a> Rewrite<'a> {
@@ -158,7 +158,16 @@ impl<'a> Rewrite<'a> {
         let pin = services.storage.pin_snapshot(copied_until);
         let definitions =
             Arc::new(Definitions { old: Arc::new(old), new: Arc::new(new), columns: plan.columns });
-        Ok(Rewrite { system, job, definitions, first_catalog, watch, copied_until, _pin: pin })
+        Ok(Rewrite {
+            system,
+            job,
+            definitions,
+            first_catalog,
+            watch,
+            copied_until,
+            _pin: pin,
+            retries: CommitRetries::default(),
+        })
     }
 
     async fn finish(&mut self) -> Result<(), Stop> {
@@ -197,85 +206,16 @@ impl<'a> Rewrite<'a> {
         Ok(lease)
     }
 
-    /// Copies the rows that have changed since `copied_until`. Returns their number.
-    async fn catch_up(&mut self) -> Result<usize, Stop> {
-        let services = Arc::clone(&self.system.services);
-        let now = services.committer.fresh_snapshot(self.copied_until).await?;
-        let pin = services.storage.pin_snapshot(now);
-        let (storage, watch) = (Arc::clone(&services.storage), Arc::clone(&self.watch));
-        let (rows, interval) = (rows_of(self.definitions.old.table_id), (self.copied_until, now));
-        let find =
-            move || watched_keys(&storage, &*watch, rows, interval).map_err(errors::from_read);
-        let keys = self.system.run(find).await?.ok_or_else(|| {
-            SqlError::new(
-                sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                "too many rows changed during the table rewrite",
-            )
-        })?;
-        // Two rows may have swapped a unique value, so all old versions are removed before any new
-        // one is inserted. A few keys fit in one transaction, which does both. More keys need two
-        // passes.
-        let passes: &[(bool, bool)] = if keys.len() <= STEP_ROWS.get() {
-            &[(true, true)]
-        } else {
-            &[(true, false), (false, true)]
-        };
-        for (removes_old, inserts_new) in passes {
-            let mut left = &keys[..];
-            while !left.is_empty() {
-                let (part, storage) =
-                    (left[..left.len().min(STEP_ROWS.get())].to_vec(), &services.storage);
-                let (storage, before) = (Arc::clone(storage), self.copied_until);
-                let (removes_old, inserts_new) = (*removes_old, *inserts_new);
-                let all_at_once = passes.len() == 1;
-                let found = self.system.run(move || {
-                    let (mut old_rows, mut new_rows, mut bytes, mut taken) =
-                        (Vec::new(), Vec::new(), 0, 0);
-                    for key in &part {
-                        let read = |at| storage.get(key, at).map_err(errors::from_read);
-                        let (old, new) = (read(before)?, read(now)?);
-                        let has_changed = old != new;
-                        let load = |row: Option<Bytes>, at| {
-                            let values = LargeValues::in_storage(&storage, at);
-                            row.map(|row| values.load(key, row, &Wanted::All)).transpose()
-                        };
-                        let old = load(old.filter(|_| has_changed && removes_old), before)?;
-                        let new = load(new.filter(|_| has_changed && inserts_new), now)?;
-                        bytes += old.as_ref().map_or(0, Bytes::len);
-                        bytes += new.as_ref().map_or(0, Bytes::len);
-                        old_rows.extend(old.map(|value| (key.clone(), value)));
-                        new_rows.extend(new.map(|value| (key.clone(), value)));
-                        taken += 1;
-                        if bytes >= STEP_BYTES.get() && !all_at_once {
-                            break;
-                        }
-                    }
-                    Ok((Step::Replace { before: old_rows, after: new_rows }, taken))
-                });
-                let (step, taken) = found.await?;
-                // A large transaction writes keys without changing them, when it inserts in place or
-                // resolves a block. A commit for them would write the job's row, and so make the switch fail.
-                if !matches!(&step, Step::Replace { before, after } if before.is_empty() && after.is_empty())
-                {
-                    self.write(step, 0).await?;
-                }
-                left = &left[taken..];
-            }
-        }
-        (self.copied_until, self._pin) = (now, pin);
-        Ok(keys.len())
-    }
-
     /// Runs `step` in one transaction, which also adds `rows` to the job's progress.
-    async fn write(&mut self, step: Step, rows: u64) -> Result<Encoded, Stop> {
+    async fn write(&mut self, step: Step, rows: u64) -> Result<StepOutput, Stop> {
         let step = Arc::new(step);
         let after = Job { rows: self.job.rows + rows, ..self.job.clone() };
         loop {
             let environment = self.begin_with_new_table().await?;
             let (context, step, definitions) =
                 (Arc::clone(&environment), Arc::clone(&step), Arc::clone(&self.definitions));
-            let encoded = self.system.run(move || step.run(&context, &definitions)).await;
-            let encoded = encoded.map_err(|error| while_rewriting(&self.definitions.new, error))?;
+            let output = self.system.run(move || step.run(&context, &definitions)).await;
+            let output = output.map_err(|error| while_rewriting(&self.definitions.new, error))?;
             let transaction = &environment.transaction;
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
@@ -291,7 +231,7 @@ impl<'a> Rewrite<'a> {
             });
             request.writes = writes.collect();
             if self.commit(request, &after).await? {
-                return Ok(encoded);
+                return Ok(output);
             }
         }
     }
@@ -303,10 +243,11 @@ impl<'a> Rewrite<'a> {
         match self.system.services.committer.commit_visibly(request).await {
             Ok(_) => {
                 self.job.clone_from(after);
+                self.retries = CommitRetries::default();
                 Ok(true)
             }
-            Err(CommitFailure::Refused(_)) => {
-                tokio::time::sleep(PAUSE).await;
+            Err(failure @ CommitFailure::Refused(_)) => {
+                self.retries.pause(&failure).await?;
                 Ok(false)
             }
             // It is unknown whether this commit's rows were written. Fail, so that the job restarts
@@ -346,6 +287,7 @@ impl<'a> Rewrite<'a> {
     /// Blocks writers of the table for `microseconds`, by committing that deadline as
     /// `writers_wait_until` in its descriptor. New writers wait, and those in progress abort.
     async fn block_writers(&self, microseconds: i64) -> Result<(), Stop> {
+        let mut retries = CommitRetries::default();
         loop {
             let environment = self.begin_transaction().await?;
             let until = self.system.services.now() + microseconds;
@@ -357,7 +299,7 @@ impl<'a> Rewrite<'a> {
                 .schema_use(SchemaUse::Definition(TableId(self.definitions.old.oid)));
             match self.system.commit(&environment).await {
                 Ok(_) => return Ok(()),
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(failure) => retries.pause(&failure).await?,
             }
         }
     }

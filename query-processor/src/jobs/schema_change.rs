@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use catalog::{Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexState, Relation};
 use ddl::RowWork;
-use protocol::TableId;
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, SchemaUse};
-use types::{Oid, SqlError, SqlResult};
+use protocol::{Feature, TableId};
+use types::{Oid, SqlResult};
 
 use crate::execution::ddl::job_record::{self, Job, State, Task, WorkerName};
 use crate::execution::ddl::row_work::{perform, write_descriptors};
 use crate::jobs::system_session::SystemSession;
-use crate::jobs::{backfill, rewrite};
+use crate::jobs::{attempts, backfill, rewrite};
 use crate::services::Services;
 
 /// The delay before a rejected commit is retried.
@@ -32,6 +32,10 @@ pub enum WorkResult<T> {
 pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlResult<()> {
     let system = SystemSession::new(services, job.relation)?;
     let Some(mut job) = claim(services, worker, job).await? else { return Ok(()) };
+    if let Err(error) = attempts::check(&job) {
+        return end(&system, job, State::failed(&error)).await;
+    }
+    tracing::info!(job = job.object, "job attempt {} begins", job.attempts.max(1));
     let state_of = |found| match found {
         WorkResult::Done(()) => Some(State::Succeeded),
         WorkResult::Obsolete => Some(State::Cancelled),
@@ -44,15 +48,10 @@ pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlR
     let state = match done {
         Ok(Some(state)) => state,
         Ok(None) => return Ok(()),
-        Err(error) if is_transient(&error) => return Err(error),
+        Err(error) if attempts::may_retry(&job, &error) => return Err(error),
         Err(error) => State::failed(&error),
     };
     end(&system, job, state).await
-}
-
-/// Whether a retry may succeed, as after a drain, a loss of quorum or a full disk.
-fn is_transient(error: &SqlError) -> bool {
-    matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
 }
 
 /// Records `worker` as the job's owner and returns the updated job. Returns `None` if the stored
@@ -60,6 +59,8 @@ fn is_transient(error: &SqlError) -> bool {
 async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlResult<Option<Job>> {
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
+    let attempts =
+        if services.has(Feature::JobAttempts) { attempts::after_claim(&seen, worker) } else { 0 };
     services
         .committer
         .run_internal_transaction(|_| {
@@ -68,7 +69,7 @@ async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlRe
                 return Ok((Vec::new(), None));
             }
             let rows_expected = seen.rows_expected.or(expected);
-            let job = Job { worker: Some(worker), rows_expected, ..seen.clone() };
+            let job = Job { worker: Some(worker), rows_expected, attempts, ..seen.clone() };
             Ok((vec![job.write(Some(ConflictClass::Exclusive))?], Some(job)))
         })
         .await

@@ -225,13 +225,14 @@ impl Services {
         Ok(rows)
     }
 
-    /// Opens a scan of the committed rows of a user table, with their large values.
+    /// Opens a scan of the committed rows of a user table, with the large values of `wanted`.
     pub fn scan_rows(
         &self,
         request: ScanRequest,
+        wanted: Wanted,
     ) -> SqlResult<Box<dyn protocol::storage::ScanCursor>> {
         let values = LargeValues::in_storage(&self.storage, request.tau);
-        Ok(values.cursor(self.storage.scan(request).map_err(errors::from_read)?, Wanted::All))
+        Ok(values.cursor(self.storage.scan(request).map_err(errors::from_read)?, wanted))
     }
 
     /// Reads one system row.

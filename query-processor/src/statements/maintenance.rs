@@ -1,28 +1,35 @@
 //! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
 //!
 //! Storage removes old row versions, keeps rows in key order and flushes to disk without being
-//! asked. So only ANALYZE has work to do. The other statements only validate their arguments.
+//! asked. So only ANALYZE has work to do, and VACUUM FULL for a table with dropped columns. The other
+//! statements only validate their arguments.
 
 use std::sync::Arc;
 
 use catalog::privileges::has_privileges_of;
 use catalog::{Relation, RelationKind};
+use executor::Environment;
 use executor::environment::ReadRequest;
-use executor::{Environment, RowCodec};
 use protocol::storage::Direction;
 use syntax::ast;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::expression_statistics::with_expressions;
 use crate::session::Session;
+use crate::session::commit::restart_block;
 use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
+use crate::statements::ddl::run_ddl;
+use crate::statements::online_ddl::is_sole_statement;
 use crate::statements::{UtilityResult, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
 use crate::statistics::sample::{Sample, Sampler, rows_of};
+
+/// How often VACUUM FULL tries a rewrite that conflicts with other transactions.
+const REWRITE_TRIES: usize = 5;
 
 /// Runs VACUUM or ANALYZE, and returns the command tag.
 pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<String> {
@@ -34,7 +41,8 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
     let option =
         vacuum.options.iter().rfind(|option| matches!(option.name.as_str(), "analyze" | "analyse"));
     let analyze = option.map_or(Ok(!vacuum.vacuum), explain::boolean)?;
-    let environment = statement_environment(session).await?;
+    let full = vacuum.options.iter().rfind(|option| option.name == "full");
+    let mut environment = statement_environment(session).await?;
     let mut tables: Vec<Arc<Relation>> = Vec::new();
     for (table, columns) in &vacuum.targets {
         if !analyze && !columns.is_empty() {
@@ -60,6 +68,19 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
         matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
     });
     tables.retain(|relation| may_maintain(&environment, relation, tag));
+    if full.map_or(Ok(false), explain::boolean)? {
+        // The statement's first snapshot would keep the old rows of all rewritten tables.
+        drop(environment);
+        for table in tables.iter().filter(|table| ddl::may_store_dropped_columns(table)) {
+            Box::pin(rewrite(session, table.oid)).await?;
+        }
+        environment = statement_environment(session).await?;
+        tables = tables
+            .iter()
+            .filter_map(|old| environment.catalog.relation(old.oid))
+            .cloned()
+            .collect();
+    }
     if analyze {
         for relation in tables {
             let context = Arc::clone(&environment);
@@ -86,6 +107,44 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
         }
     }
     Ok(tag.to_owned())
+}
+
+/// Rewrites a table without its dropped columns, in a transaction of its own.
+async fn rewrite(session: &mut Session, table: Oid) -> SqlResult<()> {
+    let mut tries = 1;
+    loop {
+        let catalog = Arc::clone(&statement_environment(session).await?.catalog);
+        let Some(relation) = catalog.relation(table) else { return Ok(()) };
+        let Some(schema) = catalog.schema(relation.schema) else { return Ok(()) };
+        if session.block.get().is_some_and(|block| block.is_read_only())
+            || !is_sole_statement(session)
+        {
+            let reason = "a rewrite needs a read-write transaction of its own";
+            let message = format!("skipping \"{}\" --- {reason}", relation.name);
+            session.cell.notice(errors::warning(sqlstate::WARNING, &message));
+            return Ok(());
+        }
+        let name = ast::ObjectName {
+            parts: vec![schema.name.clone(), relation.name.clone()],
+            location: 0,
+        };
+        let targets = vec![(ast::RelationName { name, only: true }, Vec::new())];
+        let statement =
+            ast::Statement::Vacuum(ast::Vacuum { vacuum: true, options: Vec::new(), targets });
+        let result = match run_ddl(session, &statement).await {
+            Ok(_) => restart_block(session, true).await,
+            Err(error) => Err(error),
+        };
+        match result {
+            Err(error)
+                if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE && tries < REWRITE_TRIES =>
+            {
+                restart_block(session, false).await?;
+                tries += 1;
+            }
+            result => return result,
+        }
+    }
 }
 
 fn check_options(command: &str, options: &[ast::OptionItem]) -> SqlResult<()> {
@@ -199,7 +258,7 @@ fn sample(environment: &Arc<StatementEnvironment>, relation: &Arc<Relation>) -> 
     let reader = Arc::clone(environment);
     let open = Box::new(move || reader.scan_stored(request.clone(), false));
     let mut sampler =
-        Sampler::new(RowCodec::new(relation)?, environment.large_values(false), open)?;
+        Sampler::new(relation, &environment.catalog, environment.large_values(false), open)?;
     while sampler.read()? {
         environment.check_interrupts_now()?;
     }

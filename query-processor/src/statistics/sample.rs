@@ -1,12 +1,16 @@
 //! Row sampling and column statistics for ANALYZE: null fraction, n-distinct, MCV list, histogram
 //! and correlation.
+//!
+//! A large value is loaded only for extended statistics. Otherwise its reference gives its size, and
+//! its hash tells it from other values.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::statistics::{ExtendedStatistics, GroupStatistics};
 use catalog::{Catalog, Generated, Relation};
-use encoding::references::has_references;
+use encoding::references::{Reference, has_references, references};
 use executor::RowCodec;
 use executor::large_values::{LargeValues, Wanted};
 use executor::memory::row_bytes;
@@ -51,6 +55,8 @@ struct SampledRow {
     number: u64,
     bytes: usize,
     row: Row,
+    /// The columns whose large values were not loaded.
+    skipped: Vec<(usize, Reference)>,
 }
 
 /// The rows of a sample. Whenever they become too many or too large, about half of them are dropped
@@ -98,6 +104,7 @@ pub struct Sampler {
     /// The number of rows that `survey` has sampled.
     offered: u64,
     large_values: LargeValues,
+    wanted: Wanted,
     pub sample: Sample,
 }
 
@@ -111,12 +118,20 @@ fn survey_of(table: Totals) -> Survey {
 }
 
 impl Sampler {
-    pub fn new(codec: RowCodec, large_values: LargeValues, open: OpenScan) -> SqlResult<Sampler> {
+    pub fn new(
+        relation: &Arc<Relation>,
+        catalog: &Catalog,
+        large_values: LargeValues,
+        open: OpenScan,
+    ) -> SqlResult<Sampler> {
+        let is_extended = catalog.extended_statistics().any(|object| object.table == relation.oid);
+        let (codec, wanted) =
+            (RowCodec::new(relation)?, Wanted::whole_rows(relation, |_| is_extended));
         let mut cursor = open()?;
         let counted = Survey::COUNT.push_down(&mut *cursor).then(Totals::default);
         let sample = Sample { codec, rows: SampledRows::default(), seen: Totals::default() };
         let survey = Survey { halvings: 0 };
-        Ok(Sampler { open, cursor, counted, survey, offered: 0, large_values, sample })
+        Ok(Sampler { open, cursor, counted, survey, offered: 0, large_values, wanted, sample })
     }
 
     /// Reads one batch of stored rows. Returns whether rows remain.
@@ -134,7 +149,7 @@ impl Sampler {
     }
 
     fn read_rows(&mut self) -> SqlResult<bool> {
-        // The sampled rows from the first one that has large values, and their numbers.
+        // The sampled rows from the first one that has large values, and their numbers and skipped values.
         let (mut waiting, mut numbers, sample) = (Vec::new(), Vec::new(), &mut self.sample);
         let visited = self.cursor.visit(1_000, &mut |key, value| {
             if !sample.seen.add(key, value)? || !self.survey.samples(key) {
@@ -146,24 +161,25 @@ impl Sampler {
                 return Ok(());
             }
             if waiting.is_empty() && !has_references(value) {
-                return Ok(sample.add(number, value)?);
+                return Ok(sample.add(number, value, Vec::new())?);
             }
             let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            let skipped = references(&value).filter(|(column, _)| !self.wanted.includes(*column));
+            numbers.push((number, Vec::from_iter(skipped)));
             waiting.push(StoredRow { key, value });
-            numbers.push(number);
             Ok(())
         });
         let more = visited.map_err(errors::from_read)?.more;
         while !waiting.is_empty() {
-            let loaded = self.large_values.load_first(&mut waiting, &Wanted::All)?;
-            for (row, number) in waiting.drain(..loaded).zip(numbers.drain(..loaded)) {
+            let loaded = self.large_values.load_first(&mut waiting, &self.wanted)?;
+            for (row, (number, skipped)) in waiting.drain(..loaded).zip(numbers.drain(..loaded)) {
                 if is_sampled(number, sample.rows.halvings) {
-                    sample.add(number, &row.value)?;
+                    sample.add(number, &row.value, skipped)?;
                 }
             }
             let is_kept = |number: &u64| is_sampled(*number, sample.rows.halvings);
             (numbers, waiting) =
-                numbers.into_iter().zip(waiting).filter(|(number, _)| is_kept(number)).unzip();
+                numbers.into_iter().zip(waiting).filter(|((number, _), _)| is_kept(number)).unzip();
         }
         Ok(more)
     }
@@ -178,9 +194,19 @@ pub struct Sample {
 }
 
 impl Sample {
-    fn add(&mut self, number: u64, value: &[u8]) -> SqlResult<()> {
+    fn add(
+        &mut self,
+        number: u64,
+        value: &[u8],
+        skipped: Vec<(usize, Reference)>,
+    ) -> SqlResult<()> {
         let row = self.codec.decode(value)?;
-        self.rows.add(SampledRow { number, bytes: row_bytes(&row), row });
+        self.rows.add(SampledRow {
+            number,
+            bytes: row_bytes(&row) + size_of_val(&skipped[..]),
+            row,
+            skipped,
+        });
         Ok(())
     }
 
@@ -235,9 +261,19 @@ impl Sample {
             .filter(|column| column.generated != Generated::Virtual)
             .map(|column| {
                 let position = column.number as usize - 1;
-                let values: Vec<&Datum> =
-                    rows.iter().map(|row| row.get(position).unwrap_or(&Datum::Null)).collect();
-                column_statistics((column.number, column.type_oid), &values, self.seen.count)
+                let (mut values, mut large) = (Vec::with_capacity(rows.len()), Vec::new());
+                for one in &self.rows.rows {
+                    match one.skipped.iter().find(|(at, _)| *at == position) {
+                        Some((_, reference)) => large.push(*reference),
+                        None => values.push(one.row.get(position).unwrap_or(&Datum::Null)),
+                    }
+                }
+                column_statistics(
+                    (column.number, column.type_oid),
+                    &values,
+                    &large,
+                    self.seen.count,
+                )
             })
             .collect();
         let (rows, size_bytes) = (self.seen.count as f64, self.seen.bytes() as f64);
@@ -246,7 +282,7 @@ impl Sample {
 }
 
 /// The average stored size of the values.
-fn average_width(values: &[&Datum]) -> f64 {
+fn average_width(values: &[&Datum], large: &[Reference]) -> f64 {
     const MAXIMUM_VALUES: usize = 1_000;
     let width = |value: &&Datum| {
         let mut bytes = Vec::new();
@@ -256,7 +292,9 @@ fn average_width(values: &[&Datum]) -> f64 {
     };
     let some = values.iter().step_by(values.len().div_ceil(MAXIMUM_VALUES).max(1));
     let count = some.len().max(1);
-    (some.map(width).sum::<usize>() as f64 / count as f64).max(1.0).round()
+    let bytes = (some.map(width).sum::<usize>() * values.len()) as f64 / count as f64
+        + large.iter().map(|one| one.bytes()).sum::<usize>() as f64;
+    (bytes / (values.len() + large.len()).max(1) as f64).max(1.0).round()
 }
 
 /// The start of a string, which sorts about where the string does. `None` for other types.
@@ -290,12 +328,14 @@ fn round_to_real(fraction: f64) -> f64 {
     f64::from(fraction as f32)
 }
 
+/// The sample of the column consists of `values`, and of the `large` ones that were not loaded.
 fn column_statistics(
     (attribute, type_oid): (catalog::AttributeNumber, Oid),
     values: &[&Datum],
+    large: &[Reference],
     total_rows: u64,
 ) -> ColumnStatistics {
-    let sampled = values.len().max(1) as f64;
+    let sampled = (values.len() + large.len()).max(1) as f64;
     let mut present: Vec<&Datum> =
         values.iter().copied().filter(|value| !value.is_null()).collect();
     let null_fraction = round_to_real((values.len() - present.len()) as f64 / sampled);
@@ -308,8 +348,11 @@ fn column_statistics(
             _ => runs.push((value, 1)),
         }
     }
-    let once = runs.iter().filter(|(_, count)| *count == 1).count() as f64;
-    let (n, d) = (present.len() as f64, runs.len() as f64);
+    let mut large_counts: HashMap<Reference, usize> = HashMap::new();
+    large.iter().for_each(|one| *large_counts.entry(*one).or_default() += 1);
+    let counts = runs.iter().map(|(_, count)| count).chain(large_counts.values());
+    let once = counts.filter(|count| **count == 1).count() as f64;
+    let (n, d) = ((present.len() + large.len()) as f64, (runs.len() + large_counts.len()) as f64);
     let total = total_rows as f64 * (1.0 - null_fraction);
     // Estimate the number of distinct values with the Haas–Stokes estimator, as PostgreSQL does.
     // The sample has `n` of the column's `total` non-null values and `d` distinct values, of which
@@ -336,7 +379,7 @@ fn column_statistics(
     ColumnStatistics {
         attribute,
         null_fraction,
-        width: average_width(&present),
+        width: average_width(&present, large),
         distinct: if distinct_fraction > 0.1 { -distinct_fraction.min(1.0) } else { distinct },
         most_common: by_count
             .into_iter()
@@ -364,7 +407,12 @@ mod tests {
         let mut sample = SampledRows::default();
         for number in 0..100_000 {
             if is_sampled(number, sample.halvings) {
-                sample.add(SampledRow { number, bytes: bytes(number), row: Row::default() });
+                sample.add(SampledRow {
+                    number,
+                    bytes: bytes(number),
+                    row: Row::default(),
+                    skipped: Vec::new(),
+                });
             }
             assert!(sample.bytes < SAMPLE_BYTES + sample.largest_bytes);
         }
@@ -405,7 +453,7 @@ mod tests {
         let values = values.map(|(letter, times)| text(letter, times));
         let values: Vec<_> = values.iter().collect();
         for (type_oid, bounds) in [(oid::TEXT, 4), (oid::JSON, 0)] {
-            let found = column_statistics((1, type_oid), &values, 5);
+            let found = column_statistics((1, type_oid), &values, &[], 5);
             assert_eq!((found.most_common.len(), found.histogram.len()), (0, bounds));
             assert!(found.histogram.iter().all(is_small));
             assert!(found.width > 3_000.0 && found.distinct == -0.8, "{}", found.distinct);
@@ -421,7 +469,7 @@ mod tests {
             .collect();
         assert!((45_000..55_000).contains(&sampled.len()), "{}", sampled.len());
         let values: Vec<&Datum> = sampled.iter().collect();
-        let distinct = -column_statistics((1, oid::INT8), &values, total).distinct;
+        let distinct = -column_statistics((1, oid::INT8), &values, &[], total).distinct;
         assert!((0.2..0.3).contains(&distinct), "{distinct} of the rows, a quarter is right");
     }
 }

@@ -135,6 +135,7 @@ pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> 
     match statement {
         Statement::Query(query) if view::has_into(query) => view::select_into(ddl, query),
         Statement::Truncate(truncate) => truncate::truncate_tables(ddl, truncate),
+        Statement::Vacuum(vacuum) => crate::vacuum::rewrite_tables(ddl, vacuum),
         Statement::CreateTable(create) => table::create_table(ddl, create),
         Statement::CreateTableAs(create) => view::create_table_as(ddl, create),
         Statement::CreateView(create) => view::create_view(ddl, create),

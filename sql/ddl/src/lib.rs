@@ -27,6 +27,7 @@ pub use sequence::check_sequence_value;
 pub use stored::{
     Migration, StaleIndex, migrate, recorded_reindex_reason, stale_indexes, unmigrated,
 };
+pub use vacuum::may_store_dropped_columns;
 
 /// The services that DDL needs from the session that runs it.
 pub trait DdlEnvironment: CatalogView {
@@ -262,6 +263,7 @@ mod truncate;
 mod type_names;
 mod user_type;
 mod uses;
+mod vacuum;
 mod vector_index;
 mod view;
 mod walk;

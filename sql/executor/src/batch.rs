@@ -4,10 +4,13 @@
 //! allocation of its own. Operators read rows as slices. An operator that keeps rows iterates over
 //! the batch by value, which moves each row into a vector.
 
+use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
-use crate::memory::datum_bytes;
+use crate::memory::{datum_bytes, row_bytes};
 
+/// A batch of wide rows ends at about this size.
+pub(crate) const BATCH_BYTES: Threshold = Threshold::new(4 << 20, 256..=4_096);
 /// The maximum number of values for which a batch reserves room before its rows arrive.
 const RESERVED_VALUES_MAX: usize = 8192;
 
@@ -24,6 +27,27 @@ pub struct Batch {
 impl Batch {
     pub fn new() -> Batch {
         Batch::default()
+    }
+
+    /// Collects the rows that `next` returns, up to `limit` rows or about [`BATCH_BYTES`].
+    pub(crate) fn filled(
+        limit: usize,
+        mut next: impl FnMut() -> SqlResult<Option<Row>>,
+    ) -> SqlResult<Batch> {
+        let (mut batch, mut bytes) = (Batch::new(), 0);
+        while batch.len < limit
+            && bytes < BATCH_BYTES.get()
+            && let Some(row) = next()?
+        {
+            bytes += row_bytes(&row);
+            batch.push(row);
+        }
+        Ok(batch)
+    }
+
+    /// Whether the batch has about [`BATCH_BYTES`], judging by its last row.
+    pub(crate) fn seems_full(&self) -> bool {
+        self.len * row_bytes(self.last()) >= BATCH_BYTES.get()
     }
 
     /// Makes room for `rows` more rows of `width` values.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::RowView;
+use encoding::references::is_skipped;
 use planner::plan::{Check, Exclusion, Target, TargetIndex};
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, Write};
@@ -17,12 +18,13 @@ pub use self::plain::{PlainCopier, PlainIndex, PlainTable};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::Scope;
-use crate::large_values::Wanted;
+use crate::large_values::{Wanted, used_columns};
 use crate::modify::errors;
 use crate::modify::foreign_keys::{EventQueue, run_events};
 use crate::modify::partitions::Writers;
 use crate::modify::prefetch;
 use crate::modify::triggers::Event;
+use crate::modify::writer::identical::identical;
 use crate::modify::writer::{TableWriter, TargetRef, index_values};
 use crate::rows::{IndexCodec, RowCodec, split_entry};
 use crate::vector_lists::entries::code_of;
@@ -138,6 +140,41 @@ impl RowCopier {
         })
     }
 
+    /// Updates a copied row without writing its large values again. `new` has the values of `wanted`,
+    /// and its skipped values must be those that were copied under its key.
+    ///
+    /// Returns `false`, and writes nothing, if the row must be removed and inserted instead. That
+    /// includes a change of a unique value, which another row may not have given up yet.
+    pub fn update(
+        &self,
+        old: &CopiedRow,
+        (id, mut new): CopiedRow,
+        wanted: &Wanted,
+    ) -> SqlResult<bool> {
+        let (env, target, events) = (&*self.env, &self.target, RefCell::default());
+        let scope = Scope::detached(env, &[], &[]);
+        let writer = TableWriter::new(env, scope, TargetRef::Borrowed(target), &events)?;
+        // The insertion reports a violated constraint, because the error shows the whole row.
+        if writer.complete(&mut new).is_err() {
+            return Ok(false);
+        }
+        let key = writer.codec().row_key(&old.1, || old.0)?;
+        if key != writer.codec().row_key(&new, || id)? {
+            return Ok(false);
+        }
+        let Some(stored) = env.get_stored(&key, true)? else { return Ok(false) };
+        let copied = writer.codec().decode(&env.large_values(true).load(&key, stored, wanted)?)?;
+        let unique = target.indexes.iter().filter(|bound| bound.index.unique);
+        let exclusive = unique.chain(target.exclusions.iter().map(|exclusion| &exclusion.keys));
+        let mut constrained = exclusive.flat_map(used_columns::of_index);
+        let fits = copied.iter().zip(&new).all(|(old, new)| is_skipped(old) == is_skipped(new))
+            && constrained.all(|column| identical(&copied[column], &new[column]));
+        if fits {
+            writer.update(&key, &copied, &new)?;
+        }
+        Ok(fits)
+    }
+
     /// Inserts the rows into the rewritten table. Each row must have its values in the order of
     /// `relation.columns`, with NULL for dropped columns.
     pub fn insert(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {
@@ -250,7 +287,12 @@ impl<'a> EntryEncoder<'a> {
         let keys: Option<Vec<usize>> = index.attributes.iter().copied().collect();
         let columns = match keys.filter(|_| !is_partial) {
             Some(keys) => [&keys[..], &index.include].concat(),
-            None => (0..width).collect(),
+            None => match bound {
+                Some(bound) => {
+                    Vec::from_iter(used_columns::of_index(bound).range(..width).copied())
+                }
+                None => (0..width).collect(),
+            },
         };
         let (row, plain) = (vec![Datum::Null; width], PlainIndex::new(codec, position));
         Ok(EntryEncoder { env, codec, position, bound, columns, row, plain })

@@ -18,8 +18,9 @@ use types::{Row, SqlResult};
 use crate::context::internal;
 use crate::large_values::{LargeValues, Wanted, is_row_key};
 use crate::locking::Locks;
-use crate::modify::triggers::{Event, Firing};
+use crate::modify::triggers::{DeferredRows, Event, Firing};
 use crate::rows::RowCodec;
+use crate::spill::RowBuffer;
 use crate::vector_lists::Lists;
 use crate::vector_lists::growing::lists_prefix;
 
@@ -194,6 +195,9 @@ pub trait Environment: EvalContext {
     /// order. `search` is a hint: the result may include rows that do not match.
     fn virtual_rows(&self, relation: &Relation, search: Search<'_>) -> SqlResult<Vec<Row>>;
 
+    /// The rows of `relation`, if it is a transition table of the running trigger.
+    fn transition_rows(&self, relation: &Relation) -> Option<Arc<RowBuffer>>;
+
     /// Returns what a statement needs in order to write to a table, including its bound constraints
     /// and expressions. Used for tables that the plan does not name, such as partitions and the
     /// referencing tables of foreign keys.
@@ -356,6 +360,5 @@ pub enum CheckedRows {
 /// The row change for which a deferred constraint trigger fires.
 pub struct DeferredTrigger {
     pub event: Event,
-    pub old: Option<Row>,
-    pub new: Option<Row>,
+    pub rows: DeferredRows,
 }

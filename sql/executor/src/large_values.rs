@@ -8,10 +8,12 @@
 //! that of an index entry, so backups, standbys and slot moves need not know it.
 
 mod cursor;
+pub mod used_columns;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::Relation;
 use encoding::RowView;
 use encoding::references::{Reference, has_references, references};
 use planner::plan::{Scan, ScanColumn};
@@ -104,6 +106,14 @@ impl Wanted {
     pub fn columns(positions: impl IntoIterator<Item = usize>) -> Wanted {
         let columns = positions.into_iter().map(ScanColumn::Attribute).collect();
         Wanted::Only { columns, unread: Vec::new() }
+    }
+
+    /// For a reader that decodes whole rows of `relation`, and uses only the columns that `is_read`
+    /// accepts. Dropped columns are never loaded.
+    pub fn whole_rows(relation: &Relation, is_read: impl Fn(usize) -> bool) -> Wanted {
+        let all = 0..relation.columns.len();
+        let unread = all.clone().filter(|&at| relation.columns[at].dropped || !is_read(at));
+        Wanted::Only { columns: all.map(ScanColumn::Attribute).collect(), unread: unread.collect() }
     }
 
     pub(crate) fn of_scan(scan: &Scan) -> Wanted {

@@ -15,9 +15,12 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::counted::Reads;
-use crate::memory::{Reservation, row_bytes};
+use crate::environment::Environment;
+use crate::memory::{MemoryAccount, Reservation, row_bytes};
 
 const BLOCK_BYTES: Threshold = Threshold::new(64 * 1024, 16..=1_024);
+/// A [`RowBuffer::detached`] keeps this fraction of the statement's budget in memory.
+const DETACHED_DIVISOR: usize = 4;
 /// The number of partition files into which a hash join or hash aggregation splits its input when
 /// it spills to disk.
 pub const PARTITIONS: usize = 16;
@@ -33,10 +36,13 @@ pub struct SpillWriter {
 
 impl SpillWriter {
     pub fn create(context: &Context) -> SqlResult<SpillWriter> {
-        let env = context.env();
+        SpillWriter::open(context.env(), context.reads())
+    }
+
+    fn open(env: &dyn Environment, reads: Option<Arc<Reads>>) -> SqlResult<SpillWriter> {
         let file = TemporaryFile::create(env.spill_directory(), FileOwner::Statement)?;
         let writer = RunWriter::new(file.with_quota(env.spill_quota()), BLOCK_BYTES.get());
-        Ok(SpillWriter { writer, reads: context.reads() })
+        Ok(SpillWriter { writer, reads })
     }
 
     pub fn append(&mut self, row: &[Datum]) -> SqlResult<()> {
@@ -81,6 +87,11 @@ impl SpillFile {
     /// The range is clamped to the end of the file.
     pub fn part(&self, offsets: Range<u64>) -> SpillFile {
         SpillFile(self.0.part(offsets))
+    }
+
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = SqlResult<Row>> {
+        let mut reader = self.reader();
+        std::iter::from_fn(move || reader.next_row().transpose())
     }
 
     pub fn reader(&self) -> SpillReader {
@@ -166,9 +177,18 @@ impl BufferCursor {
 
 impl RowBuffer {
     pub fn new(context: &Context) -> RowBuffer {
+        RowBuffer::charged_to(context.memory())
+    }
+
+    /// A buffer with a budget of its own, for work that runs outside of a plan.
+    pub fn detached(env: &dyn Environment) -> RowBuffer {
+        RowBuffer::charged_to(&MemoryAccount::new(env.memory_budget() / DETACHED_DIVISOR))
+    }
+
+    fn charged_to(account: &Arc<MemoryAccount>) -> RowBuffer {
         RowBuffer {
             memory: Vec::new(),
-            reservation: Reservation::new(context.memory()),
+            reservation: Reservation::new(account),
             writer: None,
             file: None,
             rows: 0,
@@ -180,19 +200,48 @@ impl RowBuffer {
     }
 
     pub fn push(&mut self, context: &Context, row: Row) -> SqlResult<()> {
+        self.push_with(row, || SpillWriter::create(context))
+    }
+
+    /// Like [`RowBuffer::push`], outside of a plan.
+    pub(crate) fn push_detached(&mut self, env: &dyn Environment, row: Row) -> SqlResult<()> {
+        self.push_with(row, || SpillWriter::open(env, None))
+    }
+
+    fn push_with(
+        &mut self,
+        row: Row,
+        open: impl FnOnce() -> SqlResult<SpillWriter>,
+    ) -> SqlResult<()> {
         self.rows += 1;
         if let Some(writer) = &mut self.writer {
             return writer.append(&row);
         }
         self.reservation.grow(row_bytes(&row));
         if self.reservation.should_spill() {
-            let mut writer = SpillWriter::create(context)?;
+            let mut writer = open()?;
             writer.append(&row)?;
             self.writer = Some(writer);
             return Ok(());
         }
         self.memory.push(row);
         Ok(())
+    }
+
+    /// The offset in [`RowBuffer::file`] that the next row gets, if rows have begun to spill.
+    pub(crate) fn spill_offset(&self) -> Option<u64> {
+        self.writer.as_ref().map(SpillWriter::offset)
+    }
+
+    /// The spilled rows of a finished buffer.
+    pub(crate) fn file(&self) -> Option<&SpillFile> {
+        self.file.as_ref()
+    }
+
+    /// Moves the rows out of a finished buffer, in order.
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = SqlResult<Row>> {
+        assert!(self.is_readable(), "a buffer is finished before it is read");
+        self.memory.into_iter().map(Ok).chain(self.file.into_iter().flat_map(SpillFile::into_rows))
     }
 
     /// All rows, unless some have spilled.
@@ -228,13 +277,7 @@ impl RowBuffer {
             return Ok(None);
         };
         let reader = cursor.reader.get_or_insert_with(|| file.reader());
-        let mut rows = Batch::new();
-        while rows.len() < limit {
-            match reader.next_row()? {
-                Some(row) => rows.push(row),
-                None => break,
-            }
-        }
+        let rows = Batch::filled(limit, || reader.next_row())?;
         Ok(if rows.is_empty() { None } else { Some(rows) })
     }
 }

@@ -74,7 +74,7 @@ pub fn scan_rows(
     environment: &StatementEnvironment,
     relation: &Relation,
 ) -> SqlResult<Box<dyn ScanCursor>> {
-    scan_columns(environment, relation, Wanted::All)
+    scan_columns(environment, relation, Wanted::whole_rows(relation, |_| true))
 }
 
 fn scan_columns(

@@ -1,5 +1,6 @@
 //! The stored record of a schema change job. Its key is the OID of the job's index, constraint or
-//! table, and its value is a format byte followed by the serialized job.
+//! table, and its value is a format byte followed by the serialized job. From cluster version 5 on, a
+//! last byte may follow with the number of attempts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +67,9 @@ pub struct Job {
     pub rows: u64,
     /// The table's estimated row count when the work began.
     pub rows_expected: Option<f64>,
+    /// How often a worker has begun the job since its last lasting progress.
+    #[serde(skip)]
+    pub attempts: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -123,6 +127,7 @@ impl Job {
             next: Vec::new(),
             rows: 0,
             rows_expected: None,
+            attempts: 0,
         }
     }
 
@@ -141,12 +146,14 @@ impl Job {
         value = postcard::to_extend(self, value).map_err(|error| {
             SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not encode the job: {error}"))
         })?;
+        value.extend((self.attempts > 0).then_some(self.attempts));
         Ok(Write { key: key(self.object), value: Some(value.into()), class })
     }
 
     pub fn decode(value: &[u8]) -> Option<Job> {
         let (&FORMAT, rest) = value.split_first()? else { return None };
-        postcard::from_bytes(rest).ok()
+        let (job, rest) = postcard::take_from_bytes(rest).ok()?;
+        Some(Job { attempts: rest.first().copied().unwrap_or(0), ..job })
     }
 
     /// Whether the current role may see this job. It must own the table or be allowed to read all
@@ -297,8 +304,12 @@ mod tests {
 
     #[test]
     fn job_record_round_trips_and_rejects_unknown_format() {
-        let mut job =
-            Job { next: vec![0, 1, 255], rows: 7, ..Job::new(1_000, Task::Index, 1_001, 5) };
+        let mut job = Job {
+            next: vec![0, 1, 255],
+            rows: 7,
+            attempts: 2,
+            ..Job::new(1_000, Task::Index, 1_001, 5)
+        };
         job.state = State::Failed {
             sqlstate: "23505".to_owned(),
             message: "twice".to_owned(),

@@ -10,6 +10,7 @@ use executor::RowCodec;
 use executor::environment::{DeferredCheck, Environment, ReadRequest};
 use executor::large_values::LargeValues;
 use executor::locking::{Locks, Mode};
+use executor::spill::RowBuffer;
 use executor::vector_lists::Lists;
 use planner::plan::{Scan, Target};
 use protocol::key::is_temporary;
@@ -222,12 +223,12 @@ impl Environment for StatementEnvironment {
         relation: &Relation,
         search: catalog::keys::Search<'_>,
     ) -> SqlResult<Vec<Row>> {
-        if let Some(table) =
-            self.calls.transitions().iter().find(|table| table.relation.oid == relation.oid)
-        {
-            return Ok(table.rows.to_vec());
-        }
         catalog::virtual_rows(&self.catalog, relation, search, self)
+    }
+
+    fn transition_rows(&self, relation: &Relation) -> Option<Arc<RowBuffer>> {
+        let table = self.calls.transitions().iter().find(|one| one.relation.oid == relation.oid)?;
+        Some(Arc::clone(&table.rows))
     }
 
     fn target(&self, relation: Oid) -> SqlResult<Arc<Target>> {

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use catalog::triggers::ROW;
 use catalog::{Relation, UserTypeKind};
 use executor::modify::triggers::{Event, Firing};
+use executor::spill::RowBuffer;
 use planner::CatalogView;
 use planner::plan::{Operator, Statement};
 use protocol::threshold::Threshold;
@@ -108,8 +109,8 @@ fn prove(
                 columns: &[],
                 old: row.filter(|_| event != Event::Insert),
                 new: row.filter(|_| event != Event::Delete),
-                old_rows: Arc::default(),
-                new_rows: Arc::default(),
+                old_rows: Some(Arc::new(RowBuffer::detached(environment))),
+                new_rows: Some(Arc::new(RowBuffer::detached(environment))),
             };
             if !triggers::is_self_contained(environment, &firing)? {
                 return Ok(false);

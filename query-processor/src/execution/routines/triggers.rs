@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Catalog, Relation, RelationKind, Routine, bound};
 use executor::modify::triggers::{Event, Firing};
+use executor::spill::RowBuffer;
 use planner::optimize::system_catalogs::ROWS_OPTION;
 use procedures::{Argument, Binding, Expression, Fields, Interpreter, RowLimit, Signature};
 use syntax::ast;
@@ -30,12 +31,12 @@ const MAXIMUM_CHECKED_STATEMENTS: usize = 256;
 #[derive(Clone)]
 pub struct TransitionTable {
     pub relation: Arc<Relation>,
-    pub rows: Arc<Vec<Row>>,
+    pub rows: Arc<RowBuffer>,
 }
 
 /// The definition of a transition table with `rows` rows. It has one of three row estimates, so a
 /// statement is planned again only if the size changes greatly.
-fn transition(name: &str, relation: &Relation, oid: Oid, rows: usize) -> Relation {
+fn transition(name: &str, relation: &Relation, oid: Oid, rows: u64) -> Relation {
     let mut table = relation.clone();
     let estimate = match rows {
         0..=32 => "1",
@@ -378,8 +379,8 @@ fn activate_function(
         (&trigger.old_table, &firing.old_rows, FIRST_TRANSITION),
         (&trigger.new_table, &firing.new_rows, FIRST_TRANSITION - 1),
     ] {
-        if let Some(name) = name {
-            let relation = compiled.transition_table(transition(name, relation, oid, rows.len()));
+        if let (Some(name), Some(rows)) = (name, rows) {
+            let relation = compiled.transition_table(transition(name, relation, oid, rows.rows()));
             transitions.push(TransitionTable { relation, rows: Arc::clone(rows) });
         }
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use catalog::{Column, IndexKey, Relation};
+use executor::large_values::Wanted;
 use md5::{Digest, Md5};
 use protocol::Timestamp;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
@@ -33,7 +34,7 @@ pub fn each_row(
         filter: None,
         limit: None,
     };
-    let mut cursor = services.scan_rows(request)?;
+    let mut cursor = services.scan_rows(request, Wanted::All)?;
     let (mut batch, mut has_more) = (Vec::new(), true);
     while has_more {
         has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;

@@ -77,7 +77,7 @@ impl Rewrite<'_> {
             };
             let ((start, end), direction) = (rows_of(old.table_id), Direction::Ascending);
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
-            let cursor = environment.services.scan_rows(request)?;
+            let cursor = environment.services.scan_rows(request, definitions.read_by_copy())?;
             Ok(Some((UnchangedRows::new(cursor, plain), conversion)))
         };
         let Some((rows, conversion)) = system.run(open).await? else { return Ok(None) };
@@ -113,9 +113,10 @@ impl Rewrite<'_> {
             filter: None,
             limit: Some(rows.after(self.job.rows as usize) as u64),
         };
-        let services = Arc::clone(&self.system.services);
+        let (services, wanted) =
+            (Arc::clone(&self.system.services), self.definitions.read_by_copy());
         let rows = self.system.run(move || {
-            let mut cursor = services.scan_rows(request)?;
+            let mut cursor = services.scan_rows(request, wanted)?;
             let (mut rows, mut bytes, mut more) = (Vec::new(), 0, true);
             while more && bytes < STEP_BYTES.get() {
                 let known = rows.len();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use catalog::Relation;
 use executor::Environment;
 use executor::bulk::{CopiedRow, RowCopier};
+use executor::large_values::{Wanted, used_columns};
 use types::SqlResult;
 
 use crate::execution::ddl::conversion::Conversion;
@@ -20,6 +21,9 @@ pub type Pairs = Vec<(Bytes, Bytes)>;
 pub enum Step {
     /// Removes the rows `before` from the new table, and inserts the rows `after`.
     Replace { before: Pairs, after: Pairs },
+    /// Changes each row of `before` to the one of `after`, which has the same large values, if
+    /// [`RowCopier::update`] can.
+    Update { before: Pairs, after: Pairs },
     /// Encodes the key-value pairs of the new table and its indexes without writing them.
     Encode(Pairs),
 }
@@ -33,14 +37,33 @@ pub struct Definitions {
     pub columns: Vec<Option<String>>,
 }
 
-/// The key-value pairs of the new table and its indexes, as produced by [`Step::Encode`].
+impl Definitions {
+    /// The large values that the copy of an old row needs.
+    pub fn read_by_copy(&self) -> Wanted {
+        Wanted::whole_rows(&self.old, |_| true)
+    }
+
+    /// The large values that [`Step::Update`] needs, of an old row and of its copy. A column has the
+    /// same position in both. `environment` must see the new definition.
+    pub fn read_by_update(&self, environment: &StatementEnvironment) -> SqlResult<Wanted> {
+        let conversion = Conversion::new(environment, &self.old, &self.new, &self.columns)?;
+        let mut used = used_columns::of_update(&*environment.target(self.new.oid)?);
+        used.extend(used_columns::of_expressions(conversion.expressions()));
+        Ok(Wanted::columns(used))
+    }
+}
+
+/// What a step returns.
 #[derive(Default)]
-pub struct Encoded {
+pub struct StepOutput {
+    /// The old keys of the rows that [`Step::Update`] has updated.
+    pub updated: Vec<Bytes>,
     bytes: Vec<u8>,
     lengths: Vec<(usize, usize)>,
 }
 
-impl Encoded {
+impl StepOutput {
+    /// The key-value pairs of the new table and its indexes, as produced by [`Step::Encode`].
     pub fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut rest = &self.bytes[..];
         self.lengths.iter().map(move |(key, value)| {
@@ -59,7 +82,7 @@ impl Step {
         &self,
         environment: &Arc<StatementEnvironment>,
         definitions: &Definitions,
-    ) -> SqlResult<Encoded> {
+    ) -> SqlResult<StepOutput> {
         let conversion =
             Conversion::new(environment, &definitions.old, &definitions.new, &definitions.columns)?;
         let target = environment.target(definitions.new.oid)?;
@@ -67,23 +90,33 @@ impl Step {
         let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
             rows.iter().map(|(key, row)| conversion.convert(key, row, environment)).collect()
         };
-        let mut encoded = Encoded::default();
+        let mut output = StepOutput::default();
         match self {
             Step::Replace { before, after } => {
                 copier.remove(convert(before)?)?;
                 copier.insert(convert(after)?)?;
             }
+            Step::Update { before, after } => {
+                let wanted = definitions.read_by_update(environment)?;
+                for (((key, _), old), new) in
+                    after.iter().zip(convert(before)?).zip(convert(after)?)
+                {
+                    if copier.update(&old, new, &wanted)? {
+                        output.updated.push(key.clone());
+                    }
+                }
+            }
             Step::Encode(rows) => {
                 for rows in rows.chunks(256) {
                     copier.encode(convert(rows)?, &mut |key, value| {
-                        encoded.bytes.extend_from_slice(key);
-                        encoded.bytes.extend_from_slice(value);
-                        encoded.lengths.push((key.len(), value.len()));
+                        output.bytes.extend_from_slice(key);
+                        output.bytes.extend_from_slice(value);
+                        output.lengths.push((key.len(), value.len()));
                         Ok(())
                     })?;
                 }
             }
         }
-        Ok(encoded)
+        Ok(output)
     }
 }

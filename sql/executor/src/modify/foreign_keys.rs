@@ -25,7 +25,7 @@ use planner::plan::{IncomingKey, OutgoingKey, Target};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Oid, Row, SqlError, SqlResult, compare, sqlstate};
 
-use self::children::{find_children, has_children, lock_children};
+use self::children::{Children, Purpose, find_children, has_children, lock_children};
 use self::values::convert;
 use super::partitions::Writers;
 use super::prefetch::{KEYS, RANGES, deferred_exclusions};
@@ -261,8 +261,8 @@ fn run_action(
         return Ok(());
     }
     let deletes = action == ReferentialAction::Cascade && change.new.is_none();
-    let mode = if deletes { Mode::KeyWrite } else { Mode::NoKeyUpdate };
-    let children = lock_children(env, &change, None, mode)?;
+    let purpose = if deletes { Purpose::Delete } else { Purpose::Update };
+    let children = lock_children(env, &change, purpose)?;
     // Run the referential action as a statement on the table that declares the foreign key, even if
     // the affected rows are in its partitions.
     let table = named_child(env, &change.key)?;
@@ -298,7 +298,7 @@ fn change_children(
     queue: &RefCell<EventQueue>,
     change: &ParentChange,
     target: &Target,
-    children: Vec<(Bytes, Row)>,
+    children: Children,
 ) -> SqlResult<()> {
     let action = action_of(change)?;
     let deletes = action == ReferentialAction::Cascade && change.new.is_none();
@@ -306,7 +306,8 @@ fn change_children(
     let assigned = assigned_columns(change, &target.relation)?;
     let numbers: Vec<i16> = assigned.iter().map(|(_, column)| column.number).collect();
     writers.table.begin_statement(if deletes { Event::Delete } else { Event::Update }, &numbers)?;
-    for (row_key, old) in children {
+    for child in children.into_rows() {
+        let (row_key, old) = child?;
         queue.borrow_mut().count_action()?;
         let destination = writers.of_key(&row_key)?;
         let old = destination.to_table_row(old);
@@ -359,7 +360,7 @@ fn assigned_columns<'t>(
 }
 
 fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
-    match lock_children(env, change, Some(1), Mode::Probe)?.is_empty() {
+    match lock_children(env, change, Purpose::Probe)?.is_empty() {
         true => Ok(()),
         false => Err(still_referenced(env, change)?),
     }
@@ -392,7 +393,8 @@ fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> 
     // Defer one check for each distinct key value among the child rows. There can be several values
     // for one parent row if the child columns have a different type than the parent columns.
     let mut deferred = KeySet::default();
-    for (row_key, row) in find_children(env, change, None)? {
+    for child in find_children(env, change, Purpose::Check)?.into_rows() {
+        let (row_key, row) = child?;
         let values: Row = outgoing
             .columns
             .iter()

@@ -4,19 +4,18 @@
 //! queued until the statement and its foreign key work are complete. Each then runs as a separate
 //! statement.
 
+mod pending;
+
 use std::sync::Arc;
 
 use catalog::Relation;
 use catalog::triggers::{BEFORE, DELETE, INSERT, ROW, TRUNCATE, Trigger, UPDATE};
 use types::{Datum, Oid, Row, SqlError, SqlResult};
 
+pub use self::pending::DeferredRows;
+use self::pending::{PendingRow, PendingRows};
 use crate::environment::{CheckedRows, DeferredCheck, DeferredTrigger, Environment};
-use crate::memory::row_bytes;
-
-/// The maximum number of rows queued for the AFTER triggers of one statement.
-const MAXIMUM_PENDING_ROWS: usize = 4_000_000;
-/// The maximum total size of the rows queued for the AFTER triggers of one statement.
-const MAXIMUM_PENDING_BYTES: usize = 512 << 20;
+use crate::spill::RowBuffer;
 
 /// A trigger event. Each corresponds to a bit of `pg_trigger.tgtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,28 +57,21 @@ pub struct Firing<'a> {
     pub old: Option<&'a Row>,
     pub new: Option<&'a Row>,
     /// The OLD and NEW transition tables, if the trigger's REFERENCING clause names them.
-    pub old_rows: Arc<Vec<Row>>,
-    pub new_rows: Arc<Vec<Row>>,
-}
-
-/// A changed row that is queued for AFTER triggers.
-struct PendingRow {
-    /// The position of this row among all rows that the statement changed.
-    sequence: usize,
-    /// The row triggers to fire. Empty if the row is needed only for transition tables.
-    triggers: Vec<Oid>,
-    old: Option<Row>,
-    new: Option<Row>,
+    pub old_rows: Option<Arc<RowBuffer>>,
+    pub new_rows: Option<Arc<RowBuffer>>,
 }
 
 /// The rows that one statement changed in one table by one kind of event (such as UPDATE), queued
 /// for AFTER triggers.
 struct Group {
+    /// The position at which the group was added to the queue.
+    number: usize,
     relation: Arc<Relation>,
     event: Event,
     /// The 1-based attribute numbers of the columns that the UPDATE assigns.
     columns: Vec<i16>,
-    rows: Vec<PendingRow>,
+    /// The OLD and the NEW transition table, once they have a row.
+    transitions: [Option<RowBuffer>; 2],
     /// Whether the statement names this table, rather than reaching it as a partition or child.
     /// Only a named table fires its statement triggers.
     is_named: bool,
@@ -91,8 +83,7 @@ struct Group {
 #[derive(Default)]
 pub struct TriggerQueue {
     groups: Vec<Group>,
-    rows: usize,
-    bytes: usize,
+    rows: PendingRows,
 }
 
 /// Whether the table has triggers at all for the event.
@@ -148,10 +139,6 @@ fn fires(env: &dyn Environment, trigger: &Trigger) -> bool {
     trigger.enabled == 'A' || trigger.enabled == if env.is_replica() { 'R' } else { 'O' }
 }
 
-fn no_rows() -> Arc<Vec<Row>> {
-    Arc::new(Vec::new())
-}
-
 /// Fires the table's BEFORE … FOR EACH STATEMENT triggers for the event.
 pub fn before_statement(
     env: &dyn Environment,
@@ -167,8 +154,8 @@ pub fn before_statement(
             columns,
             old: None,
             new: None,
-            old_rows: no_rows(),
-            new_rows: no_rows(),
+            old_rows: None,
+            new_rows: None,
         };
         if env.trigger_applies(&firing)? {
             env.fire_trigger(&firing)?;
@@ -196,8 +183,8 @@ pub fn after_row(
                 columns,
                 old: old.map(<[_]>::to_vec).as_ref(),
                 new,
-                old_rows: no_rows(),
-                new_rows: no_rows(),
+                old_rows: None,
+                new_rows: None,
             })?;
         firing.extend(applies.then_some(trigger.oid));
     }
@@ -250,8 +237,8 @@ fn fire_in_order<'r>(
             columns,
             old,
             new: current.as_ref(),
-            old_rows: no_rows(),
-            new_rows: no_rows(),
+            old_rows: None,
+            new_rows: None,
         };
         if !env.trigger_applies(&firing)? {
             continue;
@@ -276,7 +263,8 @@ impl TriggerQueue {
                 relation: Arc::clone(relation),
                 event,
                 columns: columns.to_vec(),
-                rows: Vec::new(),
+                number: self.groups.len(),
+                transitions: [None, None],
                 is_named: false,
                 has_begun: false,
             });
@@ -310,30 +298,32 @@ impl TriggerQueue {
     /// and the row must have the ancestor's column order.
     pub fn row(
         &mut self,
+        env: &dyn Environment,
         relation: &Arc<Relation>,
         event: Event,
         columns: &[i16],
         (old, new): (Option<&[Datum]>, Option<&Row>),
         triggers: Vec<Oid>,
     ) -> SqlResult<()> {
-        let has_transition_table = |trigger: &Trigger| {
-            trigger.kind & event.bit() != 0
-                && (trigger.old_table.is_some() || trigger.new_table.is_some())
-        };
-        if triggers.is_empty() && !relation.triggers.iter().any(has_transition_table) {
+        let is_read = transitions_read(relation, event);
+        if triggers.is_empty() && is_read == [false; 2] {
             return Ok(());
         }
-        let (old, new) = (old.map(<[_]>::to_vec), new.cloned());
-        let pending = PendingRow { sequence: self.rows, triggers, old, new };
-        self.rows += 1;
-        self.bytes += pending.old.as_deref().map_or(0, row_bytes)
-            + pending.new.as_deref().map_or(0, row_bytes);
-        if self.rows > MAXIMUM_PENDING_ROWS || self.bytes > MAXIMUM_PENDING_BYTES {
-            return Err(SqlError::new("54000", "too many pending trigger events in one statement")
-                .hint("Change fewer rows at a time."));
+        let group = self.group(relation, event, columns);
+        let rows = [old, new.map(Vec::as_slice)].into_iter().zip(is_read);
+        for (table, (row, is_read)) in group.transitions.iter_mut().zip(rows) {
+            if let Some(row) = row.filter(|_| is_read) {
+                table
+                    .get_or_insert_with(|| RowBuffer::detached(env))
+                    .push_detached(env, row.to_vec())?;
+            }
         }
-        self.group(relation, event, columns).rows.push(pending);
-        Ok(())
+        let number = group.number;
+        if triggers.is_empty() {
+            Ok(())
+        } else {
+            self.rows.push(env, number, &triggers, (old, new))
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -357,19 +347,38 @@ impl TriggerQueue {
     }
 }
 
+/// Whether a trigger for the event names the OLD transition table, and whether one names the NEW.
+fn transitions_read(relation: &Relation, event: Event) -> [bool; 2] {
+    let all = || relation.triggers.iter().filter(|trigger| trigger.kind & event.bit() != 0);
+    [all().any(|one| one.old_table.is_some()), all().any(|one| one.new_table.is_some())]
+}
+
+impl Group {
+    /// Takes the OLD and the NEW transition table, if triggers name them.
+    fn take_transitions(
+        &mut self,
+        env: &dyn Environment,
+    ) -> SqlResult<[Option<Arc<RowBuffer>>; 2]> {
+        let mut finished = [None, None];
+        for (at, is_read) in transitions_read(&self.relation, self.event).into_iter().enumerate() {
+            if is_read {
+                let mut rows =
+                    self.transitions[at].take().unwrap_or_else(|| RowBuffer::detached(env));
+                rows.finish()?;
+                finished[at] = Some(Arc::new(rows));
+            }
+        }
+        Ok(finished)
+    }
+}
+
 /// Fires all queued AFTER triggers.
 pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<()> {
-    let (mut statements, mut changes) = (Vec::new(), Vec::new());
-    for group in &queue.groups {
-        let Group { relation, event, columns, rows, is_named, .. } = group;
-        let all = |row: bool| matching(relation, *event, columns, false, row);
-        let gathered = |names: fn(&Trigger) -> bool, pick: fn(&PendingRow) -> Option<&Row>| {
-            let named = all(true).chain(all(false)).any(names);
-            let rows = rows.iter().filter(|_| named).filter_map(pick);
-            Arc::new(rows.cloned().collect::<Vec<Row>>())
-        };
-        let old_rows = gathered(|trigger| trigger.old_table.is_some(), |row| row.old.as_ref());
-        let new_rows = gathered(|trigger| trigger.new_table.is_some(), |row| row.new.as_ref());
+    let TriggerQueue { mut groups, rows } = queue;
+    let (mut statements, mut by_number) = (Vec::new(), Vec::with_capacity(groups.len()));
+    for group in &mut groups {
+        let [old_rows, new_rows] = group.take_transitions(env)?;
+        let group @ Group { relation, event, columns, is_named, .. } = &*group;
         let firing = |trigger| Firing {
             relation,
             trigger,
@@ -377,26 +386,25 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
             columns: &[],
             old: None,
             new: None,
-            old_rows: Arc::clone(&old_rows),
-            new_rows: Arc::clone(&new_rows),
+            old_rows: old_rows.clone(),
+            new_rows: new_rows.clone(),
         };
-        let own = rows.iter().filter(|pending| !pending.triggers.is_empty());
-        changes.extend(
-            own.map(|pending| (pending, group, Arc::clone(&old_rows), Arc::clone(&new_rows))),
-        );
-        for firing in all(false).filter(|one| *is_named && fires(env, one)).map(firing) {
+        let all = matching(relation, *event, columns, false, false);
+        for firing in all.filter(|one| *is_named && fires(env, one)).map(firing) {
             if env.trigger_applies(&firing)? {
                 statements.push(firing);
             }
         }
+        by_number.push((group, old_rows, new_rows));
     }
-    changes.sort_by_key(|change| change.0.sequence);
-    for (pending, Group { relation, event, .. }, old_rows, new_rows) in changes {
+    by_number.sort_by_key(|(group, ..)| group.number);
+    rows.for_each(|pending| {
+        let (Group { relation, event, .. }, old_rows, new_rows) = &by_number[pending.group];
         for trigger in relation.triggers.iter().filter(|one| pending.triggers.contains(&one.oid)) {
             env.check_interrupts()?;
             let deferrable = trigger.constraint && trigger.deferrable;
             if deferrable && env.is_deferred(trigger.oid, trigger.initially_deferred()) {
-                env.defer(deferred(relation, trigger, *event, pending))?;
+                env.defer(deferred(relation, trigger, *event, &pending))?;
                 continue;
             }
             env.fire_trigger(&Firing {
@@ -406,11 +414,12 @@ pub fn after_statement(env: &dyn Environment, queue: TriggerQueue) -> SqlResult<
                 columns: &[],
                 old: pending.old.as_ref(),
                 new: pending.new.as_ref(),
-                old_rows: Arc::clone(&old_rows),
-                new_rows: Arc::clone(&new_rows),
+                old_rows: old_rows.clone(),
+                new_rows: new_rows.clone(),
             })?;
         }
-    }
+        Ok(())
+    })?;
     // Statement triggers fire after all row triggers.
     for firing in &statements {
         env.fire_trigger(firing)?;
@@ -432,11 +441,7 @@ fn deferred(
         values: Row::new(),
         row_key: bytes::Bytes::new(),
         rows: CheckedRows::One,
-        trigger: Some(Arc::new(DeferredTrigger {
-            event,
-            old: pending.old.clone(),
-            new: pending.new.clone(),
-        })),
+        trigger: Some(Arc::new(DeferredTrigger { event, rows: pending.deferred() })),
     }
 }
 
@@ -450,15 +455,16 @@ pub fn run_deferred(
     let Some(trigger) = relation.triggers.iter().find(|trigger| trigger.oid == oid) else {
         return Ok(());
     };
+    let (old, new) = pending.rows.read()?;
     env.fire_trigger(&Firing {
         relation,
         trigger,
         event: pending.event,
         columns: &[],
-        old: pending.old.as_ref(),
-        new: pending.new.as_ref(),
-        old_rows: no_rows(),
-        new_rows: no_rows(),
+        old: old.as_ref(),
+        new: new.as_ref(),
+        old_rows: None,
+        new_rows: None,
     })?;
     Ok(())
 }

@@ -9,7 +9,7 @@
 //! | update of the primary key       | exclusive, old and new | exclusive        | unchecked   |
 //! | delete                          | exclusive              | exclusive        | unchecked   |
 
-pub(super) mod identical;
+pub(crate) mod identical;
 mod index_entries;
 pub(super) mod large_values;
 
@@ -267,7 +267,14 @@ impl<'a> TableWriter<'a> {
         }
         let columns = self.assigned.borrow();
         let firing = triggers::after_row(self.env, relation, event, &columns, (old, new))?;
-        self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), firing)
+        self.events.borrow_mut().triggers.row(
+            self.env,
+            relation,
+            event,
+            &columns,
+            (old, new),
+            firing,
+        )
     }
 
     /// Adds a changed row of a partition or inheritance child to this table's transition tables,
@@ -279,7 +286,14 @@ impl<'a> TableWriter<'a> {
         new: Option<&Row>,
     ) -> SqlResult<()> {
         let (relation, columns) = (&self.target.relation, self.assigned.borrow());
-        self.events.borrow_mut().triggers.row(relation, event, &columns, (old, new), Vec::new())
+        self.events.borrow_mut().triggers.row(
+            self.env,
+            relation,
+            event,
+            &columns,
+            (old, new),
+            Vec::new(),
+        )
     }
 
     /// Copies the list of columns that the UPDATE assigns. `ancestor` is the writer of an ancestor

@@ -80,12 +80,7 @@ impl DistinctState {
             return Ok(None);
         };
         context.check_interrupts()?;
-        let mut batch = Batch::new();
-        while batch.len() < 256
-            && let Some(row) = reader.next_row()?
-        {
-            batch.push(row);
-        }
+        let batch = Batch::filled(256, || reader.next_row())?;
         if batch.is_empty() {
             self.reader = None;
             return Ok(None);

@@ -376,6 +376,9 @@ impl HashJoinState {
         let (mut probed, size) = (0usize, self.size.take());
         while output.len() < size {
             probed += 1;
+            if probed.is_multiple_of(16) && output.seems_full() {
+                break;
+            }
             if probed.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }

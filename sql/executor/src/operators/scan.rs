@@ -24,6 +24,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 pub(crate) use self::column_bounds::ColumnBounds;
+use self::decode::{Backlog, Loading};
 pub(crate) use self::decode::{Decoder, column_of, decode_columns, decode_into, stored_row};
 pub(crate) use self::fetch::{
     BytePool, fetch_rows, read_entries, read_points, remote_columns, row_keys,
@@ -66,6 +67,8 @@ pub struct ScanState {
     ranges: VecDeque<KeyRange>,
     started: bool,
     cursor: Option<Box<dyn ScanCursor>>,
+    /// The rows that come before any further ones.
+    backlog: Option<Backlog>,
     /// Replaces `cursor` once the scan has become parallel.
     parallel: Option<ParallelScan>,
     /// The number of rows examined since the cursor was opened, which decides when the scan becomes
@@ -107,6 +110,7 @@ impl ScanState {
         self.ranges.clear();
         self.started = false;
         self.cursor = None;
+        self.backlog = None;
         self.parallel = None;
         self.yielded = 0;
         self.offset = 0;
@@ -276,7 +280,10 @@ impl ScanState {
             }
             context.check_interrupts()?;
             let mut batch = Batch::new();
-            if let Some(search) = &mut self.search {
+            if let Some(backlog) = self.backlog.take() {
+                let decoder = Decoder::new(scan, &reader.codec, scan.filter.as_ref(), context);
+                decoder.with_loading(self.loading()).push_backlog(backlog, &mut batch, drop)?;
+            } else if let Some(search) = &mut self.search {
                 let next = search.next(scan, &reader.codec, context)?;
                 self.unreported_rows += search.take_scored();
                 let Some(rows) = next else { return Ok(None) };
@@ -314,11 +321,13 @@ impl ScanState {
                     None => return Ok(None),
                     Some(KeyRange::Point(_)) => {
                         let (keys, codec) = (self.take_points(), &reader.codec);
-                        let (count, top) = (keys.len(), self.top_bound.as_deref());
-                        let bytes =
-                            read_points(scan, codec, from_rows, keys, top, context, &mut batch)?;
+                        let (count, loading) = (keys.len(), self.loading());
+                        let bytes = read_points(
+                            scan, codec, from_rows, keys, loading, context, &mut batch,
+                        )?;
                         self.note_fetched(count, bytes);
-                        self.unreported_rows += batch.len() as u64;
+                        let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.rows.len());
+                        self.unreported_rows += (batch.len() + waiting) as u64;
                     }
                     Some(KeyRange::Range { .. }) => {
                         self.open(scan, pushed.as_ref(), from_rows, context)?;
@@ -394,7 +403,7 @@ impl ScanState {
         let more = visited.map_err(read_error)?.more;
         self.unreported_rows += entries;
         if !keys.is_empty() {
-            let bytes = read_rows(scan, codec, &keys, self.top_bound.as_deref(), context, batch)?;
+            let bytes = read_rows(scan, codec, &keys, self.loading(), context, batch)?;
             self.note_fetched(keys.len(), bytes);
         }
         Ok(more)
@@ -436,7 +445,10 @@ impl ScanState {
             let more = cursor.next_batch(&mut rows, wanted).map_err(read_error)?;
             let bytes = match from_rows {
                 true => push_rows(scan, codec, &rows, context, batch)?,
-                false => read_entries(scan, codec, &rows, None, context, batch)?,
+                false => {
+                    let loading = Loading { top_bound: None, ..self.loading() };
+                    read_entries(scan, codec, &rows, loading, context, batch)?
+                }
             };
             self.note_fetched(rows.len(), bytes);
             self.unreported_rows += rows.len() as u64;
@@ -471,6 +483,10 @@ impl ScanState {
             self.cursor = Some(cursor);
         }
         Ok(())
+    }
+
+    fn loading(&mut self) -> Loading<'_> {
+        Loading { top_bound: self.top_bound.as_deref(), backlog: &mut self.backlog }
     }
 
     /// Makes the next batch smaller if the last one had wide rows.

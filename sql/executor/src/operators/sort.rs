@@ -78,11 +78,8 @@ impl SortState {
                     batch.extend(rows.take(BATCH_ROWS.get()).map(|(_, row)| row));
                 }
                 Some(Sorted::Runs(merge)) => {
-                    while batch.len() < BATCH_ROWS.get()
-                        && let Some((_, row)) = merge.next(&order)?
-                    {
-                        batch.push(row);
-                    }
+                    let next = || Ok(merge.next(&order)?.map(|(_, row)| row));
+                    batch = Batch::filled(BATCH_ROWS.get(), next)?;
                 }
             }
             if !batch.is_empty() {

@@ -110,12 +110,7 @@ impl TopNState {
                 self.ready.insert(rows)
             }
         };
-        let mut batch = Batch::new();
-        while batch.len() < BATCH_ROWS.get()
-            && let Some(row) = rows.next_row()?
-        {
-            batch.push(row);
-        }
+        let batch = Batch::filled(BATCH_ROWS.get(), || rows.next_row())?;
         Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 

@@ -1,4 +1,5 @@
-//! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed.
+//! Scans of `pg_catalog`, `information_schema` and `sys`, whose rows are computed, and of the
+//! transition tables of triggers.
 //!
 //! A join or a correlated subquery scans the same catalog again for every outer row. A scan by a
 //! key builds only a few rows. Once the scans have built many in all, the catalog's rows are cached
@@ -20,6 +21,7 @@ use crate::evaluate::{evaluate, holds};
 use crate::keys::{FastMap, hash_all};
 use crate::node::BATCH_ROWS;
 use crate::row_versions::append_computed_system_values;
+use crate::spill::{BufferCursor, RowBuffer};
 
 /// Scans of a system catalog use the cache once they have built more than `FEW_ROWS` rows. Scans by
 /// a key are counted apart, against `FEW_ROWS_BY_KEY`. That limit bounds the cost of a join that the
@@ -93,6 +95,8 @@ pub struct VirtualScanState {
     /// The remaining rows, projected but not yet filtered.
     rows: Option<std::vec::IntoIter<Row>>,
     join_keys: Option<KeyFilter>,
+    /// The transition table from which `rows` is refilled.
+    transition: Option<Box<(Arc<RowBuffer>, BufferCursor)>>,
 }
 
 impl VirtualScanState {
@@ -111,8 +115,30 @@ impl VirtualScanState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         if self.rows.is_none() {
-            self.rows = Some(self.read(relation, columns, equals, context)?.into_iter());
+            let table = context.env().transition_rows(relation);
+            self.transition = table.map(|rows| Box::new((rows, BufferCursor::default())));
+            self.rows = Some(match self.transition {
+                Some(_) => Vec::new().into_iter(),
+                None => self.read(relation, columns, equals, context)?.into_iter(),
+            });
         }
+        loop {
+            if let Some(batch) = self.filter_rows(filter, context)? {
+                return Ok(Some(batch));
+            }
+            let Some((table, cursor)) = self.transition.as_deref_mut() else { return Ok(None) };
+            context.check_interrupts()?;
+            let Some(rows) = table.read(cursor, BATCH_ROWS.get())? else { return Ok(None) };
+            self.rows = Some(project(relation, columns, rows).into_iter());
+        }
+    }
+
+    /// Takes the next of `rows` that pass the filter.
+    fn filter_rows(
+        &mut self,
+        filter: Option<&Expr>,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
         let (scope, mut batch) = (context.scope(), Batch::new());
         for row in self.rows.iter_mut().flatten() {
             if !holds(filter, &row, &scope)? {
@@ -196,6 +222,14 @@ fn build(
 ) -> SqlResult<Vec<Row>> {
     let rows =
         context.env().virtual_rows(relation, Search { conditions, columns: Some(columns) })?;
+    Ok(project(relation, columns, rows))
+}
+
+fn project(
+    relation: &Relation,
+    columns: &[usize],
+    rows: impl IntoIterator<Item = Row>,
+) -> Vec<Row> {
     let reads_system = columns.iter().any(|column| *column >= relation.columns.len());
     let pick = |mut row: Row| {
         if reads_system {
@@ -204,7 +238,7 @@ fn build(
         let take = |column: &usize| row.get_mut(*column).map(std::mem::take).unwrap_or_default();
         columns.iter().map(take).collect()
     };
-    Ok(rows.into_iter().map(pick).collect())
+    rows.into_iter().map(pick).collect()
 }
 
 /// Caches all rows of a catalog, unless they are cached with these columns.

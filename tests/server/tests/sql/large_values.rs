@@ -288,3 +288,151 @@ async fn top_n_sort_of_large_values_returns_the_rows_of_a_full_sort() {
         }
     }
 }
+
+#[tokio::test]
+async fn cascades_index_builds_and_analyze_do_not_read_unused_large_values() {
+    let definitions = "
+        create table account (id int primary key); insert into account values (1), (2);
+        create table upload (id int primary key, account int references account on delete cascade on update cascade,
+                             body text) with (autovacuum_enabled = false);
+        insert into upload select n, 1 + n % 2, long(n % 50) from generate_series(1, 200) n";
+    let (server, client) = start(&[], definitions).await;
+    let read = || metric(&server, "quorate_storage_read_bytes_total").expect("counted");
+    for sql in [
+        "analyze upload",
+        "update account set id = 3 where id = 1",
+        "create index concurrently on upload ((id + 1)) where account > 0",
+        "create index on upload (account)",
+        "delete from account where id = 2",
+    ] {
+        let before = read();
+        rows(&client, sql).await;
+        assert!(read() - before < 400_000.0, "{sql} read {} bytes", read() - before);
+    }
+    let cases = [
+        (
+            "select avg_width, n_distinct, null_frac from pg_stats where attname = 'body'",
+            "20000|-0.25|0",
+        ),
+        ("select count(*) from upload where account = 3 and body = long(id % 50)", "100"),
+    ];
+    check_cases(&client, &cases).await;
+    assert_intact(&server);
+}
+
+#[tokio::test]
+async fn cascades_load_the_large_values_that_they_use() {
+    let definitions = "
+        create table parent (id int primary key); insert into parent values (1), (2);
+        create table moved (p int references parent on update cascade on delete cascade, n int, body text, primary key (p, n));
+        create table indexed (p int references parent on update cascade on delete cascade, n int, body text);
+        create index on indexed (md5(body), p);
+        create table checked (p int references parent on update cascade on delete set null, n int,
+                              body text check (length(body) > p));
+        insert into moved select 1 + n % 2, n, long(n) from generate_series(1, 10) n;
+        insert into indexed table moved; insert into checked table moved";
+    for options in [&[][..], &["--tiny-thresholds=1"]] {
+        let (server, client) = start(options, definitions).await;
+        let cases = [
+            ("update parent set id = 30000 where id = 1", "ERROR 23514"),
+            ("update parent set id = 3 where id = 1; delete from parent where id = 2", ""),
+            (
+                "select p, count(*) from (table moved union all table indexed union all table checked) s
+                 where body = long(n) group by p order by p",
+                "3|15 ; |5",
+            ),
+        ];
+        check_cases(&client, &cases).await;
+        assert_intact(&server);
+    }
+}
+
+#[tokio::test]
+async fn triggers_and_sorts_handle_more_large_values_than_fit_in_memory() {
+    let definitions = "
+        create table owner (id int primary key); insert into owner values (1);
+        create table wide (id int primary key, n int, owner int references owner on delete cascade, body text);
+        create index on wide (n);
+        insert into wide select g, g, 1, '' from generate_series(-200, -1) g;
+        create table seen (name text, bytes bigint);
+        create function each_row() returns trigger language plpgsql as $$ begin
+            insert into seen values (tg_name, octet_length(coalesce(new.body, old.body)) * coalesce(new.n - old.n, 1));
+            return null; end $$;
+        create function all_rows() returns trigger language plpgsql as $$ begin
+            insert into seen select tg_name, sum(octet_length(body)) from changed; return null; end $$;
+        create trigger a after update on wide for each row execute function each_row();
+        create constraint trigger b after update on wide initially deferred for each row execute function each_row();
+        create trigger c after update on wide referencing new table as changed execute function all_rows();
+        create trigger d after delete on wide for each row execute function each_row()";
+    let (_server, client) =
+        start(&["--max-statement-memory=48MiB", "--query-memory=4MiB"], definitions).await;
+    for from in (0..200).step_by(20) {
+        let values = "g, g, 1, repeat(repeat('x', 1000), 300)";
+        rows(
+            &client,
+            &format!(
+                "insert into wide select {values} from generate_series({from}, {from} + 19) g"
+            ),
+        )
+        .await;
+    }
+    let cases = [
+        (
+            "select sum(octet_length(body)) from (select body from wide order by -id limit 190) s",
+            "57000000",
+        ),
+        (
+            "select sum(octet_length(body)) from (select body from wide order by -id offset 1) s",
+            "59700000",
+        ),
+        (
+            "set enable_seqscan = off; select sum(octet_length(body)) from wide where n > -999",
+            "60000000",
+        ),
+        ("update wide set n = n + 1", ""),
+        ("delete from owner", ""),
+        (
+            "select name, sum(bytes) from seen group by 1 order by 1",
+            "a|60000000 ; b|60000000 ; c|60000000 ; d|60000000",
+        ),
+    ];
+    check_cases(&client, &cases).await;
+}
+
+#[tokio::test]
+async fn vacuum_full_frees_the_values_of_dropped_columns() {
+    let definitions = "
+        create table small (id int primary key, body text) with (placement = leading_column);
+        create table child (id int references small);
+        create table online (id int unique, body text);
+        create table parted (id int, body text) partition by hash (id);
+        create table part partition of parted for values with (modulus 1, remainder 0);
+        create temporary table own (id int, body text);
+        insert into small select n, long(n) from generate_series(1, 30) n;
+        insert into online table small; insert into parted table small; insert into own table small;
+        insert into online select generate_series(31, 1100); insert into child values (1);
+        alter table small drop body; alter table online drop body; alter table parted drop body;
+        alter table own drop body; alter table online add later int default 7; create role other";
+    let (server, client) = start(&[], definitions).await;
+    let large = "select string_agg(name, ' ') from unnest('{small,online,part,own}'::text[]) name
+                 where pg_total_relation_size(name::regclass) > 400000";
+    let cases = [
+        ("vacuum (full false)", ""),
+        ("set role other", ""),
+        ("vacuum full", ""),
+        ("reset role", ""),
+        (large, "small online part own"),
+        ("vacuum full parted", ""),
+        (large, "small online own"),
+        ("vacuum full analyze", ""),
+        (large, ""),
+        (
+            "select count(*), sum(later) from online natural join small natural join parted natural join own",
+            "30|210",
+        ),
+        ("select reltuples from pg_class where relname = 'online'", "1100"),
+        ("delete from small", "ERROR 23503"),
+    ];
+    check_cases(&client, &cases).await;
+    assert_intact(&server);
+}

@@ -380,3 +380,64 @@ async fn table_rewrite_skips_triggers_and_not_valid_constraints() {
         assert_eq!(marked, ["0"], "{sql}");
     }
 }
+
+#[tokio::test]
+async fn rewrite_beside_updates_keeps_large_values_and_does_not_copy_them_again() {
+    let (server, client) = start().await;
+    let prepare = "alter table t add rank int unique, add body text;
+        update t set n = 0, rank = id, body = repeat(md5(id::text), case when id > 2 then 8000 else 300 end) where id <= 20";
+    client.batch_execute(prepare).await.expect("prepared");
+    let written =
+        || tests::server::metric(&server, "quorate_journal_written_bytes_total").expect("counted");
+    let (writer, stop, before) = (connect(&server).await, AtomicBool::new(false), written());
+    let write = async {
+        // The first two rows also swap a unique value.
+        let sql = "update t set n = n + 1 where id <= 20; update t set rank = -rank where id <= 2;
+                   update t set rank = 3 + rank where id <= 2";
+        let mut done = 0;
+        while !stop.load(Ordering::Relaxed) && done < 200 {
+            match writer.batch_execute(sql).await {
+                Ok(()) => done += 1,
+                Err(error) => assert_eq!(sqlstate(&error), "40001"),
+            }
+        }
+        done
+    };
+    let (done, ()) = tokio::join!(write, async {
+        rows(&client, "alter table t alter n type bigint").await;
+        stop.store(true, Ordering::Relaxed);
+    });
+    assert!(written() - before < 9e6, "{} bytes for 4.6 MB of values", written() - before);
+    let query = "select sum(n), min(rank) filter (where id = 1), count(*) from t where body like md5(id::text) || '%'";
+    assert_eq!(rows(&client, query).await, [format!("{}|{}|20", 20 * done, 1 + done % 2)]);
+    tests::command::assert_intact(&server);
+}
+
+#[tokio::test]
+async fn job_that_keeps_running_out_of_memory_ends_as_failed() {
+    let (_server, client) = start().await;
+    let function = "create function fails(int) returns int immutable language plpgsql
+                    as $$ begin raise out_of_memory; end $$";
+    client.batch_execute(function).await.expect("created");
+    assert_eq!(failure(&client, "create index t_by_n on t (fails(n))").await, "53200");
+    assert_eq!(rows(&client, "select count(*) from sys.jobs where state = 'failed'").await, ["1"]);
+    assert_eq!(rows(&client, "select to_regclass('t_by_n') is null").await, ["t"]);
+}
+
+#[tokio::test]
+async fn job_whose_node_dies_in_every_attempt_ends_as_failed() {
+    let (mut server, client) = start().await;
+    let function = "create function hangs(int) returns int immutable language plpgsql
+                    as $$ begin perform pg_sleep(600); return 1; end $$";
+    client.batch_execute(function).await.expect("created");
+    let job = rows(&client, "create index async on t (hangs(n))").await.remove(0);
+    for attempt in 1..=10 {
+        let has_begun =
+            || server.log().contains(&format!("job attempt {attempt} begins")).then_some(());
+        tests::wait::poll(Duration::from_secs(60), has_begun).expect("the job is claimed");
+        server.kill();
+        server.restart();
+    }
+    let client = connect(&server).await;
+    assert_eq!(failure(&client, &format!("select sys.wait_for_job({job})")).await, "54000");
+}

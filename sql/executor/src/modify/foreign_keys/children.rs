@@ -1,28 +1,130 @@
 //! Finds the rows that reference a parent row through a foreign key. The search sees the running
-//! statement's writes.
+//! statement's writes. The rows that it finds may spill, and have only the large values that are used.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{ConstraintKind, IndexState, Relation};
+use encoding::references::has_references;
 use functions::collations::KeyFormat;
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use types::{Datum, Oid, Row, SqlResult, compare};
 
-use super::ParentChange;
 use super::values::{convert, is_one_to_one, references};
-use crate::context::{internal, read_error};
+use super::{ParentChange, named_child};
+use crate::context::{Context, internal, read_error};
 use crate::environment::{CheckedRows, Environment, ReadRequest};
+use crate::large_values::{Wanted, used_columns};
 use crate::locking::{self, Mode};
-use crate::modify::prefetch;
 use crate::operators::scan::row_keys;
 use crate::ranges::{KeyRange, whole};
 use crate::row_versions::is_own;
 use crate::rows::{RowCodec, split_entry};
+use crate::spill::{BufferCursor, RowBuffer};
+
+/// The number of rows that are read at a time.
+const SEARCH_ROWS: usize = 256;
 
 /// Rows of the referencing table, each with its key.
-type Children = Vec<(Bytes, Row)>;
+#[derive(Default)]
+pub(super) struct Children(Option<RowBuffer>);
+
+impl Children {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    fn push(&mut self, env: &dyn Environment, key: &[u8], mut row: Row) -> SqlResult<()> {
+        row.reserve_exact(1);
+        row.push(Datum::Bytea(key.into()));
+        self.0.get_or_insert_with(|| RowBuffer::detached(env)).push_detached(env, row)
+    }
+
+    pub fn into_rows(self) -> impl Iterator<Item = SqlResult<(Bytes, Row)>> {
+        self.0.into_iter().flat_map(RowBuffer::into_rows).map(|row| {
+            let mut row = row?;
+            let key = key_of(&row)?;
+            row.pop();
+            Ok((key, row))
+        })
+    }
+
+    /// Adds stored rows, with the large values of `wanted`.
+    fn load(
+        &mut self,
+        env: &dyn Environment,
+        codec: &RowCodec,
+        mut rows: Vec<StoredRow>,
+        wanted: &Wanted,
+    ) -> SqlResult<()> {
+        // The writer looks for a skipped value among the rows as of the statement's start.
+        let is_written = |row: &StoredRow| {
+            env.written_by_statement(&row.key) || env.written_by_nested_statement(&row.key)
+        };
+        let wanted = if rows.iter().any(is_written) { &Wanted::All } else { wanted };
+        while !rows.is_empty() {
+            let count = env.large_values(true).load_first(&mut rows, wanted)?;
+            for row in rows.drain(..count) {
+                self.push(env, &row.key, codec.decode(&row.value)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The key that follows the columns of a buffered row.
+fn key_of(row: &[Datum]) -> SqlResult<Bytes> {
+    let key = Context::row_key(row.last().unwrap_or(&Datum::Null))?;
+    key.ok_or_else(|| internal("a referencing row has no key"))
+}
+
+/// The large values that a referential action reads when it deletes or updates a row.
+fn used_by_action(
+    env: &dyn Environment,
+    change: &ParentChange,
+    deletes: bool,
+) -> SqlResult<Wanted> {
+    let (child, table) = (&change.key.child, named_child(env, &change.key)?);
+    let target = env.target(child.oid)?;
+    let may_change = |column: usize| {
+        change.key.child_columns.contains(&column) || child.columns[column].is_generated()
+    };
+    let primary = target.indexes.iter().filter(|bound| bound.index.primary);
+    // A row that gets another key takes its large values along.
+    let may_move =
+        table.is_partitioned() || primary.flat_map(used_columns::of_index).any(may_change);
+    let has_triggers = !child.triggers.is_empty() || !table.triggers.is_empty();
+    let reads_all = has_triggers || !deletes && may_move;
+    let used =
+        if deletes { used_columns::of_delete(&target) } else { used_columns::of_update(&target) };
+    Ok(if reads_all { Wanted::All } else { Wanted::whole_rows(child, |at| used.contains(&at)) })
+}
+
+/// What the caller does with the rows that it searches for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It only tests whether there is one.
+    Probe,
+    /// It reads their referencing columns.
+    Check,
+    Delete,
+    Update,
+}
+
+/// Decodes a stored row, with the large values of only `columns`.
+fn decode_columns(
+    env: &dyn Environment,
+    codec: &RowCodec,
+    (key, stored): (&[u8], &Bytes),
+    columns: &[usize],
+) -> SqlResult<Row> {
+    if !has_references(stored) {
+        return codec.decode(stored);
+    }
+    let wanted = Wanted::columns(columns.iter().copied());
+    codec.decode(&env.large_values(true).load(key, stored.clone(), &wanted)?)
+}
 
 /// A search for the rows that reference a given key through a foreign key. It uses an index or a
 /// full scan.
@@ -54,13 +156,13 @@ pub(super) fn has_children(
         })
     };
     let remains = || -> SqlResult<bool> {
-        let Some(stored) = env.get_latest(row_key)? else { return Ok(false) };
-        Ok(has_values(&codec.decode(&stored)?))
+        let Some(stored) = env.get_stored(row_key, true)? else { return Ok(false) };
+        Ok(has_values(&decode_columns(env, &codec, (row_key, &stored), columns)?))
     };
     let find_one = || {
         let search =
             Search { codec: &codec, index: best_index(&codec, columns), columns, wanted: values };
-        search.run(env, Some(1), |row, stored| {
+        search.run(env, Purpose::Probe, None, |row, stored| {
             Ok(has_values(row) && (rows == CheckedRows::All || is_own(env, stored)?))
         })
     };
@@ -110,10 +212,14 @@ fn best_index(codec: &RowCodec, columns: &[usize]) -> Option<usize> {
 pub(super) fn lock_children(
     env: &dyn Environment,
     change: &ParentChange,
-    limit: Option<usize>,
-    mode: Mode,
+    purpose: Purpose,
 ) -> SqlResult<Children> {
-    lock_found(env, &change.key.child, mode, || find_children(env, change, limit))
+    let mode = match purpose {
+        Purpose::Probe | Purpose::Check => Mode::Probe,
+        Purpose::Delete => Mode::KeyWrite,
+        Purpose::Update => Mode::NoKeyUpdate,
+    };
+    lock_found(env, &change.key.child, mode, || find_children(env, change, purpose))
 }
 
 fn lock_found(
@@ -126,7 +232,14 @@ fn lock_found(
     locks.lock_relation(child, Mode::RowShare)?;
     loop {
         let children = find()?;
-        let keys: Vec<Bytes> = children.iter().map(|(key, _)| key.clone()).collect();
+        let (mut cursor, mut keys) = (BufferCursor::default(), Vec::new());
+        while let Some(buffer) = &children.0
+            && let Some(rows) = buffer.read(&mut cursor, SEARCH_ROWS)?
+        {
+            for row in &rows {
+                keys.push(key_of(row)?);
+            }
+        }
         if !locks.lock_keys(&keys, mode)? {
             return Ok(children);
         }
@@ -138,14 +251,15 @@ fn lock_found(
 pub(super) fn find_children(
     env: &dyn Environment,
     change: &ParentChange,
-    limit: Option<usize>,
+    purpose: Purpose,
 ) -> SqlResult<Children> {
     let (child, columns) = (&change.key.child, &change.key.child_columns[..]);
     let codec = RowCodec::cached(child)?;
     let types = column_types(change);
-    let Some(wanted) = wanted_values(env, change, &types) else { return Ok(Vec::new()) };
+    let Some(wanted) = wanted_values(env, change, &types) else { return Ok(Children::default()) };
     let search = Search { codec: &codec, index: change.key.child_index, columns, wanted: &wanted };
-    search.run(env, limit, |row, _| {
+    let action = matches!(purpose, Purpose::Delete | Purpose::Update).then_some(change);
+    search.run(env, purpose, action, |row, _| {
         for (place, (column, (own, referenced))) in columns.iter().zip(&types).enumerate() {
             let (value, old) = (&row[*column], &change.old[place]);
             let is_equal = match nondeterministic_format(change, place) {
@@ -200,55 +314,62 @@ pub(super) fn index_range(env: &dyn Environment, change: &ParentChange) -> Optio
 }
 
 impl Search<'_> {
-    /// Returns up to `limit` rows accepted by `matches`, which receives each row both decoded and
-    /// encoded.
+    /// Returns the rows accepted by `matches`, which receives each row both decoded and encoded. They
+    /// have the large values of the searched columns, and those that the action for `change` reads.
     fn run(
         &self,
         env: &dyn Environment,
-        limit: Option<usize>,
+        purpose: Purpose,
+        change: Option<&ParentChange>,
         matches: impl Fn(&Row, &[u8]) -> SqlResult<bool>,
     ) -> SqlResult<Children> {
         let (range, through_index) = self.range()?;
         let KeyRange::Range { start, end } = range else {
             return Err(internal("expected a key range for referencing rows"));
         };
-        let mut cursor = env.scan_latest(ReadRequest {
-            start,
-            end,
-            direction: Direction::Ascending,
-            filter: None,
-            limit: None,
-        })?;
-        let mut found = Vec::new();
-        loop {
+        let request =
+            ReadRequest { start, end, direction: Direction::Ascending, filter: None, limit: None };
+        let mut cursor = env.scan_stored(request, true)?;
+        let (mut found, mut more, needs_one) =
+            (Children::default(), true, purpose == Purpose::Probe);
+        while more {
             env.check_interrupts()?;
-            let mut batch: Vec<StoredRow> = Vec::new();
-            let more = cursor.next_batch(&mut batch, 256).map_err(read_error)?;
-            if through_index && limit.is_none() && batch.len() > 1 && env.reads_remotely() {
-                prefetch::whole_rows(env, row_keys(self.codec, batch.iter())?)?;
+            let (mut batch, mut unloaded): (Vec<StoredRow>, _) = (Vec::new(), Vec::new());
+            more = cursor.next_batch(&mut batch, SEARCH_ROWS).map_err(read_error)?;
+            if through_index && !needs_one && batch.len() > 1 && env.reads_remotely() {
+                env.prefetch_rows(row_keys(self.codec, batch.iter())?, true)?;
             }
             for stored in batch {
                 let (key, value) = if through_index {
                     let key = self.codec.row_key_from_suffix(split_entry(&stored.value)?.0);
-                    match env.get_latest(&key)? {
+                    match env.get_stored(&key, true)? {
                         Some(value) => (key, value),
                         None => continue,
                     }
                 } else {
                     (stored.key, stored.value)
                 };
-                let row = self.codec.decode(&value)?;
-                if matches(&row, &value[..])? {
-                    found.push((key, row));
-                    if limit.is_some_and(|limit| found.len() >= limit) {
-                        return Ok(found);
-                    }
+                let row = decode_columns(env, self.codec, (&key, &value), self.columns)?;
+                if !matches(&row, &value[..])? {
+                    continue;
+                }
+                if change.is_some() && has_references(&value) || !unloaded.is_empty() {
+                    unloaded.push(StoredRow { key, value });
+                } else {
+                    found.push(env, &key, row)?;
+                }
+                if needs_one {
+                    more = false;
+                    break;
                 }
             }
-            if !more {
-                return Ok(found);
+            if let Some(change) = change.filter(|_| !unloaded.is_empty()) {
+                let wanted = used_by_action(env, change, purpose == Purpose::Delete)?;
+                found.load(env, self.codec, unloaded, &wanted)?;
             }
         }
+        found.0.as_mut().map_or(Ok(()), RowBuffer::finish)?;
+        Ok(found)
     }
 
     /// Returns the key range to scan, and whether it belongs to a secondary index.

@@ -51,6 +51,7 @@ pub(super) fn children<'a>(
             None => searches.push((change, vec![range])),
         }
     }
+    let has_triggers = searches.iter().any(|(change, _)| !change.key.child.triggers.is_empty());
     let mut keys = Vec::new();
     for (change, ranges) in searches {
         let codec = RowCodec::cached(&change.key.child)?;
@@ -60,5 +61,5 @@ pub(super) fn children<'a>(
             RangeReads { ranges, direction: Direction::Ascending, limit: None, then_reads: None };
         keys.extend(prefetch::ranges(env, reads, entries_of)?);
     }
-    prefetch::whole_rows(env, keys)
+    if has_triggers { prefetch::whole_rows(env, keys) } else { env.prefetch_rows(keys, true) }
 }

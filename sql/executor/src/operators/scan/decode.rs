@@ -13,13 +13,27 @@ use protocol::storage::StoredRow;
 use smallvec::SmallVec;
 use types::{Datum, Row, SqlResult};
 
-use crate::batch::Batch;
+use crate::batch::{BATCH_BYTES, Batch};
 use crate::context::{Context, internal};
 use crate::evaluate::is_true;
 use crate::inspect::is_pushable;
-use crate::large_values::{Wanted, needs_loading};
+use crate::large_values::{LargeValues, Wanted, needs_loading};
 use crate::operators::top_bound::TopBound;
 use crate::rows::{RowCodec, split_entry};
+
+/// Fetched rows whose large values did not fit into their batch.
+pub(crate) struct Backlog {
+    pub rows: Vec<StoredRow>,
+    values: LargeValues,
+}
+
+/// How a scan limits the large values that it loads for the rows that it fetches by key.
+pub(crate) struct Loading<'a> {
+    /// Rows that this top-N sort would discard are omitted.
+    pub top_bound: Option<&'a TopBound>,
+    /// Takes the rows beyond [`BATCH_BYTES`].
+    pub backlog: &'a mut Option<Backlog>,
+}
 
 /// Decodes and filters the rows of one batch.
 pub(crate) struct Decoder<'a> {
@@ -32,7 +46,7 @@ pub(crate) struct Decoder<'a> {
     order: SmallVec<[(usize, usize); 16]>,
     /// The row that is being tested.
     row: Row,
-    top_bound: Option<&'a TopBound>,
+    loading: Option<Loading<'a>>,
 }
 
 impl<'a> Decoder<'a> {
@@ -60,12 +74,12 @@ impl<'a> Decoder<'a> {
             }
             order.sort_unstable();
         }
-        Decoder { scan, codec, context, conditions, order, row: Row::new(), top_bound: None }
+        Decoder { scan, codec, context, conditions, order, row: Row::new(), loading: None }
     }
 
-    /// Makes [`Decoder::push_stored`] omit rows with large values that a top-N sort would discard.
-    pub fn with_top_bound(self, top_bound: Option<&'a TopBound>) -> Decoder<'a> {
-        Decoder { top_bound, ..self }
+    /// Limits what [`Decoder::push_stored`] loads.
+    pub fn with_loading(self, loading: Loading<'a>) -> Decoder<'a> {
+        Decoder { loading: Some(loading), ..self }
     }
 
     /// Adds a stored row to `batch` if it passes the filter, and returns whether it did.
@@ -113,7 +127,10 @@ impl<'a> Decoder<'a> {
                 has_passed.push(passes.is_some());
             }
         }
-        if let Some(bound) = self.top_bound.filter(|_| !waiting.is_empty()) {
+        if waiting.is_empty() {
+            return Ok(bytes);
+        }
+        if let Some(bound) = self.loading.as_ref().and_then(|loading| loading.top_bound) {
             let format = (self.scan.columns.as_slice(), self.codec);
             let is_kept = bound.select_unloaded(&waiting, format, |at| has_passed[at]);
             let late = waiting.iter().zip(&is_kept).filter(|(_, is_kept)| !**is_kept);
@@ -121,16 +138,29 @@ impl<'a> Decoder<'a> {
             let all = waiting.into_iter().zip(positions).zip(is_kept);
             (waiting, positions) = all.filter_map(|(row, is_kept)| is_kept.then_some(row)).unzip();
         }
-        let mut done = 0;
-        while done < waiting.len() {
+        let backlog = Backlog { rows: waiting, values: self.context.env().large_values(false) };
+        Ok(bytes + self.push_backlog(backlog, batch, |at| passed(positions[at]))?)
+    }
+
+    /// Loads rows and adds them as [`Decoder::push_stored`] does.
+    pub fn push_backlog(
+        &mut self,
+        Backlog { mut rows, values }: Backlog,
+        batch: &mut Batch,
+        mut passed: impl FnMut(usize),
+    ) -> SqlResult<usize> {
+        let (wanted, mut done, mut bytes) = (Wanted::of_scan(self.scan), 0, 0);
+        while !rows.is_empty() {
             self.context.check_interrupts()?;
-            let values = self.context.env().large_values(false);
-            let count = values.load_first(&mut waiting[done..], &Wanted::of_scan(self.scan))?;
-            for (row, position) in waiting[done..done + count].iter_mut().zip(&positions[done..]) {
-                let value = std::mem::take(&mut row.value);
-                bytes += value.len();
-                if self.push_row(&row.key, &value, batch)? {
-                    passed(*position);
+            if let Some(loading) = self.loading.as_mut().filter(|_| bytes >= BATCH_BYTES.get()) {
+                *loading.backlog = Some(Backlog { rows, values });
+                break;
+            }
+            let count = values.load_first(&mut rows, &wanted)?;
+            for (at, row) in rows.drain(..count).enumerate() {
+                bytes += row.value.len();
+                if self.push_row(&row.key, &row.value, batch)? {
+                    passed(done + at);
                 }
             }
             done += count;

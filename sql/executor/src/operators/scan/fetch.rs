@@ -6,12 +6,11 @@ use protocol::pushdown::Columns;
 use protocol::storage::StoredRow;
 use types::{SqlError, SqlResult, sqlstate};
 
-use super::decode::Decoder;
+use super::decode::{Decoder, Loading};
 use crate::batch::Batch;
 use crate::context::Context;
 use crate::environment::Environment;
 use crate::lookahead;
-use crate::operators::top_bound::TopBound;
 use crate::rows::{RowCodec, split_entry};
 
 /// The buffers of a [`BytePool`] double in size between these two.
@@ -68,7 +67,7 @@ pub(crate) fn read_points(
     codec: &RowCodec,
     from_rows: bool,
     keys: Vec<Bytes>,
-    top_bound: Option<&TopBound>,
+    loading: Loading<'_>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
@@ -80,13 +79,13 @@ pub(crate) fn read_points(
     if !from_rows {
         let found = keys.into_iter().zip(values);
         let found = found.filter_map(|(key, value)| Some(StoredRow { key, value: value? }));
-        return read_entries(scan, codec, &found.collect::<Vec<_>>(), top_bound, context, batch);
+        return read_entries(scan, codec, &found.collect::<Vec<_>>(), loading, context, batch);
     }
     batch.reserve(count, scan.columns.len());
     let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
     lookahead::scan_filter(scan, codec, found.clone(), context)?;
     let decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
-    decoder.with_top_bound(top_bound).push_stored(found, batch, drop)
+    decoder.with_loading(loading).push_stored(found, batch, drop)
 }
 
 /// Converts index entries to output rows, fetching the rows unless the scan is index-only. Returns
@@ -95,19 +94,12 @@ pub(crate) fn read_entries(
     scan: &Scan,
     codec: &RowCodec,
     entries: &[StoredRow],
-    top_bound: Option<&TopBound>,
+    loading: Loading<'_>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
     if !scan.index_only {
-        return read_rows(
-            scan,
-            codec,
-            &row_keys(codec, entries.iter())?,
-            top_bound,
-            context,
-            batch,
-        );
+        return read_rows(scan, codec, &row_keys(codec, entries.iter())?, loading, context, batch);
     }
     batch.reserve(entries.len(), scan.columns.len());
     let stored = entries.iter().map(|entry| (&entry.key, &entry.value));
@@ -124,7 +116,7 @@ pub(super) fn read_rows(
     scan: &Scan,
     codec: &RowCodec,
     keys: &[Bytes],
-    top_bound: Option<&TopBound>,
+    loading: Loading<'_>,
     context: &Context,
     batch: &mut Batch,
 ) -> SqlResult<usize> {
@@ -132,7 +124,7 @@ pub(super) fn read_rows(
     let values = fetch_rows(scan, keys, context)?;
     lookahead::scan_filter(scan, codec, keys.iter().zip(&values), context)?;
     let decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
-    decoder.with_top_bound(top_bound).push_stored(keys.iter().zip(&values), batch, drop)
+    decoder.with_loading(loading).push_stored(keys.iter().zip(&values), batch, drop)
 }
 
 /// Appends rows whose large values are loaded. Returns their size.

@@ -193,6 +193,10 @@ impl Environment for MemoryEnv {
         LargeValues { source: Arc::new(NoRecords), at }
     }
 
+    fn transition_rows(&self, _: &Relation) -> Option<Arc<executor::spill::RowBuffer>> {
+        None
+    }
+
     fn stores_large_values_apart(&self) -> bool {
         false
     }
