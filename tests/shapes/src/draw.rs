@@ -17,7 +17,7 @@ const POSITIONS: usize = DIMENSIONS.len() * VALUES_MAX;
 /// The combinations that strain a resource only together, and that few shapes have by chance. Each
 /// gets a shape without the others, so that one finding does not hide the next. Paused scans can
 /// exhaust memory at any size, so only the first has them.
-const PRESSURES: [fn(&Shape) -> bool; 5] = [
+const PRESSURES: [fn(&Shape) -> bool; 6] = [
     // More is written than fits in memory, while scans are paused.
     |shape| shape.pauses_scans() && shape.fills_memory(),
     // One statement touches more pages than fit in memory.
@@ -37,6 +37,8 @@ const PRESSURES: [fn(&Shape) -> bool; 5] = [
     },
     // Each small commit touches many trees at random.
     |shape| shape.keys == Keys::Random && shape.load == Load::Commits && shape.indexes >= 3,
+    // A batch of a few thousand rows does not fit in memory.
+    |shape| shape.has_operations && shape.rows_per_group() == 1 && shape.fills_memory(),
 ];
 
 /// An endless sequence of shapes.

@@ -8,6 +8,7 @@
 //! | `run` | the steps of one shape, at sizes N and 10 N |
 //! | `nodes` | the processes, their limits and their counters |
 //! | `writes`, `table` | loads and changes; their SQL, and a model of the rows |
+//! | `operations` | online DDL, sorts, triggers, a cascade and a standby's catch-up |
 //! | `readers`, `crowd`, `bystanders` | idle transactions; one careless role; the sessions that must not suffer |
 //! | [`costs`], `space` | the checks of growth and of disk space |
 //! | [`finding`] | what a run reports |
@@ -19,6 +20,7 @@ mod crowd;
 pub mod draw;
 pub mod finding;
 mod nodes;
+mod operations;
 mod readers;
 mod run;
 pub mod shape;

@@ -10,7 +10,7 @@ use tests::connect::{config, connect_as};
 use tests::disk::Disk;
 use tests::server::{is_ready, metric, program};
 use tests::wait::poll;
-use tests::{Options, Server, forming, upgrades};
+use tests::{Options, Server, forming, global, upgrades};
 use tokio_postgres::{Client, Error};
 
 use crate::Setup;
@@ -36,6 +36,9 @@ const METRICS_LIMIT: Duration = Duration::from_secs(120);
 pub struct Nodes {
     // Fields are dropped in this order, so the nodes end before their disks are unmounted.
     pub servers: Vec<Server>,
+    /// A standby cluster of one node, once it is started.
+    standby: Option<Server>,
+    standby_options: Options,
     /// One for each node, or none.
     pub disks: Vec<Disk>,
     _launcher_folder: TempDir,
@@ -60,7 +63,14 @@ impl Nodes {
             Options { folder, program, more, ..Options::default() }.with(&PATIENCE)
         };
         let servers = forming::nodes_of((0..setup.nodes).map(options).collect(), None);
-        Nodes { servers, disks, _launcher_folder: folder }
+        let standby_options = options(setup.nodes);
+        Nodes { servers, standby: None, standby_options, disks, _launcher_folder: folder }
+    }
+
+    /// The standby, which is started on first use under the same memory limits.
+    pub fn standby(&mut self) -> &mut Server {
+        self.standby
+            .get_or_insert_with(|| global::standby(&self.servers[0], self.standby_options.clone()))
     }
 
     /// Opens a session on the first node.
@@ -82,8 +92,9 @@ impl Nodes {
 
     /// Reports the first node that has exited, with the end of its log.
     pub fn death(&mut self) -> Option<Finding> {
-        let node = self.servers.iter_mut().position(|server| !server.is_running())?;
-        let log = self.servers[node].log();
+        let mut all = self.servers.iter_mut().chain(&mut self.standby).enumerate();
+        let (node, log) =
+            all.find_map(|(node, one)| (!one.is_running()).then(|| (node, one.log())))?;
         let last =
             log.lines().rev().take(QUOTED_LOG_LINES).map(|line| format!("\n      {line:.300}"));
         let last: String = last.collect::<Vec<_>>().into_iter().rev().collect();
@@ -92,7 +103,12 @@ impl Nodes {
 
     /// The highest peak of resident memory since the nodes started.
     pub fn peak_memory(&self) -> u64 {
-        self.servers.iter().map(|server| field(server, "status", "VmHWM:") << 10).max().unwrap_or(0)
+        self.servers
+            .iter()
+            .chain(&self.standby)
+            .map(|server| field(server, "status", "VmHWM:") << 10)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Raises the hard memory limit of the first node until it restarts.

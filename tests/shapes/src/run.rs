@@ -10,6 +10,7 @@ use crate::bounds::{MAX_MEMORY, MEMORY_FACTOR, MIB, STEP_LIMIT};
 use crate::costs::{self, Measurement};
 use crate::finding::{Finding, Kind, Outcome};
 use crate::nodes::{Nodes, connect};
+use crate::operations::{OPERATIONS, Operations};
 use crate::readers::Readers;
 use crate::shape::{Change, Crowd, Shape, Size};
 use crate::writes::{Step, Writer};
@@ -129,6 +130,13 @@ async fn write(nodes: &mut Nodes, shape: Shape, size: Size, seen: &mut Observed)
     })
     .await;
     seen.end_step("counts and sums", nodes, outcome).await?;
+    if shape.has_operations {
+        let mut operations = Operations::new(nodes.connect("admin").await?, shape, size);
+        for (name, operation) in OPERATIONS {
+            let outcome = limited(operations.run(operation, nodes)).await;
+            seen.end_step(name, nodes, outcome).await?;
+        }
+    }
     let live_bytes = writer.live_bytes() + bystanders::FIXED_BYTES;
     let outcome = limited(space::settle(nodes, live_bytes, shape.has_busy_neighbour)).await;
     seen.end_step("disk space", nodes, outcome).await

@@ -9,7 +9,7 @@ use crate::bounds::MIB;
 use crate::costs::PAGE_BYTES;
 
 /// Each dimension with its values. A replay that omits a dimension gets its first value.
-pub const DIMENSIONS: [(&str, &[&str]); 10] = [
+pub const DIMENSIONS: [(&str, &[&str]); 11] = [
     ("keys", &["sequential", "random", "scattered", "hot"]),
     ("row", &["20", "200", "2000", "30000", "1000000"]),
     ("indexes", &["0", "1", "3", "8"]),
@@ -20,6 +20,7 @@ pub const DIMENSIONS: [(&str, &[&str]); 10] = [
     ("tables", &["few", "many"]),
     ("neighbour", &["quiet", "busy"]),
     ("restart", &["none", "kill"]),
+    ("operations", &["none", "all"]),
 ];
 
 /// The position of one value in each of the [`DIMENSIONS`].
@@ -104,6 +105,8 @@ pub struct Shape {
     pub has_busy_neighbour: bool,
     /// Whether the nodes are killed and restarted after the writes.
     pub is_killed: bool,
+    /// Whether a second table goes through online DDL, triggers, a cascade and a standby's catch-up.
+    pub has_operations: bool,
 }
 
 /// The size of one run of a shape.
@@ -127,7 +130,7 @@ impl Shape {
         fn variant<T: ValueEnum>(name: &str) -> T {
             T::from_str(name, false).expect("each value has a variant")
         }
-        let [keys, row, indexes, load, change, idle, crowd, tables, neighbour, restart] =
+        let [keys, row, indexes, load, change, idle, crowd, tables, neighbour, restart, operations] =
             std::array::from_fn(|at| DIMENSIONS[at].1[choices[at]]);
         Shape {
             choices,
@@ -141,6 +144,7 @@ impl Shape {
             has_many_tables: tables == "many",
             has_busy_neighbour: neighbour == "busy",
             is_killed: restart == "kill",
+            has_operations: operations == "all",
         }
     }
 

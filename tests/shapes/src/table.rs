@@ -110,6 +110,12 @@ impl Table {
         )
     }
 
+    /// Forgets all bodies, and returns the statement that replaces their column with an empty one.
+    pub fn removal_of_bodies(&mut self) -> String {
+        self.rows.iter_mut().flatten().for_each(|row| row.body_bytes = 0);
+        format!("alter table {} drop body, add body bytea", self.name)
+    }
+
     /// Forgets all rows, and returns the statement that removes them.
     pub fn truncation(&mut self) -> String {
         self.rows.fill(None);

@@ -166,7 +166,7 @@ impl Writer {
 }
 
 /// Runs `preparation`, which leaves the table empty, and loads `rows` rows in the shape's way.
-async fn load(
+pub async fn load(
     client: &Client,
     shape: Shape,
     table: &mut Table,
@@ -193,7 +193,7 @@ async fn load(
     Ok(())
 }
 
-fn batches(numbers: Range<u64>, size: u64) -> impl Iterator<Item = Range<u64>> {
+pub fn batches(numbers: Range<u64>, size: u64) -> impl Iterator<Item = Range<u64>> {
     let end = numbers.end;
     numbers.step_by(size as usize).map(move |first| first..end.min(first + size))
 }

@@ -4,13 +4,14 @@
 use shapes::Setup;
 use shapes::shape::{DIMENSIONS, Shape};
 
-const SHAPES: [&str; 6] = [
+const SHAPES: [&str; 7] = [
     "keys=scattered,row=2000,load=insert,change=purge,idle=own-cursors,neighbour=busy,restart=kill",
     "keys=random,row=200,indexes=3,load=copy,change=update,idle=snapshot,crowd=prepare",
     "keys=hot,row=20,indexes=8,load=commits,change=queue,idle=portals,crowd=sleep",
     "keys=sequential,row=1000000,indexes=1,load=insert,idle=cursors,crowd=hold",
     "keys=random,row=30000,load=copy,change=reload,idle=own-portals,tables=many",
     "keys=scattered,row=200,indexes=1,load=commits,change=update",
+    "row=30000,indexes=1,load=insert,operations=all",
 ];
 
 fn shape(number: usize) -> Shape {
@@ -63,6 +64,11 @@ async fn reload_beside_many_tables_stays_within_bounds() {
 #[tokio::test]
 async fn small_commits_on_three_nodes_stay_within_bounds() {
     assert_within_bounds(5, 3, false).await;
+}
+
+#[tokio::test]
+async fn operations_on_large_rows_stay_within_bounds() {
+    assert_within_bounds(6, 1, false).await;
 }
 
 mod needs_setup {
