@@ -376,6 +376,21 @@ pub fn running(path: &Path) -> Option<Running> {
     serde_json::from_str(&text).ok()
 }
 
+/// Describes a process that holds the directory but has not written `running.json` yet.
+pub fn describe_starting(path: &Path) -> Option<String> {
+    let state =
+        if is_unlocked(path) || File::open(path.join(LOCK)).is_err() || running(path).is_some() {
+            return None;
+        } else if is_unfinished_restore(path) {
+            "is being restored"
+        } else if path.join(IDENTITY_FILE).exists() {
+            "is starting or stopping; see its log"
+        } else {
+            "is waiting to join a cluster; to create a new cluster, run on one node: quorate init"
+        };
+    Some(format!("the node on {} {state}", path.display()))
+}
+
 fn is_unlocked(path: &Path) -> bool {
     let lock = File::open(path.join(LOCK));
     lock.is_ok_and(|lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_ok())

@@ -103,6 +103,10 @@ impl Initializer<'_> {
                 },
                 initialized = self.wait_for_command() => return initialized,
             }
+        } else {
+            tracing::info!(
+                "waiting to join a cluster; to create a new cluster, run on one node: quorate init"
+            );
         }
         self.wait_for_command().await
     }

@@ -25,6 +25,6 @@ pub mod small_files;
 
 pub use directory::{
     CERTIFICATES, DataDirectory, DirectoryLock, PASSWORD_FILE, Running, attribute_to_corruption,
-    check_restorable, identity, initialize, is_decommissioned, removed_message, role, running,
-    update, wait_until_init_is_confirmed,
+    check_restorable, describe_starting, identity, initialize, is_decommissioned, removed_message,
+    role, running, update, wait_until_init_is_confirmed,
 };

@@ -212,7 +212,7 @@ fn create_ca(directory: &Path, days: u32) -> Result<(), Exit> {
     files::create_directory(directory)?;
     Authority::create(days)?.write(directory, "")?;
     print_line(&format!(
-        "created a CA in {}; do not copy ca.key to the nodes",
+        "created a CA in {}; keep ca.key secret: only a node that is started with --ca-dir needs it",
         directory.display()
     ));
     Ok(())

@@ -223,7 +223,7 @@ pub(super) fn running_node(data_dir: &Path) -> Result<Running, Exit> {
             "no node is running on {}; pass the --data-dir of a running node",
             data_dir.display()
         );
-        Exit::new(Code::NotReady, message)
+        Exit::new(Code::NotReady, data_directory::describe_starting(data_dir).unwrap_or(message))
     })
 }
 

@@ -45,7 +45,10 @@ impl LocalNode {
         data_directory::running(self.path()).ok_or_else(|| {
             let path = self.path().display();
             let message = format!("no node is running on {path}; start it with: quorate start");
-            Exit::new(Code::NotReady, message)
+            Exit::new(
+                Code::NotReady,
+                data_directory::describe_starting(self.path()).unwrap_or(message),
+            )
         })
     }
 
