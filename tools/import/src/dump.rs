@@ -18,6 +18,12 @@ const MEMBERS: &str = "
       UNION ALL SELECT tableoid, oid, 'TYPE', typname, typnamespace FROM pg_type)
     o (catalog, oid, kind, name, schema) ON classid = catalog AND objid = o.oid WHERE deptype = 'e'";
 
+/// The extensions without C functions, and their versions. pg_dump would create the default version.
+const SQL_EXTENSIONS: &str = "
+    SELECT extname, quote_literal(extversion) FROM pg_extension e WHERE NOT EXISTS (
+      SELECT FROM pg_depend JOIN pg_proc p ON classid = p.tableoid AND objid = p.oid
+      WHERE refobjid = e.oid AND deptype = 'e' AND probin IS NOT NULL)";
+
 const ARGUMENTS: &[&str] = &[
     "--no-password",
     "--encoding=UTF8",
@@ -50,7 +56,7 @@ pub struct Schema {
 
 impl Schema {
     /// Whether the statement only grants privileges on a member of an extension, or MAINTAIN. The
-    /// target's extensions are built in, and have other members; MAINTAIN needs cluster version 4.
+    /// target's built-in extensions have other members; MAINTAIN needs cluster version 4.
     pub fn is_dispensable(&self, statement: &Statement) -> bool {
         let Statement { object, sql } = statement;
         let name = match (object.split_once('('), object.rsplit_once(") in ")) {
@@ -68,6 +74,12 @@ pub async fn read(import: &Import<'_>) -> Result<Schema, Error> {
     let is_17 = "SELECT WHERE current_setting('server_version_num')::int >= 170000";
     let all_maintains = import.source.any(is_17).await?;
     let mut before_rows = split(&section(import, "pre-data").await?, all_maintains)?;
+    for [name, version] in import.source.rows(SQL_EXTENSIONS).await? {
+        let object = label("EXTENSION", "-", &name);
+        if let Some(create) = before_rows.iter_mut().find(|one| one.object == object) {
+            create.sql += &format!(" VERSION {version}");
+        }
+    }
     let later = split(&section(import, "post-data").await?, all_maintains)?;
     // A partition's index can be attached only if its parent exists by then.
     let query = format!(

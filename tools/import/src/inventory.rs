@@ -10,12 +10,17 @@ use crate::error::Error;
 use crate::state::State;
 
 /// A FROM clause with the user's relations `c` and their schemas `n`. It omits the relations of the
-/// system, of extensions and of the import itself.
+/// system, of the import itself and of extensions, except for configuration tables and sequences
+/// that the role can publish.
 pub const RELATIONS: &str = "\
     pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace AND c.oid >= 16384
     AND c.relpersistence <> 't' AND n.nspname NOT LIKE 'pg\\_%'
     AND n.nspname NOT IN ('information_schema', 'quorate_import', 'quorate_import_fence')
-    AND c.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e' AND classid = 'pg_class'::regclass)";
+    AND (c.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e' AND classid = 'pg_class'::regclass)
+      OR c.oid IN (SELECT unnest(extconfig) FROM pg_extension) AND pg_has_role(c.relowner, 'USAGE'))";
+
+/// Whether the relation `c` belongs to an extension, but holds the user's data.
+pub const IS_CONFIGURATION: &str = "c.oid IN (SELECT unnest(extconfig) FROM pg_extension)";
 
 /// The tables of a database, by their quoted and qualified names.
 pub type Tables = BTreeMap<String, Table>;

@@ -7,7 +7,7 @@ use sql_text::quote_always;
 use crate::Import;
 use crate::database::Database;
 use crate::error::Error;
-use crate::inventory::{self, RELATIONS, Tables, qualified};
+use crate::inventory::{self, IS_CONFIGURATION, RELATIONS, Tables, qualified};
 use crate::report::Severity;
 
 /// The checks of the source as a whole. Each has a condition under which it is reported.
@@ -191,6 +191,13 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
         for name in inventory::names(&import.source, condition).await? {
             import.report.finding(*severity, &format!("{kind} {name}"), message);
         }
+    }
+    let query = format!(
+        "SELECT c.oid::regclass FROM pg_class c WHERE {IS_CONFIGURATION} AND NOT pg_has_role(c.relowner, 'USAGE')"
+    );
+    for [name] in import.source.rows(&query).await? {
+        let message = "has the data of an extension; to copy it, the source's role needs the privileges of its owner";
+        import.report.finding(Severity::Unsupported, &format!("table {name}"), message);
     }
     for [function] in import.source.rows(XML_CALLERS).await? {
         let message = "seems to call an XML function, which fails on the target";

@@ -86,6 +86,7 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
         object: format!("table {table}"),
         sql: format!("ALTER TABLE ONLY {table} REPLICA IDENTITY FULL"),
     }));
+    before_rows.extend(empty_configuration(source, &trial.tables).await?);
     let own = all.iter().zip(&trial.refusals).take(all.len() - before.len() - after.len());
     let refused: Vec<String> =
         own.filter(|(_, refusal)| refusal.is_some()).map(|(one, _)| one.object.clone()).collect();
@@ -116,6 +117,22 @@ pub async fn plan(import: &Import<'_>, target_exists: bool) -> Result<Plan, Erro
     let (tables, roles) = (trial.tables.len(), roles.created.len());
     report.line(&format!("to import: {tables} tables and {roles} new roles"));
     Ok(Plan { state, before_rows, dumped })
+}
+
+/// The statements that delete what extensions' scripts have put in those of `tables` that are copied.
+async fn empty_configuration(
+    source: &Database<'_>,
+    tables: &BTreeSet<String>,
+) -> Result<Vec<Statement>, Error> {
+    let condition =
+        format!("c.relkind = 'r' AND c.relpersistence = 'p' AND {}", inventory::IS_CONFIGURATION);
+    let copied = inventory::names(source, &condition).await?;
+    let role = "SET LOCAL session_replication_role";
+    let statements = copied.intersection(tables).map(|table| Statement {
+        object: format!("table {table}"),
+        sql: format!("{role} = replica; DELETE FROM ONLY {table}; {role} = origin"),
+    });
+    Ok(statements.collect())
 }
 
 /// The defaults of the source's sessions that `target` must be given. Reports those that it cannot have.
