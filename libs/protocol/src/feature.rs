@@ -120,6 +120,9 @@ features! {
     V5 {
         EarlyDeltaResults: "Storage applies the deltas of a large commit in parts.",
         JobAttempts: "A schema change job counts its attempts, and fails after too many.",
+        SqlExtensions: "Extensions that are written in SQL.",
+        TextClassesOnCitext: "Operator classes for `text`, such as those of pg_trgm, accept `citext`.",
+        DsqlFunctions: "Stored definitions that call Aurora DSQL's `sys` functions.",
     }
 }
 

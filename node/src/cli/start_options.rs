@@ -171,6 +171,9 @@ pub struct StartOptions {
     /// directory; without it, all clients need a password].
     #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
     pub hba_file: Option<PathBuf>,
+    /// Directory with the control files and scripts of extensions that are written in SQL.
+    #[arg(long, env = "QUORATE_EXTENSION_DIR", value_name = "DIR", help_heading = "Security")]
+    pub extension_dir: Option<PathBuf>,
     /// Addresses or networks of the proxies that may name their clients by the PROXY protocol.
     #[arg(
         long,

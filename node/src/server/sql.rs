@@ -106,6 +106,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         kept_memory: kept_memory(options),
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
+        extension_directory: options.extension_dir.clone(),
         audit: server.audit.log.floor().clone(),
     };
     let (storage, view) = (Arc::new(StagedStorage::new(rows)), Arc::new(view));

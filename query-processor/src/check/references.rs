@@ -185,7 +185,12 @@ fn parts(catalog: &Catalog, descriptor: &Descriptor) -> Vec<Part> {
             .owned(one.owner, &one.grants)
             .granted(one.built_ins.values().flat_map(|change| change.grants.iter().flatten())),
         Descriptor::Subscription(one) => global("subscription", &one.name).needs(Role, [one.owner]),
-        Descriptor::Extension(one) => global("extension", &one.name).needs(Schema, [one.schema]),
+        Descriptor::Extension(one) => {
+            global("extension", &one.name).needs(Schema, [one.schema]).needs(
+                Object,
+                one.sql.iter().flat_map(|sql| sql.members.iter().chain(&sql.requires).copied()),
+            )
+        }
         Descriptor::Role(role) => {
             let elsewhere = role.default_privileges_elsewhere.iter().flat_map(|(_, all)| all);
             global("role", &role.name)

@@ -19,7 +19,7 @@ use protocol::TableId;
 use session::state::ServerInfo;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
-use crate::execution::ddl::job_record;
+use crate::execution::ddl::job_view;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
 use crate::execution::locking::views::{listed_locks, lock_blockers};
@@ -268,10 +268,12 @@ impl SystemContext for StatementEnvironment {
         Ok(status_of_xid(self, Xid(number))?.postgres_name())
     }
 
-    fn wait_for_job(&self, job: i64) -> SqlResult<()> {
-        let job = Oid::try_from(job).unwrap_or_default();
-        job_record::require_visible(self, job)?;
-        job_record::wait(self, job)
+    fn extension_host(&self) -> Option<&dyn catalog::extensions::ExtensionHost> {
+        Some(self)
+    }
+
+    fn wait_for_job(&self, job: i64, raises: bool) -> SqlResult<bool> {
+        job_view::wait_for_job(self, Oid::try_from(job).unwrap_or_default(), raises)
     }
 
     fn current_row(&self, cursor: &str, table: Oid) -> SqlResult<Option<Vec<u8>>> {
@@ -338,7 +340,7 @@ impl SystemContext for StatementEnvironment {
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {
         match relation {
-            "jobs" => Some(job_record::rows(self)),
+            "jobs" => Some(job_view::rows(self)),
             "placement_advice" => Some(super::placement_advice::rows(self)),
             "role_usage" => Some(super::role_usage::rows(self)),
             "stale_indexes" => Some(super::ddl::context::stale_index_rows(self)),

@@ -24,6 +24,8 @@ pub struct ProcessorConfig {
     /// The number of threads that statements share, if it is not the default.
     pub statement_threads: Option<usize>,
     pub spill_directory: PathBuf,
+    /// Where the control files and scripts of extensions are.
+    pub extension_directory: Option<PathBuf>,
     pub limits: TransactionLimits,
     /// A transaction older than this is refused at its next statement and at commit (54000).
     pub transaction_age: Duration,
@@ -50,6 +52,7 @@ impl Default for ProcessorConfig {
             kept_memory: usize::MAX,
             statement_threads: None,
             spill_directory: std::env::temp_dir(),
+            extension_directory: None,
             limits: TransactionLimits::default(),
             transaction_age: Duration::from_secs(24 * 3_600),
             version_retention: Duration::from_secs(330),

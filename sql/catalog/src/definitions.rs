@@ -133,6 +133,15 @@ pub fn index_column(
     Some(column_name(relation, *include))
 }
 
+fn key_type(relation: &Relation, column: &IndexColumn) -> Oid {
+    match &column.key {
+        IndexKey::Column(number) => {
+            relation.column_by_number(*number).map_or(0, |column| column.type_oid)
+        }
+        IndexKey::Expression { type_oid, .. } => *type_oid,
+    }
+}
+
 fn column_options(
     scope: &Scope<'_>,
     relation: &Relation,
@@ -140,12 +149,7 @@ fn column_options(
     column: &IndexColumn,
 ) -> String {
     let mut out = String::new();
-    let type_oid = match &column.key {
-        IndexKey::Column(number) => {
-            relation.column_by_number(*number).map_or(0, |column| column.type_oid)
-        }
-        IndexKey::Expression { type_oid, .. } => *type_oid,
-    };
+    let type_oid = key_type(relation, column);
     if let Some(collation) = &column.collation {
         let own = match &column.key {
             IndexKey::Column(number) => {
@@ -171,7 +175,7 @@ fn column_options(
         let name = class.rsplit('.').next().unwrap_or(class);
         let default = default_operator_class(scope.catalog, index, type_oid);
         if objects::operator_class_name(default) != Some(name) {
-            let extension = functions::extensions::of_operator_class(name);
+            let extension = functions::extensions::of_operator_class(index.access_method(), name);
             let prefix = objects::extension_prefix(scope.catalog, scope.context, extension);
             out.push_str(&format!(" {prefix}{}", quote_identifier(name)));
         }
@@ -279,6 +283,16 @@ fn index_constraint(relation: &Relation, word: &str, oid: Oid) -> String {
     out
 }
 
+/// The operator, with its extension's schema unless the search path has that schema.
+fn exclusion_operator(scope: &Scope<'_>, name: &str, operand: Oid) -> String {
+    let resolved = functions::resolve_operator(scope.catalog, name, Some(operand), operand).ok();
+    let extension = resolved.and_then(|one| functions::extensions::of_operator(one.definition.oid));
+    match objects::extension_prefix(scope.catalog, scope.context, extension).as_str() {
+        "" => name.to_owned(),
+        prefix => format!("OPERATOR({prefix}{name})"),
+    }
+}
+
 fn exclude(scope: &Scope<'_>, relation: &Relation, exclusion: &Exclusion, pretty: bool) -> String {
     let Some(index) = relation.index_by_oid(exclusion.index) else { return "EXCLUDE".to_owned() };
     let elements: Vec<String> = exclusion
@@ -288,6 +302,7 @@ fn exclude(scope: &Scope<'_>, relation: &Relation, exclusion: &Exclusion, pretty
             let column = index.columns.get(usize::from(*place))?;
             let shown = key(scope, relation, column, pretty)
                 + &column_options(scope, relation, index, column);
+            let operator = exclusion_operator(scope, operator, key_type(relation, column));
             Some(format!("{shown} WITH {operator}"))
         })
         .collect();

@@ -88,6 +88,8 @@ pub struct Extension {
     pub schema: Oid,
     pub version: String,
     pub comment: Option<String>,
+    /// `None` for a built-in extension.
+    pub sql: Option<crate::extensions::SqlExtension>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub mod collations;
 pub mod databases;
 pub mod definitions;
 pub mod descriptor;
+pub mod extensions;
 pub mod facts;
 mod information_schema;
 pub mod inheritance;

@@ -284,8 +284,11 @@ pub trait SystemContext: EvalContext {
     /// progress` or `forgotten`.
     fn transaction_status(&self, transaction: uuid::Uuid) -> SqlResult<String>;
 
-    /// `sys.wait_for_job(bigint)`: waits for the job, and returns its error if it fails.
-    fn wait_for_job(&self, job: i64) -> SqlResult<()>;
+    /// `None` if there is no node whose files could be read.
+    fn extension_host(&self) -> Option<&dyn crate::extensions::ExtensionHost>;
+    /// `sys.wait_for_job`: waits for the job, and returns whether it has succeeded. With `raises`, a
+    /// failed job's error is returned instead of `false`.
+    fn wait_for_job(&self, job: i64, raises: bool) -> SqlResult<bool>;
 
     /// `WHERE CURRENT OF`: the key of the cursor's current row in a table; `None` if that row is
     /// not from this table.

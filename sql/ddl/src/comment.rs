@@ -188,11 +188,7 @@ fn comment_trigger(
 fn comment_extension(ddl: &mut DdlContext<'_>, name: &str, text: Option<String>) -> SqlResult<()> {
     let found = ddl.catalog().extensions().find(|known| known.name == name).cloned();
     if let Some(extension) = found {
-        if !privileges::is_superuser(ddl.scope())
-            && !privileges::can_create_in_database(ddl.scope())
-        {
-            return Err(must_be_owner("extension", name));
-        }
+        crate::extension::require_extension_owner(ddl.scope(), name)?;
         let changed = catalog::Extension { comment: text, ..(*extension).clone() };
         ddl.put(Descriptor::Extension(changed));
         return Ok(());

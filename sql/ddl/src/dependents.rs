@@ -135,6 +135,14 @@ fn direct_dependents(scope: &Scope<'_>, object: Object) -> SqlResult<Vec<Depende
     let mut found = cascade::hierarchy_dependents(scope.catalog(), object)?;
     found.extend(declared_dependents(scope.catalog(), object)?);
     found.extend(uses::definitions_using(scope, object));
+    // A member of an extension is dropped only with the whole extension.
+    for dependent in &mut found {
+        if let Some(whole) =
+            extension::protecting(scope, dependent.0).filter(|whole| *whole != object)
+        {
+            *dependent = (whole, false);
+        }
+    }
     Ok(found)
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn is_ddl(statement: &Statement) -> bool {
         | Statement::DropDatabase(_)
         | Statement::CreateExtension(_)
         | Statement::UpdateExtension { .. }
+        | Statement::AlterExtensionMember(_)
         | Statement::AlterTable(_)
         | Statement::Rename(_)
         | Statement::AlterOwner(_)
@@ -118,6 +119,7 @@ pub(crate) fn execute(
 ) -> SqlResult<DdlEffects> {
     let mut ddl = DdlContext::new(environment);
     run_statement(&mut ddl, statement)?;
+    extension::record_script_changes(ddl.scope(), statement)?;
     composite_type::rewrite_row_types(&mut ddl)?;
     crate::placement::place_changed_tables(&mut ddl)?;
     refresh::refresh_definitions(&mut ddl, statement);
@@ -177,6 +179,7 @@ pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> 
         Statement::AlterDatabase(alter) => database::alter_database(ddl, alter),
         Statement::DropDatabase(drop) => database::drop_database(ddl, drop),
         Statement::CreateExtension(create) => extension::create_extension(ddl, create),
+        Statement::AlterExtensionMember(alter) => extension::alter_member(ddl, alter),
         Statement::UpdateExtension { name, version } => {
             extension::update_extension(ddl, name, version.as_deref())
         }

@@ -52,7 +52,7 @@ pub(crate) fn drop_objects(ddl: &mut DdlContext<'_>, drop: &DropObjects) -> SqlR
 }
 
 /// Resolves one name of the statement; `None` if IF EXISTS skips it.
-fn resolve_target(
+pub(crate) fn resolve_target(
     ddl: &mut DdlContext<'_>,
     drop: &DropObjects,
     object: &ObjectReference,
@@ -199,6 +199,9 @@ fn resolve_named_target(
             }
             Ok(Some(Object::Type(found.oid)))
         }
+        ObjectType::Extension if name.name() == "plpgsql" => {
+            extension::keep_plpgsql(ddl).map(|()| None)
+        }
         ObjectType::Extension => {
             let found = ddl.catalog().extensions().find(|known| known.name == name.name());
             let found = found.map(|extension| extension.oid);
@@ -329,6 +332,7 @@ pub(crate) fn drop_with_dependents(
     targets: Vec<Object>,
     behavior: DropBehavior,
 ) -> SqlResult<()> {
+    extension::require_droppable(ddl.scope(), &targets)?;
     let reached = dependents::find_all(ddl.scope(), &targets)?;
     let all: Vec<Object> = reached.iter().map(|found| found.object).collect();
     // Collect the dependent objects that can be dropped only with CASCADE. Leave out objects that

@@ -135,7 +135,11 @@ pub(crate) fn resolve_listed_class(
         is_original(class) || class.extension.is_none_or(is_created)
     };
     let base = functions::type_catalog::base_type(scope.catalog(), type_oid);
-    let inputs = [base, class_input_type(scope.catalog(), base)];
+    // The classes for `text` accept the types that PostgreSQL coerces to it without a conversion.
+    let is_citext = base == types::oid::CITEXT;
+    let coerced =
+        if is_citext { types::oid::TEXT } else { class_input_type(scope.catalog(), base) };
+    let inputs = [base, coerced];
     let class = match name {
         None => inputs
             .into_iter()
@@ -152,6 +156,11 @@ pub(crate) fn resolve_listed_class(
         let message =
             format!("{shown} does not accept data type {}", display::type_name(scope, type_oid));
         return Err(error(sqlstate::DATATYPE_MISMATCH, message));
+    }
+    if is_citext {
+        scope
+            .environment()
+            .require_version(Feature::TextClassesOnCitext, &format!("{shown} on citext"))?;
     }
     if !is_original(class) {
         scope.environment().require_version(Feature::OperatorClasses, &shown)?;

@@ -20,6 +20,7 @@ use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
+pub use extension::Script;
 pub use names::object_name;
 pub use placement::leading_type;
 pub use range_type::multirange_name;
@@ -77,6 +78,9 @@ pub trait DdlEnvironment: CatalogView {
     /// The number of other sessions connected to a database. If `ends_them` is set, first
     /// terminates those sessions and waits a limited time for them to exit.
     fn other_sessions(&self, database: &str, ends_them: bool) -> SqlResult<usize>;
+
+    /// `None` if there is no node whose files could be read.
+    fn extension_host(&self) -> Option<&dyn catalog::extensions::ExtensionHost>;
 
     /// The session's current role.
     fn current_role(&self) -> Oid;
@@ -154,6 +158,8 @@ pub enum RowWork {
     /// Run the query and insert its rows into the table. Used by CREATE TABLE AS, SELECT INTO, and
     /// CREATE and REFRESH MATERIALIZED VIEW.
     Populate { table: Oid, query: String },
+    /// Run a script of CREATE EXTENSION or ALTER EXTENSION … UPDATE.
+    RunExtensionScript(Script),
     /// Copy the template's contents into a new database.
     FillDatabase { database: Oid, template: Oid },
     /// Remove all descriptors of a dropped database.

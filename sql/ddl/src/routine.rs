@@ -26,7 +26,6 @@ pub(crate) fn invalid(message: impl Into<String>) -> SqlError {
 
 /// The options of CREATE or ALTER FUNCTION.
 pub(crate) struct Options {
-    language: Option<String>,
     body: Option<String>,
     /// The offset of the body in the statement; 0 if unknown.
     body_start: u32,
@@ -43,7 +42,6 @@ pub(crate) struct Options {
 impl Options {
     fn read(scope: &Scope<'_>, create: &CreateFunction) -> SqlResult<Options> {
         let mut options = Options {
-            language: None,
             body: None,
             body_start: 0,
             strict: false,
@@ -68,7 +66,6 @@ impl Options {
     /// The current options of an existing routine.
     pub fn of(routine: &Routine) -> Options {
         Options {
-            language: None,
             body: None,
             body_start: 0,
             strict: routine.strict,
@@ -82,7 +79,7 @@ impl Options {
         }
     }
 
-    /// Copies all options except the language and the body to `routine`.
+    /// Copies all options except the body to `routine`.
     pub fn apply(self, routine: &mut Routine) {
         routine.strict = self.strict;
         routine.volatility = self.volatility;
@@ -108,7 +105,7 @@ impl Options {
                 }
                 _ => return Err(invalid("only one AS item needed for this language")),
             },
-            FunctionOption::Language(name) => self.language = Some(name.to_lowercase()),
+            FunctionOption::Language(_) => {}
             FunctionOption::Volatility(word) => {
                 self.volatility = word.chars().next().unwrap_or('v');
             }
@@ -325,9 +322,12 @@ pub(crate) fn create_function(ddl: &mut DdlContext<'_>, create: &CreateFunction)
     } else {
         "CREATE FUNCTION"
     });
-    let mut options = Options::read(ddl.scope(), create)?;
-    let language = match (&options.language, &create.sql_body) {
-        (Some(language), _) => language.clone(),
+    // The language is checked first, because other languages have options that these lack.
+    let stated = create.options.iter().rev().find_map(|option| {
+        if let FunctionOption::Language(name) = option { Some(name) } else { None }
+    });
+    let language = match (stated, &create.sql_body) {
+        (Some(language), _) => language.to_lowercase(),
         (None, Some(_)) => "sql".to_owned(),
         (None, None) => return Err(invalid("no language specified")),
     };
@@ -346,6 +346,7 @@ pub(crate) fn create_function(ddl: &mut DdlContext<'_>, create: &CreateFunction)
             ));
         }
     }
+    let mut options = Options::read(ddl.scope(), create)?;
     let schema = lookup::creation_schema(ddl.scope(), &create.name).map_err(without_position)?;
     let arguments = resolve_all_parameters(ddl.scope(), create)?;
     let (result, returns_set) = resolve_result_type(ddl.scope(), create, &arguments)?;

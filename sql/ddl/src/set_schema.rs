@@ -95,7 +95,7 @@ pub(crate) fn alter_object_schema(
     Ok(())
 }
 
-fn require_free_type_name(
+pub(crate) fn require_free_type_name(
     catalog: &catalog::Catalog,
     schema: &catalog::Schema,
     name: &str,

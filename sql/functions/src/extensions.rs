@@ -49,6 +49,24 @@ pub fn is_newer(function: &crate::FunctionDef) -> bool {
         || has_point && function.oid < oid::FIRST_USER_OID
 }
 
+/// Whether the built-in functions of this name are in the schema `sys`.
+pub fn is_in_sys(name: &str) -> bool {
+    matches!(
+        name,
+        "current_row"
+            | "current_session_id"
+            | "dsql_major_version"
+            | "transaction_id"
+            | "transaction_status"
+            | "wait_for_job"
+    )
+}
+
+/// Whether the function is one of Aurora DSQL's that nodes know from cluster version 5.
+pub fn is_of_dsql(function: Oid) -> bool {
+    matches!(function, 9_030..=9_032)
+}
+
 /// Whether nodes know the extension only from cluster version 3.
 pub fn needs_version_3(extension: &str) -> bool {
     matches!(extension, INTARRAY | MODDATETIME | TABLEFUNC)
@@ -119,14 +137,14 @@ pub fn of_operator(operator: Oid) -> Option<&'static str> {
     }
 }
 
-pub fn of_operator_class(name: &str) -> Option<&'static str> {
+pub fn of_operator_class(method: &str, name: &str) -> Option<&'static str> {
+    if let Some(listed) = crate::inverted::OperatorClass::named(method, name) {
+        return listed.extension;
+    }
     match name {
-        "citext_ops" => Some(CITEXT),
-        "gist_cube_ops" => Some(CUBE),
+        "citext_ops" | "citext_pattern_ops" => Some(CITEXT),
         _ if name.ends_with("_hstore_ops") => Some(HSTORE),
         _ if name.ends_with("ltree_ops") => Some(LTREE),
-        "gin__int_ops" | "gist__int_ops" | "gist__intbig_ops" => Some(INTARRAY),
-        "gin_trgm_ops" | "gist_trgm_ops" => Some(TRIGRAMS),
         "vector_ops" | "halfvec_ops" | "sparsevec_ops" => Some(VECTOR),
         _ => crate::vector_index::VectorClass::named(name).map(|_| VECTOR),
     }

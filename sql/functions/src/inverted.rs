@@ -186,6 +186,7 @@ impl InvertedClass {
     pub fn entries(self, value: &Datum) -> SqlResult<Vec<Vec<u8>>> {
         let mut entries = match (self, value) {
             (_, Datum::Null) | (InvertedClass::Opaque, _) => Vec::new(),
+            (_, Datum::Citext(text)) => return self.entries(&Datum::Text(text.clone())),
             (InvertedClass::Scalar(ty), _) => vec![intervals::scalar_entry(value, ty)?],
             (InvertedClass::Range | InvertedClass::Network, _) => vec![intervals::entry(value)],
             (InvertedClass::Array, Datum::Array(array)) => array_entries(array)?,
@@ -234,7 +235,11 @@ impl InvertedClass {
             (InvertedClass::Jsonb, _) => json::query(operator, argument),
             (InvertedClass::JsonbPath, _) => json::path_query(operator, argument),
             (InvertedClass::TextSearch, Datum::Text(text)) => Ok(words_query(&Query::parse(text)?)),
-            (InvertedClass::Trigram, Datum::Text(text)) => trigrams::query(operator, text, context),
+            // Equal `citext` values can have different trigrams, because their case is folded otherwise.
+            (InvertedClass::Trigram, Datum::Citext(_)) if operator == "=" => Ok(EntryQuery::All),
+            (InvertedClass::Trigram, Datum::Text(text) | Datum::Citext(text)) => {
+                trigrams::query(operator, text, context)
+            }
             (InvertedClass::Cube, Datum::Text(cube)) => {
                 Ok(intervals::query("&&", &extensions::first_extent(cube)?))
             }

@@ -59,6 +59,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("ddl-lease", Class::Tuning),
     ("disk-reserve", Class::Tuning),
     ("divide", Class::Tuning),
+    ("extension-dir", Class::Tuning),
     ("large-commit-lease", Class::Tuning),
     ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),

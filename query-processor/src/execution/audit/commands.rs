@@ -54,6 +54,7 @@ fn source_of(work: &RowWork) -> Option<Oid> {
         | RowWork::DropIndexRows { .. }
         | RowWork::FreshTable { .. }
         | RowWork::EmptyDatabase { .. }
+        | RowWork::RunExtensionScript(_)
         | RowWork::SetSequence { .. }
         | RowWork::AlterLargeObject { .. } => None,
     }

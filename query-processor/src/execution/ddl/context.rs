@@ -95,6 +95,10 @@ impl DdlEnvironment for StatementEnvironment {
         sessions_in(self, database, terminate)
     }
 
+    fn extension_host(&self) -> Option<&dyn catalog::extensions::ExtensionHost> {
+        Some(self)
+    }
+
     fn current_role(&self) -> Oid {
         self.role.oid()
     }

@@ -31,7 +31,8 @@ pub fn record(
     job: Option<&Job>,
 ) -> SqlResult<()> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
-    if !services.has(Feature::Events) {
+    // The statement that started an extension's script has one entry for all of it.
+    if !services.has(Feature::Events) || environment.session.extension_script.lock().is_some() {
         return Ok(());
     }
     let objects = describe_all(catalog, effects);

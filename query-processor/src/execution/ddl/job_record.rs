@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
-use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{ConflictClass, Write};
 use serde::{Deserialize, Serialize};
-use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::rewrite_plan::RewritePlan;
 use crate::execution::environment::StatementEnvironment;
@@ -155,50 +154,6 @@ impl Job {
         let (job, rest) = postcard::take_from_bytes(rest).ok()?;
         Some(Job { attempts: rest.first().copied().unwrap_or(0), ..job })
     }
-
-    /// Whether the current role may see this job. It must own the table or be allowed to read all
-    /// statistics, because the job's description and error can quote the table's definition and
-    /// rows.
-    fn is_visible_in(&self, environment: &StatementEnvironment) -> bool {
-        let (catalog, role) = (&environment.catalog, environment.role.oid());
-        let relation = catalog.relation(self.relation);
-        relation.is_some_and(|relation| has_privileges_of(catalog, role, relation.owner))
-            || reads_all_statistics(catalog, role)
-    }
-
-    /// A row of `sys.jobs`.
-    fn into_row(self) -> Vec<Datum> {
-        let (state, error) = match &self.state {
-            State::Running if self.worker.is_none() => ("pending", None),
-            State::Running => ("running", None),
-            State::Succeeded => ("succeeded", None),
-            State::Failed { message, .. } => ("failed", Some(message.clone())),
-            State::Cancelled => ("cancelled", None),
-        };
-        let progress = match (&self.state, self.rows_expected) {
-            (State::Succeeded, _) => Datum::Float8(1.0),
-            (_, Some(expected)) if expected > 0.0 => {
-                // Cap the progress below 1, because the table may have grown beyond the expected
-                // row count.
-                Datum::Float8((self.rows as f64 / expected).min(0.99))
-            }
-            _ => Datum::Null,
-        };
-        vec![
-            Datum::Int8(i64::from(self.object)),
-            Datum::text(match self.task {
-                Task::Index => "create index",
-                Task::Constraint { .. } => "validate constraint",
-                Task::Rewrite(_) => "rewrite table",
-            }),
-            Datum::text(self.description),
-            Datum::text(state),
-            progress,
-            Datum::TimestampTz(self.created_at),
-            self.finished_at.map_or(Datum::Null, Datum::TimestampTz),
-            error.map_or(Datum::Null, Datum::text),
-        ]
-    }
 }
 
 fn key(object: Oid) -> Bytes {
@@ -234,37 +189,10 @@ pub fn all(services: &Services) -> SqlResult<Vec<Job>> {
     all_at(services, services.storage.watermark())
 }
 
-fn all_at(services: &Services, tau: Timestamp) -> SqlResult<Vec<Job>> {
+pub fn all_at(services: &Services, tau: Timestamp) -> SqlResult<Vec<Job>> {
     let start = prefix(JOB_TABLE, PRIMARY_INDEX).to_vec();
     let stored = services.rows_with_prefix(start, tau)?;
     Ok(stored.iter().filter_map(|row| Job::decode(&row.value)).collect())
-}
-
-/// Fails unless `sys.jobs` shows the job to the current role.
-pub fn require_visible(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
-    match read(&environment.services, object)? {
-        Some(job) if job.is_visible_in(environment) => Ok(()),
-        _ => Err(SqlError::new(sqlstate::UNDEFINED_OBJECT, format!("job {object} does not exist"))),
-    }
-}
-
-/// The rows of `sys.jobs` that the current role may see.
-pub fn rows(environment: &StatementEnvironment) -> Vec<Vec<Datum>> {
-    // Read the jobs at a timestamp that every new snapshot includes. Storage's watermark can be
-    // later than that timestamp. A read at the watermark could therefore show a job as finished
-    // before a new statement can see the job's result.
-    let tau = environment.services.committer.readable_up_to().max(environment.snapshot());
-    match all_at(&environment.services, tau) {
-        Ok(jobs) => jobs
-            .into_iter()
-            .filter(|job| job.is_visible_in(environment))
-            .map(Job::into_row)
-            .collect(),
-        Err(error) => {
-            tracing::warn!(%error, "could not read jobs");
-            Vec::new()
-        }
-    }
 }
 
 /// The write that deletes the record of a finished job.

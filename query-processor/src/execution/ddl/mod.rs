@@ -9,6 +9,7 @@ mod databases;
 pub(crate) mod events;
 mod index_ids;
 pub(crate) mod job_record;
+pub(crate) mod job_view;
 pub(crate) mod rewrite_plan;
 pub(crate) mod row_work;
 pub(crate) mod session_dependence;

@@ -125,6 +125,7 @@ pub fn perform(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRe
         | RowWork::AlterLargeObject { .. }
         | RowWork::FillDatabase { .. }
         | RowWork::EmptyDatabase { .. }
+        | RowWork::RunExtensionScript(_)
         | RowWork::DropRows { .. }
         | RowWork::DropIndexRows { .. }
         | RowWork::FreshTable { .. } => None,
@@ -174,6 +175,9 @@ fn perform_as(work: &RowWork, environment: &Arc<StatementEnvironment>) -> SqlRes
         }
         RowWork::FillDatabase { database, template } => {
             databases::copy_template(environment, *database, *template)
+        }
+        RowWork::RunExtensionScript(script) => {
+            crate::execution::routines::extension_scripts::run(environment, script)
         }
         RowWork::EmptyDatabase { database } => databases::delete_contents(environment, *database),
         RowWork::DropRows { table } if table.0 < FIRST_TEMPORARY_TABLE => {

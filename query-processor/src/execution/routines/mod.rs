@@ -10,6 +10,7 @@ pub(crate) mod call_stack;
 mod compiled;
 mod conversions;
 mod expressions;
+pub(crate) mod extension_scripts;
 mod function_calls;
 mod locking;
 pub(crate) mod queries;

@@ -96,7 +96,8 @@ pub(super) fn call(
             _ => Ok(Datum::Null),
         },
         "wait_for_job" | "sys.wait_for_job" => {
-            context.wait_for_job(arguments.integer(0)).map(|()| Datum::Bool(true))
+            let raises = arguments.len() == 1 || arguments.boolean(1);
+            context.wait_for_job(arguments.integer(0), raises).map(Datum::Bool)
         }
         "current_row" | "sys.current_row" => {
             let found = context.current_row(arguments.text(0), arguments.oid(1));

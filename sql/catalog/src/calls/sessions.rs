@@ -1,9 +1,9 @@
-//! Functions that affect other sessions: advisory locks, notifications, cancellation and
-//! termination.
+//! Functions on sessions: their state, advisory locks, notifications, cancellation and termination.
 
 use types::{Datum, Severity, SqlError, SqlResult, oid, sqlstate};
 
 use super::Arguments;
+use crate::extensions::mark_configuration;
 use crate::facts::text;
 use crate::privileges::has_privileges_of;
 use crate::scope::{Scope, array};
@@ -12,6 +12,8 @@ use crate::system::{AdvisoryKey, AdvisoryRequest, SystemContext};
 /// A notification's payload and a channel name must be shorter than these numbers of bytes.
 const PAYLOAD_BYTES: usize = 8_000;
 const NAME_BYTES: usize = 64;
+/// The version of Aurora DSQL whose SQL Quorate accepts.
+const DSQL_MAJOR_VERSION: i32 = 1;
 
 pub(super) fn call(
     scope: &Scope<'_>,
@@ -30,6 +32,12 @@ pub(super) fn call(
             let found = context.blocking_sessions(arguments.integer(0) as i32);
             Ok(array(oid::INT4, found.into_iter().map(Datum::Int4).collect()))
         }
+        "current_session_id" => Ok(session_id(context)),
+        "dsql_major_version" => Ok(Datum::Int4(DSQL_MAJOR_VERSION)),
+        "pg_extension_config_dump" => {
+            let (host, table) = (context.extension_host(), arguments.oid(0));
+            mark_configuration(scope.catalog, host, table, arguments.text(1)).map(|()| text(""))
+        }
         "pg_notify" => notify(context, arguments.text(0), arguments.text(1)).map(|()| text("")),
         "pg_notification_queue_usage" => Ok(Datum::Float8(context.notification_queue_usage())),
         "pg_cancel_backend" => {
@@ -44,6 +52,12 @@ pub(super) fn call(
         }
         _ => return lock_request(name, key(arguments)).map(|request| lock(context, request)),
     })
+}
+
+/// The session's start and process id. Unlike the process id alone, the pair is never reused.
+fn session_id(context: &dyn SystemContext) -> Datum {
+    let own = context.sessions().into_iter().find(|one| one.process_id == context.backend_pid());
+    own.map_or(Datum::Null, |own| text(&format!("{:018x}{:08x}", own.started_at, own.process_id)))
 }
 
 /// The lock key from one `bigint` argument or two `integer` arguments.

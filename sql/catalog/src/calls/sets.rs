@@ -64,10 +64,12 @@ pub fn call_set(
         "pg_listening_channels" => {
             context.listening_channels().iter().map(|channel| vec![text(channel)]).collect()
         }
-        "pg_available_extensions" => pg_catalog::routines::AVAILABLE_EXTENSIONS
-            .iter()
-            .map(|(name, version, comment)| vec![text(name), text(version), text(comment)])
-            .collect(),
+        "pg_available_extensions" => pg_catalog::extensions::available(&scope)?,
+        "pg_available_extension_versions" => pg_catalog::extensions::available_versions(&scope)?,
+        "pg_extension_update_paths" => match arguments {
+            [Datum::Text(name)] => pg_catalog::extensions::update_paths(&scope, name)?,
+            _ => Vec::new(),
+        },
         "pg_partition_ancestors" => match arguments {
             [Datum::Oid(relation)] => pg_catalog::partitions::ancestors(&scope, *relation)
                 .into_iter()
@@ -79,9 +81,7 @@ pub fn call_set(
             [Datum::Oid(relation)] => pg_catalog::partitions::tree(&scope, *relation),
             _ => Vec::new(),
         },
-        "pg_tablespace_databases"
-        | "pg_available_extension_versions"
-        | "pg_extension_update_paths" => Vec::new(),
+        "pg_tablespace_databases" => Vec::new(),
         "pg_options_to_table" => match arguments.first() {
             Some(Datum::Array(options)) if options.element == oid::TEXT => options
                 .elements

@@ -143,6 +143,7 @@ pub fn pg_depend(scope: &Scope<'_>) -> Vec<Row> {
     rows.extend(definitions.into_iter().map(|(object, on, kind)| dependency(object, on, kind)));
     super::operators::dependencies(scope, &mut rows);
     super::publications::dependencies(scope.catalog, &mut rows);
+    super::extensions::dependencies(scope, &mut rows);
     sys_dependencies(scope, &mut rows);
     of_text_search(scope.catalog, &mut rows);
     rows

@@ -4,7 +4,7 @@ pub mod activity;
 pub mod classes;
 pub mod constraints;
 mod dependencies;
-mod extensions;
+pub(crate) mod extensions;
 mod operators;
 pub mod partitions;
 pub(crate) mod publications;
@@ -49,7 +49,9 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_inherits" => partitions::pg_inherits(scope),
         "pg_partitioned_table" => partitions::pg_partitioned_table(scope),
         "pg_namespace" => classes::pg_namespace(scope),
-        "pg_init_privs" => classes::pg_init_privs(scope),
+        "pg_init_privs" => {
+            [classes::pg_init_privs(scope), extensions::initial_grants(scope)].concat()
+        }
         "pg_type" => user_types::pg_type(scope),
         "pg_enum" => user_types::pg_enum(scope),
         "pg_range" => user_types::pg_range(scope),
@@ -85,8 +87,9 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         name @ ("pg_ts_config" | "pg_ts_config_map" | "pg_ts_dict" | "pg_ts_template") => {
             text_search::rows(scope.catalog, name)
         }
-        "pg_extension" => routines::pg_extension(scope),
-        "pg_available_extensions" => routines::pg_available_extensions(scope),
+        "pg_extension" => extensions::pg_extension(scope),
+        "pg_available_extensions" => extensions::pg_available_extensions(scope)?,
+        "pg_available_extension_versions" => extensions::pg_available_extension_versions(scope)?,
         "pg_authid" => roles::pg_authid(scope),
         "pg_roles" => roles::pg_roles(scope),
         "pg_user" => roles::pg_user(scope),

@@ -1,4 +1,4 @@
-//! The rows of `pg_proc`, and the list of available extensions.
+//! The rows of `pg_proc`, and the list of built-in extensions.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use types::{Datum, Oid, Row, oid};
 use crate::built_in_functions::all_changes;
 use crate::descriptor::Routine;
 use crate::facts::{self, TypeFunction, text};
-use crate::scope::{Scope, array, letter, oid_vector, opt_acl, opt_text, text_array};
+use crate::scope::{Scope, array, letter, oid_vector, opt_acl, text_array};
 use crate::snapshot::{BOOTSTRAP_ROLE, PG_CATALOG, SYS};
 
 /// OIDs in `pg_language`.
@@ -22,10 +22,7 @@ const PLPGSQL_LANGUAGE: Oid = 12_760;
 pub const PLPGSQL_EXTENSION: Oid = 12_756;
 
 pub fn function_schema(function: &FunctionDef) -> Oid {
-    match &*function.name {
-        "transaction_id" | "transaction_status" | "wait_for_job" | "current_row" => SYS,
-        _ => PG_CATALOG,
-    }
+    if functions::extensions::is_in_sys(&function.name) { SYS } else { PG_CATALOG }
 }
 
 fn function_row(function: &FunctionDef) -> Row {
@@ -248,25 +245,6 @@ pub fn pg_proc(scope: &Scope<'_>) -> Vec<Row> {
     rows
 }
 
-pub fn pg_extension(scope: &Scope<'_>) -> Vec<Row> {
-    let row = |oid, name: &str, schema, is_relocatable, version: &str| {
-        vec![
-            Datum::Oid(oid),
-            text(name),
-            Datum::Oid(BOOTSTRAP_ROLE),
-            Datum::Oid(schema),
-            Datum::Bool(is_relocatable),
-            text(version),
-            Datum::Null,
-            Datum::Null,
-        ]
-    };
-    let created = scope.catalog.extensions().filter(|extension| extension.name != "plpgsql");
-    std::iter::once(row(PLPGSQL_EXTENSION, "plpgsql", PG_CATALOG, false, "1.0"))
-        .chain(created.map(|known| row(known.oid, &known.name, known.schema, true, &known.version)))
-        .collect()
-}
-
 /// Extensions whose functions are built in. CREATE EXTENSION only records that they are installed.
 pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("bloom", "1.0", "bloom access method - signature file based index"),
@@ -298,20 +276,7 @@ pub const AVAILABLE_EXTENSIONS: &[(&str, &str, &str)] = &[
     ("vector", "0.8.0", "vector data type and ivfflat and hnsw access methods"),
 ];
 
-pub fn pg_available_extensions(scope: &Scope<'_>) -> Vec<Row> {
-    AVAILABLE_EXTENSIONS
-        .iter()
-        .map(|(name, version, comment)| {
-            let installed = scope.catalog.extensions().find(|extension| extension.name == *name);
-            vec![
-                text(name),
-                text(version),
-                match *name {
-                    "plpgsql" => text(version),
-                    _ => opt_text(installed.map(|extension| extension.version.as_str())),
-                },
-                text(comment),
-            ]
-        })
-        .collect()
-}
+/// The built-in extensions that only a superuser can create, as in PostgreSQL. `vector` is not among
+/// them, because applications create it in their migrations.
+pub const UNTRUSTED_EXTENSIONS: [&str; 6] =
+    ["bloom", "earthdistance", "moddatetime", "pg_stat_statements", "pgaudit", "pgstattuple"];

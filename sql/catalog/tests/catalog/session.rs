@@ -170,8 +170,12 @@ impl SystemContext for Session {
         Ok(Vec::new())
     }
 
-    fn wait_for_job(&self, _job: i64) -> SqlResult<()> {
-        Ok(())
+    fn extension_host(&self) -> Option<&dyn catalog::extensions::ExtensionHost> {
+        None
+    }
+
+    fn wait_for_job(&self, _job: i64, _raises: bool) -> SqlResult<bool> {
+        Ok(true)
     }
 
     fn current_row(&self, _cursor: &str, _table: Oid) -> SqlResult<Option<Vec<u8>>> {

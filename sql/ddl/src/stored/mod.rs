@@ -82,6 +82,10 @@ pub(crate) fn require_decodable(
     environment: &dyn DdlEnvironment,
     bound: &BoundDefinition,
 ) -> SqlResult<()> {
+    if bound.properties.functions.iter().any(|one| functions::extensions::is_of_dsql(one.oid)) {
+        environment
+            .require_version(Feature::DsqlFunctions, "this function in a stored definition")?;
+    }
     match bound.properties.has_newer_sql {
         true => environment.require_version(Feature::NewerSql, "this SQL in a stored definition"),
         false => Ok(()),

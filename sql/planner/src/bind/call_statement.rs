@@ -16,7 +16,15 @@ pub(super) fn bind_call_statement(
     let location = call.location;
     let schema = call.name.schema();
     let known = binder.catalog.routines(schema, name);
-    let text = format!("SELECT * FROM {}", ast::Expr::Function(Box::new(call.clone())));
+    // In Aurora DSQL, `sys.wait_for_job` is a procedure that takes text and returns whether the job
+    // has succeeded.
+    let waits_for_job = (schema, name, call.arguments.len()) == (Some("sys"), "wait_for_job", 1);
+    let text = if waits_for_job {
+        let job = &call.arguments[0].value;
+        format!("SELECT sys.wait_for_job(CAST({job} AS bigint), false) AS succeeded")
+    } else {
+        format!("SELECT * FROM {}", ast::Expr::Function(Box::new(call.clone())))
+    };
     let parsed = syntax::parse(&text)
         .map_err(|failure| error(failure.sqlstate, failure.message, location))?;
     let Some(ast::Statement::Query(query)) =
@@ -38,6 +46,9 @@ pub(super) fn bind_call_statement(
         }
         failure
     })?;
+    if waits_for_job {
+        return Ok(Bound::Query { input: bound.input, outputs: bound.outputs });
+    }
     let mut called = binder.privileges.routines().iter().rev();
     let definition = called.find_map(|oid| known.iter().find(|known| known.oid == *oid));
     let definition: Option<&functions::FunctionDef> = definition.map(|found| &**found);

@@ -41,9 +41,7 @@ pub struct CoercedCall {
 fn is_builtin_in(schema: &str, name: &str) -> bool {
     match schema {
         "information_schema" => name.starts_with("_pg_"),
-        "sys" => {
-            matches!(name, "transaction_id" | "transaction_status" | "wait_for_job" | "current_row")
-        }
+        "sys" => functions::extensions::is_in_sys(name),
         _ => false,
     }
 }

@@ -273,7 +273,7 @@ fn bitmap_source(
             let turned = keys.iter().map(|key| (key, swapped(operator), right, left));
             direct.chain(turned).find_map(|(key, operator, value, argument)| {
                 let operator = operator.filter(|name| key.class.has_operator(name))?;
-                let fits = walk::same(stripped(value), stripped(&key.key))
+                let fits = walk::same(indexed_value(value), indexed_value(&key.key))
                     && call.function.arguments.iter().all(|ty| key.class.takes_operand(*ty))
                     && is_known(argument, table);
                 if !fits {
@@ -294,6 +294,17 @@ fn bitmap_source(
         }
         _ => None,
     }
+}
+
+/// Removes the casts that do not change a value's entries in an inverted index.
+fn indexed_value(expr: &Expr) -> &Expr {
+    let expr = stripped(expr);
+    if let Expr::Cast(cast) = expr
+        && (walk::type_of(&cast.operand).oid, cast.ty.oid) == (types::oid::CITEXT, types::oid::TEXT)
+    {
+        return stripped(&cast.operand);
+    }
+    expr
 }
 
 /// Finds the most selective B-tree index ranges for `side`, which is one branch of an OR. The

@@ -472,3 +472,12 @@ pub struct AlterDefaultPrivileges {
     pub schemas: Vec<String>,
     pub grant: Grant,
 }
+
+/// `ALTER EXTENSION name {ADD | DROP} object`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AlterExtensionMember {
+    pub name: String,
+    pub is_add: bool,
+    pub object_type: ObjectType,
+    pub object: ObjectReference,
+}

@@ -158,6 +158,7 @@ pub enum Statement {
         name: String,
         version: Option<String>,
     },
+    AlterExtensionMember(Box<AlterExtensionMember>),
     CreateDatabase(CreateDatabase),
     AlterDatabase(AlterDatabase),
     AlterDatabaseSetting(AlterDatabaseSetting),

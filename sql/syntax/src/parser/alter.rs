@@ -165,9 +165,15 @@ impl Parser<'_> {
                 super::subscription::alter(self, name.name().to_owned())
             }
             (ObjectType::Extension, ObjectReference::Name(name)) => {
+                let name = name.name().to_owned();
+                if let Some(verb) = self.accept_any(&["add", "drop"]) {
+                    let (is_add, object_type) = (verb == "add", self.object_type()?);
+                    let object = self.object_reference(object_type)?;
+                    let alter = AlterExtensionMember { name, is_add, object_type, object };
+                    return Ok(Statement::AlterExtensionMember(Box::new(alter)));
+                }
                 self.expect("update")?;
                 let version = self.accept("to").then(|| self.nonreserved_word_or_string());
-                let name = name.name().to_owned();
                 Ok(Statement::UpdateExtension { name, version: version.transpose()? })
             }
             (ObjectType::Operator, operator) => {

@@ -188,9 +188,13 @@ impl Parser<'_> {
             (&["tablespace"], ObjectType::Tablespace),
             (&["type"], ObjectType::Type),
         ];
+        // Most of these words are not reserved, so one that no name follows is a table's name.
+        let is_table_name = !self.at("table")
+            && (["to", "from"].iter().any(|word| self.at_ahead(1, word))
+                || [",", "."].iter().any(|symbol| self.symbol_ahead(1, symbol)));
         let object_type = KINDS
             .iter()
-            .find(|(words, _)| self.accept_words(words))
+            .find(|(words, _)| !is_table_name && self.accept_words(words))
             .map_or(ObjectType::Table, |(_, object_type)| *object_type);
         let objects = self.comma_list(|parser| parser.object_reference(object_type))?;
         Ok((object_type, GrantTarget::Objects(objects)))

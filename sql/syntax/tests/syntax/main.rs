@@ -2,6 +2,7 @@
 
 mod corpus;
 mod grammar;
+mod keywords;
 mod legacy_strings;
 mod lexer;
 mod normalize;

@@ -113,6 +113,10 @@ impl CatalogView for Session {
 }
 
 impl DdlEnvironment for Session {
+    fn extension_host(&self) -> Option<&dyn catalog::extensions::ExtensionHost> {
+        None
+    }
+
     fn catalog(&self) -> &Catalog {
         &self.catalog
     }
