@@ -123,6 +123,7 @@ features! {
         SqlExtensions: "Extensions that are written in SQL.",
         TextClassesOnCitext: "Operator classes for `text`, such as those of pg_trgm, accept `citext`.",
         DsqlFunctions: "Stored definitions that call Aurora DSQL's `sys` functions.",
+        ConcurrentDdl: "A rename leaves its dependents unchanged, and concurrent changes of one table are merged.",
     }
 }
 

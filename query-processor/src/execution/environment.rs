@@ -274,7 +274,7 @@ pub fn describe_key(
     formats: &Formats,
 ) -> Option<String> {
     if table.0 < protocol::key::FIRST_USER_TABLE {
-        return Some(errors::table_detail("the catalog", None));
+        return Some(super::ddl::conflict_errors::describe_system_key(catalog, table, key));
     }
     let relation = catalog.relation_of_table(table);
     // If the transaction conflicted with a schema change, `table` is not a storage id but an id

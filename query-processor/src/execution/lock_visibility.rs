@@ -17,10 +17,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use catalog::Catalog;
+use catalog::{Catalog, own_changes};
 use protocol::Timestamp;
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use crate::execution::ddl::conflict_errors::object_label;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::routines::session_requests;
@@ -80,20 +81,42 @@ pub fn stale_schema() -> SqlError {
         sqlstate::SERIALIZATION_FAILURE,
         "schema has been updated by another transaction (OC001)",
     )
-    .detail("The schema changed between the transaction's snapshot and its advisory lock.")
-    .hint("Retry the transaction. Take the lock in its first statement to avoid this error.")
+    .detail("A definition that the statement uses changed after the statement was planned.")
+    .hint("Retry the transaction.")
+}
+
+/// Fails if an object of the transaction's database has changed between `since` and `horizon`.
+fn require_same_schema(
+    services: &Services,
+    database: Oid,
+    (since, horizon): (Timestamp, Timestamp),
+) -> SqlResult<()> {
+    let (old, new) =
+        (services.catalog_of(database, since)?, services.catalog_of(database, horizon)?);
+    old.check_complete().and(new.check_complete())?;
+    let own = |catalog: &Catalog, oid| catalog.descriptor(oid).filter(|one| !one.is_shared());
+    let mut candidates = own_changes::changed_by_others(&old, &new).into_iter();
+    let Some(oid) = candidates.find(|oid| own(&old, *oid) != own(&new, *oid)) else {
+        return Ok(());
+    };
+    let object = object_label(if old.contains(oid) { &old } else { &new }, oid);
+    Err(stale_schema()
+        .detail(format!(
+            "Another transaction changed {object} between this one's snapshot and its advisory lock."
+        ))
+        .hint("Retry the transaction. Take the lock in its first statement to avoid this error."))
 }
 
 /// Makes the transaction's next statement see everything that was committed by earlier holders of
 /// the advisory locks that this transaction has taken. May block.
 ///
-/// Returns `false` if the database's schema has changed since the transaction's snapshot. The
+/// Fails with 40001 if the database's schema has changed since the transaction's snapshot. The
 /// transaction then needs a newer catalog, which this function does not load.
 pub fn catch_up(
     services: &Services,
     transaction: &Transaction,
     catalog: &Catalog,
-) -> SqlResult<bool> {
+) -> SqlResult<()> {
     let (snapshot, horizon) = (transaction.tau_start(), transaction.lock_horizon.wanted());
     if horizon > snapshot {
         services.block_on(services.committer.wait_until_past(horizon));
@@ -103,16 +126,13 @@ pub fn catch_up(
             // The catalog has changed since the snapshot. The transaction can continue if the
             // descriptors of its own database are unchanged. Its snapshot must not move forward,
             // though, because cluster-wide objects such as roles may have changed.
-            let schema_at = |tau| services.own_descriptors(catalog.database, tau);
-            if schema_at(since)? != schema_at(horizon)? {
-                return Ok(false);
-            }
+            require_same_schema(services, catalog.database, (since, horizon))?;
         } else if checked.is_none() {
             transaction.move_snapshot(horizon, Validation::AllReads)?;
         }
     }
     transaction.lock_horizon.enforce(horizon);
-    Ok(true)
+    Ok(())
 }
 
 /// Moves the transaction's snapshot forward to the timestamp `horizon`, past another transaction's
@@ -160,7 +180,7 @@ pub fn follow_catalog_in_function(
     let follows = latest.min(environment.services.storage.catalog_changed_at())
         > environment.attempt.catalog_at()
         && (is_needed || environment.catalog_pin.is_free())
-        && transaction.timestamps().is_some_and(|all| !all.has_own_ddl());
+        && transaction.is_read_committed();
     if follows {
         refresh_in_function(environment)?;
         session_requests::send(environment, session_requests::Operation::CatchUp)?;
@@ -184,7 +204,5 @@ pub fn catch_up_in_function(environment: &StatementEnvironment) -> SqlResult<()>
         // A function cannot replace the transaction's catalog itself, so ask the session to do it.
         return session_requests::send(environment, session_requests::Operation::CatchUp).map(drop);
     }
-    catch_up(&environment.services, &environment.transaction, &environment.catalog)?
-        .then_some(())
-        .ok_or_else(stale_schema)
+    catch_up(&environment.services, &environment.transaction, &environment.catalog)
 }

@@ -11,7 +11,7 @@ use protocol::{Feature, TableId};
 use types::{Oid, SqlResult};
 
 use crate::execution::ddl::job_record::{self, Job, State, Task, WorkerName};
-use crate::execution::ddl::row_work::{perform, write_descriptors};
+use crate::execution::ddl::row_work::{perform, write_descriptors_as};
 use crate::jobs::system_session::SystemSession;
 use crate::jobs::{attempts, backfill, rewrite};
 use crate::services::Services;
@@ -175,7 +175,13 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
             }
             garbage.extend(dropped);
             let change = DescriptorChange::Put(Descriptor::Relation(Box::new(relation)));
-            write_descriptors(&environment, &[change])?;
+            // A success invalidates nothing, so it does not conflict with new dependents.
+            write_descriptors_as(&environment, &[change], |_| {
+                match job.state == State::Succeeded {
+                    true => ConflictClass::NonKeyUpdate,
+                    false => ConflictClass::Exclusive,
+                }
+            })?;
         } else if job.state == State::Succeeded && !object_exists(&environment.catalog, &job) {
             // The object was dropped just before the job ended.
             job.state = State::Cancelled;

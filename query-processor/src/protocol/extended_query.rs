@@ -25,7 +25,7 @@ use crate::session::portal::{Portal, PortalState, Running, Source};
 use crate::session::retry::{
     RETRY_BUDGET, RetryableStatement, may_retry_after, remember_for_retry,
 };
-use crate::session::snapshot::{may_retry_stale_read, reused_environment, statement_environment};
+use crate::session::snapshot::{may_retry_statement, reused_environment, statement_environment};
 use crate::session::stale_reads::choose_age;
 use crate::statements::arguments::Arguments;
 use crate::statements::cursors::fetch_cursor;
@@ -247,7 +247,9 @@ async fn execute_portal(
         return Ok(());
     };
     let is_first = session.retry.begin_execute();
-    let may_retry = is_first && limit.is_none() && !session.block.is_explicit();
+    // JDBC sends a row limit of one with statements from which it expects no rows.
+    let runs_to_end = limit.is_none() || ddl::is_ddl(&statement);
+    let may_retry = is_first && runs_to_end && !session.block.is_explicit();
     session.cell.set_may_retry(may_retry);
     begin_statement(session, &statement, &prepared.text).await?;
     let position = session.client.position();
@@ -256,8 +258,8 @@ async fn execute_portal(
     while let Err(error) = run_statement(session, portal, &prepared, &statement, limit).await {
         // Do not retry if the client has bound other portals, because the rollback before the retry
         // would close them.
-        let may_retry = remaining > 0
-            && may_retry_stale_read(session, &error)
+        let may_retry = may_retry_statement(session, &error)
+            && remaining > 0
             && session.portals.iter().next().is_none();
         let Some(parameters) =
             saved.clone().filter(|_| may_retry && session.client.discard_output_since(position))
@@ -421,9 +423,15 @@ pub async fn retry_at_sync(
             break;
         }
         session.cell.audit.retry();
-        if let Err(error) = run_again(session, &retryable).await {
+        while let Err(error) = run_again(session, &retryable).await {
+            let may_retry = may_retry_statement(session, &error) && remaining > 0;
             session.statement_failed();
-            return send_error(session, &error, &retryable.prepared.text);
+            if !may_retry || !session.client.discard_output_since(retryable.begins) {
+                return send_error(session, &error, &retryable.prepared.text);
+            }
+            remaining = remaining.saturating_sub(session.retry.take_cost());
+            session.cell.audit.retry();
+            session.cell.take_notices();
         }
         retryable.ends = session.client.position();
         session.client.output().extend_from_slice(&trailing);

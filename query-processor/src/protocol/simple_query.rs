@@ -19,7 +19,7 @@ use crate::session::execute::{count_utility, start_planned, start_planned_in};
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
 use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
-use crate::session::snapshot::{may_retry_stale_read, statement_environment};
+use crate::session::snapshot::{may_retry_statement, statement_environment};
 use crate::session::stale_reads::choose_age;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility};
 use crate::wire::{self, Format};
@@ -95,7 +95,7 @@ async fn report_statement_end(
 ) -> SqlResult<bool> {
     session.client.send_notices(&session.cell);
     if let Err(error) = result {
-        let may_retry = may_retry_stale_read(session, &error);
+        let may_retry = may_retry_statement(session, &error);
         session.statement_failed();
         if may_retry {
             return Err(error);

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, DescriptorChange};
+use catalog::{Catalog, own_changes};
 use commit::snapshots::Age;
 use ddl::RowWork;
+use ddl::rebase::{Conflict, rebase};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::admission::memory::{Charge, Kept, SessionMemory, coarse};
+use crate::errors::guarded;
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementScope;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
@@ -55,7 +58,7 @@ pub struct Block {
     transaction: Option<Arc<Transaction>>,
     /// The catalog at the snapshot, with this transaction's own DDL.
     catalog: Option<Arc<Catalog>>,
-    /// The newer catalog that the transaction has moved to after waiting for a lock.
+    /// The newer catalog that the transaction has moved to, without its own DDL.
     reloaded_catalog: Option<Arc<Catalog>>,
     savepoints: Vec<Savepoint>,
     /// The key prefixes of the tables and indexes that the transaction has dropped. Their rows
@@ -66,6 +69,8 @@ pub struct Block {
     constraint_timing: Vec<(Oid, bool)>,
     /// The objects that the transaction has created, altered or dropped.
     changed_objects: Vec<Oid>,
+    /// Whether the transaction has created background jobs, which start when it commits.
+    has_jobs: bool,
     /// LISTEN and UNLISTEN, which take effect at commit.
     listening: Vec<ListenAction>,
     /// Whether temporary objects were created, altered or dropped.
@@ -94,6 +99,7 @@ impl Block {
             drops: Vec::new(),
             constraint_timing: Vec::new(),
             changed_objects: Vec::new(),
+            has_jobs: false,
             listening: Vec::new(),
             defines_temporary: false,
             temporary_bytes: 0,
@@ -234,21 +240,30 @@ impl Block {
         }
     }
 
-    /// Replaces the catalog, also in all savepoints. The transaction must have no DDL of its own,
-    /// except on temporary objects.
-    pub fn replace_catalog(&mut self, catalog: Arc<Catalog>) {
-        let saved = self.savepoints.iter_mut().filter_map(|saved| saved.catalog.as_mut());
-        for own in saved.chain(&mut self.catalog) {
-            *own = with_temporary_objects(&catalog, self.defines_temporary.then_some(&**own));
-        }
-        self.catalog.get_or_insert(catalog);
+    /// Moves the transaction to `newer`, a committed catalog with the session's temporary objects.
+    /// Fails with 40001 if the transaction's own DDL conflicts with it.
+    pub fn reload_catalog(&mut self, newer: Arc<Catalog>) -> SqlResult<()> {
+        self.catalog = Some(self.rebased(self.catalog.as_ref().unwrap_or(&newer), &newer)?);
+        self.reloaded_catalog = Some(newer);
+        Ok(())
     }
 
-    /// Replaces the catalog like [`Block::replace_catalog`]. In addition, prevents
-    /// [`Block::undo_ddl`] from restoring a catalog older than this one.
-    pub fn reload_catalog(&mut self, catalog: Arc<Catalog>) {
-        self.reloaded_catalog = Some(Arc::clone(&catalog));
-        self.replace_catalog(catalog);
+    /// Returns `newer` with the transaction's changes that are in `own`.
+    fn rebased(&self, own: &Catalog, newer: &Arc<Catalog>) -> SqlResult<Arc<Catalog>> {
+        if !own_changes::exist(own) && !self.defines_temporary {
+            return Ok(Arc::clone(newer));
+        }
+        let rebased = guarded(|| Ok(rebase(own, newer.other_committed().unwrap_or(newer))))?;
+        rebased.map(Arc::new).map_err(|Conflict(oid)| changed_concurrently(own, oid))
+    }
+
+    /// The catalog for a rollback to `saved`. It keeps the changes of other transactions that have
+    /// arrived since, because a snapshot never moves back.
+    fn restored(&self, saved: &Arc<Catalog>) -> SqlResult<Arc<Catalog>> {
+        match self.reloaded_catalog.as_ref().filter(|newer| newer.version > saved.version) {
+            Some(newer) => self.rebased(saved, newer),
+            None => Ok(Arc::clone(saved)),
+        }
     }
 
     /// Records a DDL statement. `catalog` includes its changes.
@@ -266,18 +281,23 @@ impl Block {
     }
 
     /// Undoes the transaction's own DDL: restores the catalog `saved`, and keeps only the first
-    /// `drop_count` entries of `drops`. If the transaction has reloaded a catalog that is newer
-    /// than `saved`, this restores the reloaded catalog instead, because a transaction's snapshot
-    /// never moves back.
-    pub fn undo_ddl(&mut self, saved: Arc<Catalog>, drop_count: usize) {
-        let reloaded = self.reloaded_catalog.as_ref().filter(|newer| newer.version > saved.version);
-        let own = self.defines_temporary.then_some(&*saved);
-        self.catalog = reloaded.map(|newer| with_temporary_objects(newer, own)).or(Some(saved));
+    /// `drop_count` entries of `drops`.
+    pub fn undo_ddl(&mut self, saved: &Arc<Catalog>, drop_count: usize) -> SqlResult<()> {
+        self.catalog = Some(self.restored(saved)?);
         self.drops.truncate(drop_count);
+        Ok(())
     }
 
     pub fn changed_objects(&self) -> &[Oid] {
         &self.changed_objects
+    }
+
+    pub fn note_jobs(&mut self) {
+        self.has_jobs = true;
+    }
+
+    pub fn has_jobs(&self) -> bool {
+        self.has_jobs
     }
 
     pub fn defines_temporary(&self) -> bool {
@@ -386,8 +406,9 @@ impl Block {
         let savepoint = &self.savepoints[position];
         match (savepoint.mark, &self.transaction) {
             (Some(mark), Some(transaction)) => {
+                let restored = savepoint.catalog.as_ref().map(|saved| self.restored(saved));
+                self.catalog = restored.transpose()?;
                 transaction.roll_back_to(mark);
-                self.catalog = savepoint.catalog.clone();
             }
             // The savepoint was set before the snapshot was taken. Discard the transaction, so that
             // the next statement takes a new snapshot.
@@ -407,15 +428,6 @@ impl Block {
         self.failed = false;
         Ok(savepoint.setting_mark)
     }
-}
-
-/// Returns `catalog` with the temporary objects of `own`, if that is given, in place of its own.
-fn with_temporary_objects(catalog: &Arc<Catalog>, own: Option<&Catalog>) -> Arc<Catalog> {
-    let Some(own) = own else { return Arc::clone(catalog) };
-    let removed = catalog.temporary_objects().map(|object| DescriptorChange::Remove(object.oid()));
-    let changes: Vec<_> =
-        removed.chain(own.temporary_objects().map(DescriptorChange::Put)).collect();
-    Arc::new(catalog.with_own_changes(&changes))
 }
 
 /// If `work` drops the rows of a table or index, returns their key prefix. The rows become garbage

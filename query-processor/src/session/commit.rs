@@ -11,7 +11,7 @@ use commit::{CommitFailure, SessionCommit, outcome};
 use executor::environment::DeferredCheck;
 use protocol::Timestamp;
 use protocol::key::{OUTCOME_TABLE, STAGED_TABLE};
-use protocol::transaction::Refusal;
+use protocol::transaction::{CommitRequest, Refusal};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -24,6 +24,7 @@ use crate::session::admission::{CommitGrowth, count_temporary_objects};
 use crate::session::block::{Block, BlockKind};
 use crate::session::block_state::BlockState;
 use crate::session::ddl::{apply_on_commit_actions, collectable_prefixes};
+use crate::session::ddl_merge::Merge;
 use crate::session::execute::run_blocking;
 use crate::session::large_commit::{
     abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope, stage_commit,
@@ -32,7 +33,7 @@ use crate::session::locking::{note_commit, validate_statements};
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::{must_reach_all_nodes, reach_all_nodes};
 use crate::session::standby::wait_for_standby;
-use crate::session::table_locks::{note_refusal, order_against_ddl};
+use crate::session::table_locks::{note_refusal, order_against_ddl, wait_for_leases};
 use crate::statistics::activity::LiveSession;
 use crate::statistics::database::Counter;
 use crate::transaction::{Transaction, notify};
@@ -138,7 +139,7 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
 
 /// Updates non-transactional state after a transaction with DDL has committed. Saves the
 /// definitions of the session's temporary objects, forgets the cached values of dropped sequences,
-/// and schedules garbage collection of the rows of dropped objects.
+/// starts the new background jobs, and schedules garbage collection of the rows of dropped objects.
 fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut BlockState) {
     let Some(block) = block.get_mut() else { return };
     if let Some(catalog) = block.catalog().filter(|_| block.defines_temporary()) {
@@ -148,6 +149,9 @@ fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut Bloc
     let is_dropped = |oid: &_| block.catalog().is_none_or(|after| after.relation(*oid).is_none());
     for sequence in block.changed_objects().iter().copied().filter(is_dropped) {
         services.shared.sequences.forget(sequence);
+    }
+    if block.has_jobs() {
+        services.jobs.wake();
     }
     let mut drops = block.take_drops();
     let abandoned = block.transaction().map(|open| open.abandoned_prefixes());
@@ -240,9 +244,9 @@ async fn try_commit(
     if staged.is_none() && session.services.node.commits_are_paused() {
         Box::pin(wait_for_standby(&session.services, &session.governor, &session.block)).await?;
     }
-    let (xid, id) = (session.cell.xid(), transaction.id(session.services.clock.now().latest));
-    let id = xid.map_or(id, |xid| protocol::TransactionId(xid.to_uuid()));
+    let mut id = transaction.id(session.services.clock.now().latest);
     let mut request = transaction.commit_request();
+    let mut merge = Merge::prepare(session, &transaction, &request).filter(|_| staged.is_none());
     match &staged {
         None => order_against_ddl(session, &transaction, &mut request).await?,
         Some(_) => transaction.tables.add_checks(&*session.current_catalog()?, &mut request),
@@ -254,17 +258,17 @@ async fn try_commit(
         return Err(refusal_error(session, &transaction, refusal)?);
     }
     let started = Instant::now();
-    let (services, tau_start) = (&session.services, request.tau_start);
-    let xid = xid.map(|xid| outcome::check_undecided(&services.committer, xid, tau_start));
-    let additions = Additions { staged: staged.as_ref(), xid: xid.transpose()?, lock_checks: None };
-    let scope = revalidation_scope(services, &session.cell, &transaction, &request)?;
-    let commit =
-        SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
-    let acknowledgement = services.commit_for(commit, additions);
-    let governor = &session.governor;
-    let result = match session.services.node.others_commit() {
-        true => interruptible::commit(acknowledgement, || governor.check()).await,
-        false => acknowledgement.await,
+    let result = loop {
+        let result = submit(session, &transaction, request, staged.as_ref()).await?;
+        let (Err(CommitFailure::Refused(refusal)), Some(merge)) = (&result, &mut merge) else {
+            break result;
+        };
+        request = match Box::pin(merge.next_request(session, refusal.clone())).await? {
+            Ok(merged) => merged,
+            Err(refusal) => break Err(CommitFailure::Refused(refusal)),
+        };
+        id = request.id;
+        Box::pin(wait_for_leases(session, &transaction, &request)).await?;
     };
     COMMIT_SECONDS.record(started.elapsed());
     note_commit(&session.services, &transaction, &result);
@@ -286,9 +290,32 @@ async fn try_commit(
         Err(CommitFailure::Unknown { reason, .. }) => {
             metrics::counter!("quorate_txn_total", "type" => "rw", "outcome" => "unknown")
                 .increment(1);
+            let id = session.cell.xid().map_or(id, |xid| protocol::TransactionId(xid.to_uuid()));
             Err(errors::outcome_unknown(id, &reason))
         }
     }
+}
+
+/// Submits the transaction's commit request, and waits for the outcome.
+async fn submit(
+    session: &mut Session,
+    transaction: &Transaction,
+    request: CommitRequest,
+    staged: Option<&StagedCommit>,
+) -> SqlResult<Result<Timestamp, CommitFailure>> {
+    let (services, tau_start) = (&session.services, request.tau_start);
+    let xid = session.cell.xid();
+    let xid = xid.map(|xid| outcome::check_undecided(&services.committer, xid, tau_start));
+    let additions = Additions { staged, xid: xid.transpose()?, lock_checks: None };
+    let scope = revalidation_scope(services, &session.cell, transaction, &request)?;
+    let commit =
+        SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
+    let acknowledgement = services.commit_for(commit, additions);
+    let governor = &session.governor;
+    Ok(match services.node.others_commit() {
+        true => interruptible::commit(acknowledgement, || governor.check()).await,
+        false => acknowledgement.await,
+    })
 }
 
 /// Runs the steps that precede building the commit request: deferred constraint checks, ON COMMIT
@@ -369,7 +396,9 @@ fn refusal_error(
     let (catalog, role) = (session.current_catalog()?, session.cell.current_user().0);
     let formats = session.cell.with_settings(|settings| Arc::clone(settings.formats()));
     let error = errors::from_refusal(refusal.clone(), |table, key| {
+        // The transaction may have dropped the table.
         describe_key(&catalog, role, table, key, &formats)
+            .or_else(|| describe_key(catalog.committed(), role, table, key, &formats))
     });
     Ok(note_refusal(&session.block, &mut session.retry, transaction, &refusal, error))
 }

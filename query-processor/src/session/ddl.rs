@@ -35,6 +35,11 @@ pub async fn apply(
         session.cell.notice(notice);
     }
     let transaction = Arc::clone(&environment.transaction);
+    // A function that the statement has called may have loaded a later catalog than `effects` is
+    // based on.
+    if let Some(mut timestamps) = transaction.timestamps() {
+        timestamps.set_catalog(environment.attempt.catalog_at());
+    }
     let class_of = |object| conflicts::descriptor_class(&effects, object);
     write_descriptors_as(&environment, &effects.changes, class_of)?;
     mark_truncations(&transaction, &effects)?;

@@ -15,9 +15,11 @@ use protocol::transaction::{Refusal, SchemaUse};
 use types::{Oid, SqlResult};
 
 use crate::errors;
+use crate::execution::ddl::conflict_errors::changed_concurrently;
+use crate::execution::ddl::conflicts::{is_created, object_locks};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
-use crate::execution::lock_visibility::{move_past_ddl, stale_schema};
+use crate::execution::lock_visibility::move_past_ddl;
 use crate::execution::locking::attempt::{
     MAXIMUM_ATTEMPTS, Restart, Runner, begin_attempt, not_repeatable, undo_attempt,
 };
@@ -33,6 +35,7 @@ use crate::governor::Governor;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
 use crate::session::block_state::BlockState;
+use crate::session::ddl_merge::{mergeable_tables, stored_descriptor};
 use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
 use crate::session::portal::Running;
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
@@ -60,8 +63,8 @@ pub(super) async fn refresh_snapshot(
     Ok(())
 }
 
-/// Reloads a READ COMMITTED transaction's catalog as of its current snapshot, unless the
-/// transaction has itself run DDL on objects that are not temporary.
+/// Reloads a READ COMMITTED transaction's catalog as of its current snapshot, and applies the
+/// transaction's own DDL to it.
 pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
     let Some(mut timestamps) = transaction.timestamps() else { return Ok(()) };
     let (services, latest) = (&session.services, transaction.tau_start());
@@ -69,11 +72,11 @@ pub fn follow_catalog(session: &mut Session, transaction: &Transaction) -> SqlRe
         timestamps.begin_client_statement(latest);
     }
     if latest.min(services.storage.catalog_changed_at()) > timestamps.catalog() {
-        let Some(block) = session.block.get_mut().filter(|_| !timestamps.has_own_ddl()) else {
+        let Some(block) = session.block.get_mut() else {
             return Ok(());
         };
         let shared = services.catalog_of(session.cell.database_oid(), latest)?;
-        block.reload_catalog(session.cell.temporary.over(shared));
+        block.reload_catalog(session.cell.temporary.over(shared))?;
     }
     timestamps.set_catalog(latest);
     Ok(())
@@ -96,7 +99,10 @@ pub async fn catch_up_statement(
             .timestamps()
             .into_iter()
             .for_each(|all| environment.attempt.set_catalog_at(all.catalog()));
-        return if changes == Changes::Definitions { Err(stale_schema()) } else { Ok(None) };
+        return match changes {
+            Changes::Definitions(oid) => Err(changed_concurrently(&environment.catalog, oid)),
+            Changes::None | Changes::Rows => Ok(None),
+        };
     }
     replace_environment(session, environment).await.map(Some)
 }
@@ -106,7 +112,7 @@ pub async fn catch_up_statement(
 /// COMMIT would conflict with that DDL. Returns the statement's new environment, or `None` if the
 /// snapshot cannot be advanced, for example because the transaction has already written, or has
 /// read something that has since changed.
-async fn move_past_concurrent_ddl(
+pub(super) async fn move_past_concurrent_ddl(
     session: &mut Session,
     environment: &Arc<StatementEnvironment>,
 ) -> SqlResult<Option<Arc<StatementEnvironment>>> {
@@ -122,7 +128,7 @@ async fn move_past_concurrent_ddl(
     let work = move || move_past_ddl(&old.services, &old.transaction, &old.catalog, horizon);
     let reloaded = run_blocking(session, work).await?;
     let Some((reloaded, block)) = reloaded.zip(session.block.get_mut()) else { return Ok(None) };
-    block.reload_catalog(session.cell.temporary.over(reloaded));
+    block.reload_catalog(session.cell.temporary.over(reloaded))?;
     replace_environment(session, environment).await.map(Some)
 }
 
@@ -237,7 +243,8 @@ pub async fn lock_relations(
 }
 
 /// As [`lock_relations`], for DDL. A relation whose definition changes is locked in at least SHARE
-/// ROW EXCLUSIVE mode, so that its writers wait instead of being aborted by the change.
+/// ROW EXCLUSIVE mode, so that its writers wait instead of being aborted by the change. A
+/// relation that gains a dependent is locked as for a query.
 pub async fn lock_for_ddl(
     session: &mut Session,
     environment: &StatementEnvironment,
@@ -249,9 +256,50 @@ pub async fn lock_for_ddl(
         let mode = relations.entry(used.table().0).or_insert(Mode::ShareRowExclusive);
         *mode = Mode::ShareRowExclusive.max(*mode);
     }
+    for oid in
+        effects.locks.dependencies.iter().filter(|oid| !is_created(&environment.catalog, **oid))
+    {
+        relations.entry(*oid).or_insert(Mode::AccessShare);
+    }
     let mut relations = Vec::from_iter(relations);
     effects.locks.sort(&environment.catalog, &mut relations);
     lock_relations(session, environment, &relations, Wait::Queue).await
+}
+
+/// Locks the names and the objects other than tables that a DDL statement changes or depends on.
+/// Returns `false` if the catalog changed meanwhile.
+pub async fn lock_objects(
+    session: &mut Session,
+    environment: &StatementEnvironment,
+    effects: &DdlEffects,
+) -> SqlResult<bool> {
+    let (locks, before) =
+        (object_locks(&environment.catalog, effects), environment.attempt.catalog_at());
+    for mode in [Mode::KeyShare, Mode::Share, Mode::NoKeyUpdate, Mode::Update] {
+        let keys =
+            Vec::from_iter(locks.iter().filter(|one| *one.1 == mode).map(|one| one.0.clone()));
+        session.client.wait_for_lock(acquire_locks(environment, &keys, mode, Wait::Queue)).await?;
+    }
+    Ok(environment.transaction.tau_start() <= before
+        || catch_up_statement(session, environment, Changes::Rows).await?.is_none())
+}
+
+/// Updates the descriptors of tables that a READ COMMITTED transaction has written with what has
+/// changed in them up to its last snapshot. Background jobs, for example, take no table locks.
+fn merge_descriptors(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
+    if !session.block.catalog().is_some_and(|own| catalog::own_changes::exist(own)) {
+        return Ok(());
+    }
+    follow_catalog(session, transaction)?;
+    let catalog = session.current_catalog()?;
+    for (key, table) in mergeable_tables(transaction, &catalog) {
+        catalog.check_writable(table, None)?;
+        if let Some(merged) = stored_descriptor(&catalog, table) {
+            transaction.update_written(&key, |value| *value = merged);
+        }
+        transaction.timestamps().into_iter().for_each(|mut all| all.note_merged(key.clone()));
+    }
+    Ok(())
 }
 
 /// Checks a READ COMMITTED transaction for conflicts. For each statement, the check covers the
@@ -262,6 +310,10 @@ pub(super) async fn validate_statements(
     transaction: &Arc<Transaction>,
 ) -> SqlResult<Result<(), Refusal>> {
     transaction.seal();
+    if let Err(error) = merge_descriptors(session, transaction) {
+        session.retry.set_lost_to_ddl(true);
+        return Err(error);
+    }
     let tau = transaction.tau_start();
     let earlier =
         transaction.timestamps().map(|all| (all.count_before(tau), all.tables_before(tau)));

@@ -12,6 +12,7 @@ pub(crate) mod block_state;
 pub(crate) mod client;
 pub(crate) mod commit;
 pub(crate) mod ddl;
+mod ddl_merge;
 pub(crate) mod execute;
 pub(crate) mod extended_query;
 mod function_state;

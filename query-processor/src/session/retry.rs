@@ -97,6 +97,8 @@ pub struct RetryState {
     ddl_locks: Option<(BTreeSet<TableId>, Instant)>,
     /// The last commit was rejected because of another transaction's DDL.
     lost_to_ddl: bool,
+    /// The running statement is DDL, and has failed with a conflict before the end of its block.
+    has_failed_ddl: bool,
     /// An Execute message has arrived since the last Sync.
     has_executed: bool,
     /// Set while exactly one statement has run since the last Sync.
@@ -130,6 +132,16 @@ impl RetryState {
 
     pub fn set_lost_to_ddl(&mut self, lost_to_ddl: bool) {
         self.lost_to_ddl = lost_to_ddl;
+    }
+
+    /// Records that a DDL statement has failed with a conflict. Online DDL commits before it ends, so
+    /// this includes refused commits.
+    pub fn note_failed_ddl(&mut self) {
+        (self.has_failed_ddl, self.lost_to_ddl) = (true, true);
+    }
+
+    pub fn take_failed_ddl(&mut self) -> bool {
+        std::mem::take(&mut self.has_failed_ddl)
     }
 
     /// Returns how much of [`RETRY_BUDGET`] a retry of the failed commit uses up. A retry after a

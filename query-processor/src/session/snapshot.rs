@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use commit::snapshots::Age;
 use protocol::Feature;
+use protocol::key::{DESCRIPTOR_TABLE, table_of};
 use types::{SqlError, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl, stale_schema};
+use crate::execution::lock_visibility::{catch_up, may_cross_ddl, move_past_ddl};
 use crate::execution::locking::waits::refresh_with_permits;
 use crate::execution::routines::session_requests::FunctionChange;
 use crate::services::node::TransactionLimits;
@@ -18,7 +19,7 @@ use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::execute::run_blocking;
 use crate::session::function_state::FunctionState;
-use crate::session::locking::{follow_catalog, refresh_snapshot};
+use crate::session::locking::{follow_catalog, move_past_concurrent_ddl, refresh_snapshot};
 use crate::session::portal::Portals;
 use crate::session::retry::may_retry_after;
 use crate::session::table_locks::{Wait, lease_ids, may_lease};
@@ -82,7 +83,14 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
     // If the session's previous transaction failed with a conflict, this transaction is probably
     // its retry. So it first waits its turn among the writers of the key that conflicted.
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {
+        let is_definition = table_of(&key) == Some(DESCRIPTOR_TABLE);
         Box::pin(session.client.wait_for_lock(refresh_with_permits(&environment, &[key]))).await?;
+        // The writers before it in the queue have changed the catalog.
+        if is_definition
+            && Box::pin(move_past_concurrent_ddl(session, &environment)).await?.is_some()
+        {
+            return Box::pin(statement_environment(session)).await;
+        }
     }
     if let Some(ids) = session.retry.take_ddl_locks().filter(|_| may_lease(&environment)) {
         Box::pin(lease_ids(session, &environment, ids, Wait::UntilFree)).await?;
@@ -199,12 +207,13 @@ pub(super) fn may_reload_catalog(block: &BlockState, portals: &Portals) -> bool 
 }
 
 /// Whether a statement that failed with `error` may be retried with a newer snapshot. A retry is
-/// allowed only if the current snapshot may lack commits that were made by the previous holders of
-/// the transaction's advisory locks.
-pub fn may_retry_stale_read(session: &Session, error: &SqlError) -> bool {
+/// allowed if DDL has lost a conflict, or if the current snapshot may lack commits that were made by
+/// the previous holders of the transaction's advisory locks.
+pub fn may_retry_statement(session: &mut Session, error: &SqlError) -> bool {
     let transaction = session.block.transaction();
-    may_retry_after(&session.cell, &session.client, error)
-        && transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start())
+    let is_stale = transaction.is_some_and(|open| open.lock_horizon.wanted() > open.tau_start());
+    (session.retry.take_failed_ddl() || is_stale)
+        && may_retry_after(&session.cell, &session.client, error)
 }
 
 /// Allows a function that the client's statement calls to switch the transaction to a newer
@@ -241,12 +250,12 @@ pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
         {
             return Ok(Some(reloaded));
         }
-        catch_up(&services, &transaction, &catalog)?.then_some(None).ok_or_else(stale_schema)
+        catch_up(&services, &transaction, &catalog).map(|()| None)
     };
     if let Some(reloaded) = run_blocking(session, work).await?
         && let Some(block) = session.block.get_mut()
     {
-        block.reload_catalog(session.cell.temporary.over(reloaded));
+        block.reload_catalog(session.cell.temporary.over(reloaded))?;
     }
     Ok(())
 }

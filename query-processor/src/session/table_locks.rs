@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use catalog::Catalog;
 use catalog::databases::{cluster_descriptors, own_rows};
 use commit::CommitFailure;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, table_of};
+use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, prefix_end, table_of};
 use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
@@ -28,6 +28,7 @@ use crate::session::portal::Portals;
 use crate::session::retry::RetryState;
 use crate::session::snapshot::statement_environment;
 use crate::transaction::Transaction;
+use crate::transaction::concurrency::rows_of;
 use crate::transaction::snapshot::Validation;
 use crate::transaction::table_locks::{Lease, Leases, TableLock};
 
@@ -56,9 +57,9 @@ pub enum Locked {
     Busy,
 }
 
-/// Sleeps between checks of another transaction's table lease, and fails if the statement is
+/// Sleeps between checks of another transaction's table lease or job, and fails if the statement is
 /// cancelled or times out.
-struct Poller<'a> {
+pub struct Poller<'a> {
     environment: &'a StatementEnvironment,
     began: Instant,
     interval: Duration,
@@ -66,11 +67,11 @@ struct Poller<'a> {
 }
 
 impl Poller<'_> {
-    fn new(environment: &StatementEnvironment) -> Poller<'_> {
+    pub fn new(environment: &StatementEnvironment) -> Poller<'_> {
         Poller { environment, began: Instant::now(), interval: POLL.0, parked: None }
     }
 
-    async fn sleep(&mut self) -> SqlResult<()> {
+    pub async fn sleep(&mut self) -> SqlResult<()> {
         self.environment.check_interrupts_now()?;
         let timeout = with_waiter(self.environment, |waiter| Ok(waiter.timeout))?;
         if timeout.is_some_and(|timeout| self.began.elapsed() >= timeout) {
@@ -155,7 +156,7 @@ pub async fn lease_ids(
         return Ok(Locked::SameCatalog);
     };
     let catalog = session.cell.temporary.over(newer);
-    session.ensure_block().replace_catalog(catalog);
+    session.ensure_block().reload_catalog(catalog)?;
     Ok(Locked::NewCatalog)
 }
 
@@ -189,8 +190,17 @@ pub async fn order_against_ddl(
     transaction: &Transaction,
     request: &mut CommitRequest,
 ) -> SqlResult<()> {
+    transaction.tables.add_checks(&*session.current_catalog()?, request);
+    wait_for_leases(session, transaction, request).await
+}
+
+/// Waits until no other transaction holds a DDL lease on the tables of `request`.
+pub async fn wait_for_leases(
+    session: &mut Session,
+    transaction: &Transaction,
+    request: &CommitRequest,
+) -> SqlResult<()> {
     let catalog = session.current_catalog()?;
-    transaction.tables.add_checks(&catalog, request);
     if request.schema.is_empty() || !must_wait(&session.services, &catalog, transaction, request)? {
         return Ok(());
     }
@@ -217,7 +227,9 @@ pub fn note_refusal(
 ) -> SqlError {
     let ids = transaction.tables.locked_ids();
     let ran_ddl = block.get().is_some_and(|block| !block.changed_objects().is_empty());
-    retry.set_lost_to_ddl(ids.is_empty() && matches!(refusal, Refusal::Schema { .. }));
+    let is_about_catalog = matches!(refusal, Refusal::Data { table, .. } | Refusal::Fenced { table, .. }
+        if [DESCRIPTOR_TABLE, NAME_TABLE].contains(table));
+    retry.set_lost_to_ddl(is_about_catalog || matches!(refusal, Refusal::Schema { .. }));
     if ids.is_empty() || !ran_ddl || error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
         return error;
     }
@@ -294,17 +306,17 @@ async fn validating_barrier(
     let services = &environment.services;
     match services.committer.commit_visibly(validation(environment, ids)).await {
         Ok(tau) => Ok(Some(tau)),
-        // Fall back to two separate commits. The first aborts the concurrent writers, and the
-        // second checks that this transaction's reads are unchanged. This does no further harm
-        // after a schema refusal, which means that the snapshot already conflicts with earlier DDL.
-        // An unknown outcome is handled in the same way.
+        // Fall back to separate commits: one aborts the concurrent writers, and the next checks that
+        // this transaction's reads are unchanged. The reads are also checked beforehand, because a
+        // transaction that cannot advance past its own barrier conflicts with it.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
+            let validate =
+                || services.committer.commit_visibly(validation(environment, &BTreeSet::new()));
+            if validate().await.is_err() {
+                return Ok(None);
+            }
             barrier(services, ids).await?;
-            Ok(services
-                .committer
-                .commit_visibly(validation(environment, &BTreeSet::new()))
-                .await
-                .ok())
+            Ok(validate().await.ok())
         }
         Err(CommitFailure::Refused(_)) => Ok(None),
     }
@@ -315,6 +327,17 @@ fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Co
     let mut request = claim(transaction.tau_start(), ids);
     transaction.note_probe(request.id);
     request.checks = transaction.checks_of_system_writes();
+    add_read_checks(transaction, &mut request);
+    let [own_descriptors, _] = own_rows(environment.catalog.database);
+    for start in [cluster_descriptors(), own_descriptors] {
+        let end = prefix_end(&start).expect("the prefix is not all 0xFF");
+        request.ranges.push(RangeCheck { start: start.into(), end: end.into() });
+    }
+    request
+}
+
+/// Makes `request` fail if a row that the transaction has read has changed.
+pub fn add_read_checks(transaction: &Transaction, request: &mut CommitRequest) {
     // Adjudicators do not check secondary index entries for conflicts, so a scanned range counts as
     // a read of its whole table.
     let scanned = match transaction.recorded_reads() {
@@ -325,11 +348,5 @@ fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Co
         }
         None => transaction.tables.tables_read(),
     };
-    let [own_descriptors, _] = own_rows(environment.catalog.database);
-    let rows = scanned.into_iter().map(|table| prefix(table, PRIMARY_INDEX).to_vec());
-    for start in rows.chain([cluster_descriptors(), own_descriptors]) {
-        let end = prefix_end(&start).expect("the prefix is not all 0xFF");
-        request.ranges.push(RangeCheck { start: start.into(), end: end.into() });
-    }
-    request
+    request.ranges.extend(scanned.into_iter().map(rows_of));
 }

@@ -16,14 +16,20 @@ use crate::execution::environment::StatementEnvironment;
 use crate::jobs::automatic_analyze::has_rows;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
-use crate::session::locking::lock_for_ddl;
+use crate::session::locking::{lock_for_ddl, lock_objects};
+use crate::session::retry::may_retry_after;
 use crate::session::snapshot::statement_environment;
 use crate::session::table_locks::{Locked, Wait, lease_tables, locking_ddl_needs_lease};
 use crate::statements::UtilityResult;
 use crate::statements::detach::detach_concurrently;
 use crate::statements::online_ddl::{
-    SMALL_ROWS, check_index_build, is_sole_statement, jobs_for, run_ddl_online,
+    SMALL_ROWS, check_index_build, is_async, is_sole_statement, job_id, job_result, jobs_for,
+    run_ddl_online, scans_rows, yield_to_running_jobs,
 };
+
+/// How often a statement locks objects and is then evaluated again. A name can contain a new OID, and
+/// so differ in each evaluation. COMMIT checks the objects even if they are not locked.
+const OBJECT_LOCK_ROUNDS: usize = 8;
 
 /// A DDL statement whose effects have been computed, and whose tables have been locked if
 /// necessary.
@@ -39,6 +45,14 @@ pub(super) async fn run_ddl(
     session: &mut Session,
     statement: &Statement,
 ) -> SqlResult<UtilityResult> {
+    let result = run_once(session, statement).await;
+    if result.as_ref().is_err_and(|error| may_retry_after(&session.cell, &session.client, error)) {
+        session.retry.note_failed_ddl();
+    }
+    result
+}
+
+async fn run_once(session: &mut Session, statement: &Statement) -> SqlResult<UtilityResult> {
     session.ensure_block();
     if session.block.get().is_some_and(|block| block.is_read_only()) {
         return Err(read_only_ddl_error(session, statement).await);
@@ -62,13 +76,16 @@ pub(super) async fn run_ddl(
     if let Some(partition) = detached {
         return detach_concurrently(session, environment, effects, partition).await;
     }
-    if !jobs.is_empty() {
-        return run_ddl_online(session, statement, environment, effects, jobs).await;
-    }
     if with_triggers.is_empty() {
-        return crate::session::ddl::apply(session, environment, effects)
-            .await
-            .map(UtilityResult::Tag);
+        let id = is_async(statement).then(|| job_id(&environment.catalog, &effects, &jobs));
+        let tag = match jobs.is_empty() {
+            true => crate::session::ddl::apply(session, environment, effects).await?,
+            false => run_ddl_online(session, statement, environment, effects, jobs).await?,
+        };
+        return Ok(match id {
+            Some(id) => job_result(tag, id),
+            None => UtilityResult::Tag(tag),
+        });
     }
     // TRUNCATE has passed its checks, so fire its BEFORE triggers now. The triggers may run DDL, so
     // evaluate the TRUNCATE again afterwards.
@@ -106,6 +123,7 @@ async fn read_only_ddl_error(session: &mut Session, statement: &Statement) -> Sq
 /// Computes the effects of a DDL statement. Also takes a DDL lease on the affected tables if one is
 /// needed. It takes no lease if background jobs will process the tables' rows.
 async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResult<PlannedDdl> {
+    let mut rounds = 0;
     loop {
         let environment = statement_environment(session).await?;
         let (shared, context) = (Arc::clone(statement), Arc::clone(&environment));
@@ -119,10 +137,20 @@ async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResul
         {
             continue;
         }
+        rounds += 1;
+        if environment.transaction.is_locking()
+            && rounds <= OBJECT_LOCK_ROUNDS
+            && !lock_objects(session, &environment, &effects).await?
+        {
+            continue;
+        }
         let jobs = match detached {
             Some(_) => Vec::new(),
             None => jobs_for(session, statement, &environment, &effects)?,
         };
+        if session.cell.may_retry() && !session.functions.is_active() {
+            yield_to_running_jobs(&environment, &effects, &jobs).await?;
+        }
         // If the DDL is the only statement of its transaction and scans few rows, first try it
         // without a DDL lease (an expiring lock that makes writers wait). If the commit then fails,
         // the retry takes the lease.
@@ -208,13 +236,7 @@ fn require_no_pending_checks(
 }
 
 fn scans_many_rows(environment: &StatementEnvironment, effects: &DdlEffects) -> SqlResult<bool> {
-    let reads_no_table = |work: &RowWork| {
-        matches!(
-            work,
-            RowWork::DropRows { .. } | RowWork::FreshTable { .. } | RowWork::Populate { .. }
-        )
-    };
-    if effects.work.iter().all(reads_no_table) {
+    if !scans_rows(effects) {
         return Ok(false);
     }
     for used in &effects.schema {

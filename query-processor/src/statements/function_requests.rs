@@ -98,7 +98,7 @@ async fn restore(session: &mut Session, mark: SessionMark, is_restart: bool) -> 
     let is_changed =
         |block: &&mut Block| !block.catalog().is_some_and(|now| Arc::ptr_eq(now, &mark.catalog));
     let Some(block) = session.block.get_mut().filter(is_changed) else { return Ok(()) };
-    block.undo_ddl(mark.catalog, mark.drops);
+    block.undo_ddl(&mark.catalog, mark.drops)?;
     publish_change(session).await
 }
 

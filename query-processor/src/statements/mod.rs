@@ -22,7 +22,7 @@ use std::sync::Arc;
 use catalog::Relation;
 use planner::CatalogView;
 use planner::plan::OutputColumn;
-use syntax::ast::{self, DiscardTarget, IndexBuild, Show, Statement, Transaction};
+use syntax::ast::{self, DiscardTarget, Show, Statement, Transaction};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, no_cursor, unsupported};
@@ -85,7 +85,7 @@ pub fn utility_columns(
             let shown = find(name).map_or(name.as_str(), |setting| setting.name);
             Some(Arc::from([text_column(shown)]))
         }
-        Statement::CreateIndex(create) if create.build == IndexBuild::Async => {
+        Statement::CreateIndex(_) | Statement::AlterTable(_) if online_ddl::is_async(statement) => {
             Some(Arc::from([online_ddl::job_column()]))
         }
         Statement::Explain(explain) => Some(Arc::from([explain::column(&explain.options)])),

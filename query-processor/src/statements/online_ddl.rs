@@ -1,16 +1,19 @@
 //! Runs online DDL. The statement commits the new index or constraint as not yet valid, creates a
-//! background job to build or validate it, and waits for that job.
+//! background job to build or validate it, and waits for that job. An ASYNC statement only adds
+//! both to its transaction.
 
 use std::sync::Arc;
 
-use catalog::{Descriptor, DescriptorChange, IndexState};
+use catalog::{Catalog, Descriptor, DescriptorChange, IndexState};
 use ddl::{DdlEffects, RowWork};
 use planner::plan::OutputColumn;
+use protocol::TableId;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};
 use syntax::ast::{AlterTableAction, CreateIndex, IndexBuild, Statement};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::ddl::job_record::{self, Job, State, Task, wait};
 use crate::execution::ddl::rewrite_plan::RewritePlan;
 use crate::execution::ddl::session_dependence::object_needs_session;
@@ -22,6 +25,7 @@ use crate::session::Session;
 use crate::session::commit::restart_block;
 use crate::session::execute::run_blocking;
 use crate::session::snapshot::statement_environment;
+use crate::session::table_locks::Poller;
 use crate::statements::UtilityResult;
 
 /// If a table has fewer rows than this, a DDL statement processes them in its own transaction,
@@ -30,7 +34,7 @@ pub const SMALL_ROWS: Threshold = Threshold::new(1_000, 1..=8);
 /// How long the records of finished jobs are kept.
 const RETENTION_MICROSECONDS: i64 = 24 * 60 * 60 * 1_000_000;
 
-/// The result column of `CREATE INDEX ASYNC`.
+/// The result column of an ASYNC statement.
 pub fn job_column() -> OutputColumn {
     OutputColumn { ty: SqlType::new(oid::INT8), ..text_column("job_id") }
 }
@@ -38,8 +42,33 @@ pub fn job_column() -> OutputColumn {
 fn build(statement: &Statement) -> IndexBuild {
     match statement {
         Statement::CreateIndex(create) => create.build,
+        Statement::AlterTable(alter) if alter.asynchronous => IndexBuild::Async,
         _ => IndexBuild::Blocking,
     }
+}
+
+pub fn is_async(statement: &Statement) -> bool {
+    build(statement) == IndexBuild::Async
+}
+
+/// The id that an ASYNC statement returns: that of its job, or of the index or constraint on which
+/// the statement works without a job. `None` if there is no such work.
+pub fn job_id(catalog: &Catalog, effects: &DdlEffects, jobs: &[Job]) -> Option<Oid> {
+    let changed_part = |change: &DescriptorChange| {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { return None };
+        let old = catalog.relation(new.oid)?;
+        let index = new.indexes.iter().find(|index| old.index_by_oid(index.oid).is_none());
+        let valid =
+            new.constraints.iter().find(|one| one.validated && !old.constraints.contains(one));
+        index.map(|index| index.oid).or(valid.map(|constraint| constraint.oid))
+    };
+    jobs.first().map(|job| job.object).or_else(|| effects.changes.iter().find_map(changed_part))
+}
+
+/// The result of an ASYNC statement.
+pub fn job_result(tag: String, id: Option<Oid>) -> UtilityResult {
+    let rows = id.into_iter().map(|id| vec![Datum::Int8(i64::from(id))]).collect();
+    UtilityResult::Rows { columns: Arc::from([job_column()]), rows, tag, counts: false }
 }
 
 /// Whether the statement changes anything besides one index or constraint. Such a statement cannot
@@ -59,18 +88,49 @@ pub fn is_sole_statement(session: &Session) -> bool {
 }
 
 pub fn check_index_build(session: &Session, create: &CreateIndex) -> SqlResult<()> {
-    let word = match create.build {
-        IndexBuild::Blocking => return Ok(()),
-        IndexBuild::Concurrently => "CONCURRENTLY",
-        IndexBuild::Async => "ASYNC",
-    };
-    if is_sole_statement(session) {
+    if create.build != IndexBuild::Concurrently || is_sole_statement(session) {
         return Ok(());
     }
-    Err(SqlError::new(
-        sqlstate::ACTIVE_SQL_TRANSACTION,
-        format!("CREATE INDEX {word} cannot run inside a transaction block"),
-    ))
+    let message = "CREATE INDEX CONCURRENTLY cannot run inside a transaction block";
+    Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message))
+}
+
+/// Waits for the running jobs on the tables whose rows the statement scans or rewrites, because
+/// their commits would abort it. After a wait it fails with 40001, so call it only for a statement
+/// that will then be retried.
+pub async fn yield_to_running_jobs(
+    environment: &StatementEnvironment,
+    effects: &DdlEffects,
+    jobs: &[Job],
+) -> SqlResult<()> {
+    let is_scanned = |table| effects.schema.contains(&SchemaUse::DefinitionAndRows(TableId(table)));
+    if !scans_rows(effects) || jobs.iter().any(|job| !matches!(job.task, Task::Rewrite(_))) {
+        return Ok(());
+    }
+    let mut running = job_record::all(&environment.services)?;
+    running.retain(|job| job.state == State::Running && is_scanned(job.relation));
+    let Some(first) = running.first() else { return Ok(()) };
+    // The transaction will be rolled back, so it need not make others wait meanwhile.
+    environment.transaction.release_locks();
+    let mut poller = Poller::new(environment);
+    for job in &running {
+        while job_record::read(&environment.services, job.object)?
+            .is_some_and(|now| now.is_open(job))
+        {
+            poller.sleep().await?;
+        }
+    }
+    Err(changed_concurrently(&environment.catalog, first.relation))
+}
+
+/// Whether the statement may read the existing rows of a table that it changes.
+pub fn scans_rows(effects: &DdlEffects) -> bool {
+    !effects.work.iter().all(|work| {
+        matches!(
+            work,
+            RowWork::DropRows { .. } | RowWork::FreshTable { .. } | RowWork::Populate { .. }
+        )
+    })
 }
 
 /// Returns the background jobs that will process existing rows for a DDL statement, for example to
@@ -87,11 +147,16 @@ pub fn jobs_for(
     // transactions.
     let holds_locks =
         environment.transaction.is_locking() && build(statement) == IndexBuild::Blocking;
-    if !is_sole_statement(session) || holds_locks {
+    if !is_sole_statement(session) && !is_async(statement) || holds_locks {
         return Ok(Vec::new());
     }
     let now = session.services.now();
     if let Some(plan) = RewritePlan::of(environment, effects)? {
+        // Later statements of the transaction need the new definition, and other writers may be
+        // waiting for its table lock.
+        if !is_sole_statement(session) || environment.transaction.is_locking() {
+            return Ok(Vec::new());
+        }
         let table = plan.table()?;
         let relation = environment.catalog.relation(table);
         return Ok(match relation {
@@ -150,15 +215,15 @@ pub fn jobs_for(
     Ok(if is_wanted && is_possible { jobs } else { Vec::new() })
 }
 
-/// Commits the new definitions and their jobs, then waits for the jobs unless the statement is
-/// ASYNC.
+/// Writes the new definitions and their jobs. Unless the statement is ASYNC, it then commits them and
+/// waits for the jobs. Returns the command tag.
 pub async fn run_ddl_online(
     session: &mut Session,
     statement: &Statement,
     environment: Arc<StatementEnvironment>,
     mut effects: DdlEffects,
     mut jobs: Vec<Job>,
-) -> SqlResult<UtilityResult> {
+) -> SqlResult<String> {
     let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
     let tag = match rewritten {
         // For a table rewrite, the table's definition is not changed here. The job changes it after
@@ -166,7 +231,7 @@ pub async fn run_ddl_online(
         Some(job) => {
             let others = job_record::read(&session.services, job.object)?;
             if others.is_some_and(|others| others.state == State::Running) {
-                return Err(crate::errors::conflict());
+                return Err(changed_concurrently(&environment.catalog, job.relation));
             }
             effects.notices.drain(..).for_each(|notice| session.cell.notice(notice));
             effects.tag
@@ -187,26 +252,29 @@ pub async fn run_ddl_online(
         environment.transaction.write(job.write(Some(ConflictClass::Exclusive))?)?;
     }
     environment.transaction.finish_statement();
+    session.ensure_block().note_jobs();
+    let is_rewrite = jobs.iter().any(|job| matches!(job.task, Task::Rewrite(_)));
+    if is_async(statement) && !is_rewrite {
+        return Ok(tag);
+    }
     session.cell.audit.await_jobs();
     restart_block(session, true).await?;
-    session.services.jobs.wake();
-    if build(statement) == IndexBuild::Async {
-        let rows = jobs.iter().map(|job| vec![Datum::Int8(i64::from(job.object))]);
-        let (columns, rows) = (Arc::from([job_column()]), rows.collect());
-        return Ok(UtilityResult::Rows { columns, rows, tag, counts: false });
-    }
+    // From here on, the statement may run again only if all its jobs are undone.
+    let may_retry = session.cell.may_retry();
+    session.cell.set_may_retry(false);
     let objects: Vec<Oid> = jobs.iter().map(|job| job.object).collect();
     if let Err(error) = wait_for_jobs(session, objects.clone()).await {
-        let mut have_succeeded = true;
+        let mut succeeded = 0;
         for object in objects {
-            have_succeeded &= schema_change::abandon(&session.services, object).await?;
+            succeeded += usize::from(schema_change::abandon(&session.services, object).await?);
         }
+        session.cell.set_may_retry(may_retry && succeeded == 0);
         // A cancel request or a timeout that comes after the change has committed has no effect.
-        if !have_succeeded || error.sqlstate() != sqlstate::QUERY_CANCELED {
+        if succeeded < jobs.len() || error.sqlstate() != sqlstate::QUERY_CANCELED {
             return Err(error);
         }
     }
-    Ok(UtilityResult::Tag(tag))
+    Ok(tag)
 }
 
 async fn wait_for_jobs(session: &mut Session, objects: Vec<Oid>) -> SqlResult<()> {

@@ -5,14 +5,15 @@ use std::path::Path;
 use commit::request_at;
 use commit::staged::staging::{LargeTransaction, StagedCommit};
 use executor::environment::ReplacedRows;
+use protocol::key::{DESCRIPTOR_TABLE, table_of};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
 use protocol::{Feature, TransactionId};
 use types::SqlResult;
 
 use crate::services::Services;
-use crate::transaction::Transaction;
 use crate::transaction::write_set::Spilled;
+use crate::transaction::{Inner, Transaction};
 
 /// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
 /// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes
@@ -87,6 +88,23 @@ impl Transaction {
         self.inner.lock().probes.clone()
     }
 
+    /// Marks `request`, whose snapshot has moved, if rows were committed ahead before that snapshot.
+    pub fn mark_earlier_load(&self, request: &mut CommitRequest) {
+        self.mark_load(&self.inner.lock(), request);
+    }
+
+    fn mark_load(&self, inner: &Inner, request: &mut CommitRequest) {
+        if let Some(since) = inner.fresh.loaded_since()
+            && since < request.tau_start
+            && self.first_cluster_version.has(Feature::ExportMarkers)
+        {
+            let marker = commit::export_markers::loaded_since(since);
+            if request.writes.system_writes().all(|write| marker.key != write.key) {
+                request.writes.insert(&marker);
+            }
+        }
+    }
+
     /// Moves the transaction's writes and conflict checks into a commit request. Those that were
     /// already staged for a large transaction are left out. The caller must ensure that no
     /// statement is running.
@@ -102,20 +120,19 @@ impl Transaction {
             for lock in locks.iter() {
                 let position = request.writes.search(lock.key).ok();
                 let written = position.and_then(|position| request.writes.get(position)?.class);
-                let class =
-                    lock.class.filter(|class| written.is_none_or(|written| written > *class));
+                // Another transaction may merge with the update of a descriptor, and must then still
+                // find the dependency on it.
+                let may_be_merged = written == Some(ConflictClass::NonKeyUpdate)
+                    && table_of(lock.key) == Some(DESCRIPTOR_TABLE);
+                let class = (lock.class).filter(|class| {
+                    may_be_merged || written.is_none_or(|written| written > *class)
+                });
                 request
                     .checks
                     .extend(class.map(|class| Check { key: locks.share(lock.key), class }));
             }
         }
-        if let Some(since) = inner.fresh.loaded_since()
-            && since < request.tau_start
-            && self.first_cluster_version.has(Feature::ExportMarkers)
-        {
-            let marker = commit::export_markers::loaded_since(since);
-            request.writes.insert(&marker);
-        }
+        self.mark_load(inner, &mut request);
         if self.first_cluster_version.has(Feature::ExportMarkers) {
             for table in rewritten {
                 request.writes.insert(&commit::export_markers::written(table));

@@ -20,6 +20,7 @@ use commit::claim::{Claim, classes_conflict, data_conflict};
 use commit::gaps;
 use commit::lock_log::{self, Lock};
 use commit::revalidation::{Invalid, Validator, published_by};
+use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, table_of};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{ConflictClass, Gap, RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
@@ -39,7 +40,6 @@ enum TableClaim {
 pub struct TimestampMark {
     records: usize,
     tables: usize,
-    has_own_ddl: bool,
 }
 
 pub struct ReadTimestamps {
@@ -58,7 +58,8 @@ pub struct ReadTimestamps {
     statement: Timestamp,
     /// The catalog in use is known to be current as of this timestamp.
     catalog: Timestamp,
-    has_own_ddl: bool,
+    /// The keys of the descriptors into which the concurrent non-key updates have been merged.
+    merged: BTreeSet<Bytes>,
     refreshed: Instant,
     is_sealed: bool,
 }
@@ -73,7 +74,7 @@ impl ReadTimestamps {
             barriers: Vec::new(),
             statement: snapshot,
             catalog: snapshot,
-            has_own_ddl: false,
+            merged: BTreeSet::new(),
             refreshed: Instant::now(),
             is_sealed: false,
         }
@@ -99,14 +100,9 @@ impl ReadTimestamps {
         self.catalog = tau;
     }
 
-    /// Records that the transaction has changed a shared object. From then on, it no longer switches to newer
-    /// catalogs.
-    pub fn note_own_ddl(&mut self) {
-        self.has_own_ddl = true;
-    }
-
-    pub fn has_own_ddl(&self) -> bool {
-        self.has_own_ddl
+    /// Records that the value to commit for the descriptor `key` is based on the last snapshot.
+    pub fn note_merged(&mut self, key: Bytes) {
+        self.merged.insert(key);
     }
 
     pub fn note_barrier(&mut self, tau: Timestamp) {
@@ -141,6 +137,9 @@ impl ReadTimestamps {
 
     /// The earliest timestamp at which the running statement may have read `key`.
     fn earliest_read(&self, key: &[u8]) -> Timestamp {
+        if matches!(table_of(key), Some(DESCRIPTOR_TABLE | NAME_TABLE)) {
+            return self.catalog;
+        }
         if is_system_key(key) { self.catalog.min(self.statement) } else { self.statement }
     }
 
@@ -177,15 +176,10 @@ impl ReadTimestamps {
     }
 
     pub fn mark(&self) -> TimestampMark {
-        TimestampMark {
-            records: self.records.end(),
-            tables: self.tables.len(),
-            has_own_ddl: self.has_own_ddl,
-        }
+        TimestampMark { records: self.records.end(), tables: self.tables.len() }
     }
 
     pub fn roll_back_to(&mut self, mark: TimestampMark) {
-        self.has_own_ddl = mark.has_own_ddl;
         self.records.truncate(mark.records);
         for (claim, _) in self.tables.drain(mark.tables.min(self.tables.len())..) {
             if let TableClaim::Definition(id) = claim {
@@ -269,6 +263,9 @@ impl ReadTimestamps {
         let mut large = Vec::new();
         lock_log::visit(&**storage, (oldest, tau), |at, id, lock| {
             match lock {
+                Lock::Key(lock)
+                    if lock.class == Some(ConflictClass::NonKeyUpdate)
+                        && self.merged.contains(&lock.key) => {}
                 Lock::Key(lock) if conflicts_with(&keys, &lock, at) => {
                     return Err(Invalid::Refused(data_conflict(&lock.key, Some(id))));
                 }
@@ -285,6 +282,7 @@ impl ReadTimestamps {
             Ok(())
         })?;
         let mut by_timestamp = BTreeMap::<Timestamp, Vec<Claim>>::new();
+        keys.retain(|(key, ..)| !self.merged.contains(*key));
         for (key, class, since) in keys {
             by_timestamp.entry(since).or_default().push(Claim::lock(key.clone(), class));
         }

@@ -46,6 +46,13 @@ pub struct PresentAccess {
     roles_with_new_access: BTreeSet<Oid>,
 }
 
+impl PresentAccess {
+    /// For a transaction whose definitions and privileges are both those of `committed`.
+    pub(crate) fn of(committed: &Arc<Catalog>) -> PresentAccess {
+        PresentAccess { committed: Some(Arc::clone(committed)), ..PresentAccess::default() }
+    }
+}
+
 impl Catalog {
     /// The version of the catalog that the privileges are from.
     pub fn access_version(&self) -> Timestamp {

@@ -5,6 +5,7 @@ mod bootstrap;
 mod encoding;
 mod history;
 mod lookups;
+pub mod own_changes;
 mod relation_parts;
 mod stored;
 mod type_numbers;
@@ -119,6 +120,9 @@ pub struct Catalog {
     temporary: RedBlackTreeSetSync<Oid>,
     lookups: lookups::Lookups,
     history: history::History,
+    /// In a changed copy, the history of the committed catalog that its definitions are from.
+    base_history: history::History,
+    own_changes: own_changes::OwnChanges,
     /// See [`Catalog::definitions_stamp`].
     definitions_stamp: u64,
     pub(crate) publications: Publications,
@@ -205,6 +209,7 @@ impl Catalog {
     /// This catalog after some changes, as the transaction that makes them sees it.
     pub fn with_changes(&self, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = Catalog { history: history::History::default(), ..self.clone() };
+        catalog.base_history = self.history.or(&self.base_history).clone();
         for change in changes {
             match change {
                 DescriptorChange::Put(descriptor) => catalog.put(descriptor.clone()),

@@ -245,6 +245,7 @@ mod policy;
 mod privileges;
 mod publication;
 mod range_type;
+pub mod rebase;
 mod reindex;
 mod rename;
 mod role;

@@ -17,7 +17,7 @@ use syntax::ast::LockMode::{
 use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
 use types::Oid;
 
-use crate::{DdlEffects, storage_parameters};
+use crate::{DdlEffects, rebase, storage_parameters};
 
 /// The locks and dependencies that order a DDL statement against concurrent transactions.
 #[derive(Debug, Default)]
@@ -30,6 +30,8 @@ pub struct Locks {
     /// Objects that the statement newly refers to. They must not be dropped or redefined
     /// concurrently.
     pub dependencies: BTreeSet<Oid>,
+    /// The objects whose change cannot invalidate a new dependent, whatever their lock mode.
+    pub compatible: BTreeSet<Oid>,
     /// The roles whose memberships the statement read to rule out a membership cycle. Any
     /// concurrent change to one of these roles must conflict with the statement.
     pub granted_roles: BTreeSet<Oid>,
@@ -135,6 +137,9 @@ impl Locks {
             if !new.is_temporary() {
                 let known = old.as_ref().map(oids_in).unwrap_or_default();
                 resolved.extend(oids_in(new).difference(&known));
+            }
+            if old.as_ref().is_some_and(|old| rebase::keeps_dependents(old, new)) {
+                locks.compatible.insert(new.oid());
             }
             match (&old, new) {
                 (None, _) => {}

@@ -7,17 +7,21 @@
 //! An ACCESS EXCLUSIVE lock on an object becomes an exclusive write of its descriptor. Conflicts
 //! between DDL and row writes are handled by [`crate::transaction::table_locks`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Catalog, Descriptor, DescriptorChange};
+use bytes::Bytes;
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation, own_changes};
 use ddl::DdlEffects;
+use ddl::locks::Locks;
+use locks::Mode;
 use protocol::transaction::{Check, ConflictClass, SchemaUse};
 use syntax::ast::LockMode;
 use types::Oid;
 
 use crate::execution::ddl::context::row_type;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::tables::is_lockable;
 use crate::transaction::table_locks::TableLock;
 
 pub fn table_locks(catalog: &Catalog, effects: &DdlEffects) -> Vec<TableLock> {
@@ -28,6 +32,7 @@ pub fn table_locks(catalog: &Catalog, effects: &DdlEffects) -> Vec<TableLock> {
 /// The conflict class with which the statement writes the descriptor of `object`.
 pub fn descriptor_class(effects: &DdlEffects, object: Oid) -> ConflictClass {
     match effects.locks.modes.get(&object) {
+        Some(_) if effects.locks.compatible.contains(&object) => ConflictClass::NonKeyUpdate,
         None | Some(LockMode::AccessExclusive) => ConflictClass::Exclusive,
         Some(_) => ConflictClass::NonKeyUpdate,
     }
@@ -47,34 +52,70 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
     }
     for change in &effects.changes {
         let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
-        let old = catalog.relation(new.oid);
-        if old.is_none() {
+        if catalog.relation(new.oid).is_none() {
             transaction.tables.note_created(new.oid);
         }
-        // A table's row type has no entry of its own in the catalog's name index. Add a conflict
-        // check on the key that such an entry would have. The commit then conflicts with any
-        // concurrent transaction that creates a type of the same name.
-        let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
-        if has_new_name && new.type_oid != 0 && !new.is_temporary() {
-            let row_type = Descriptor::Type(Arc::unwrap_or_clone(row_type(new)));
-            for key in row_type.keys_in(catalog.database).1 {
-                transaction.check(Check { key, class: ConflictClass::Exclusive });
-            }
+        for key in new_row_type_names(catalog, new) {
+            transaction.check(Check { key, class: ConflictClass::Exclusive });
         }
     }
+}
+
+/// A table's row type has no entry of its own in the catalog's name index. Returns the key that such
+/// an entry would have, if the name is new. A check of that key conflicts with the creation of a type
+/// of the same name.
+fn new_row_type_names(catalog: &Catalog, new: &Relation) -> Vec<Bytes> {
+    let old = catalog.relation(new.oid);
+    let has_new_name = old.is_none_or(|old| (old.schema, &old.name) != (new.schema, &new.name));
+    if !has_new_name || new.type_oid == 0 || new.is_temporary() {
+        return Vec::new();
+    }
+    Descriptor::Type(Arc::unwrap_or_clone(row_type(new))).keys_in(catalog.database).1
+}
+
+/// The row locks on catalog rows that a DDL statement takes in locking mode, so that it waits where
+/// its commit would conflict. Relations that have table locks need only their names locked.
+pub fn object_locks(catalog: &Catalog, effects: &DdlEffects) -> BTreeMap<Bytes, Mode> {
+    let key_of = |oid: Oid| {
+        let is_private = catalog.is_temporary(oid) || is_created(catalog, oid);
+        let has_table_lock = catalog.relation(oid).is_some_and(|relation| is_lockable(relation));
+        catalog.key_of(oid).filter(|_| !is_private && !has_table_lock)
+    };
+    let names_of = |object: Option<&Descriptor>| -> BTreeSet<Bytes> {
+        let stored = object.into_iter().filter(|one| !one.is_temporary());
+        stored.flat_map(|one| one.keys_in(catalog.database).1).collect()
+    };
+    let mut locks = BTreeMap::new();
+    let Locks { dependencies, granted_roles, .. } = &effects.locks;
+    for (objects, mode) in [(dependencies, Mode::KeyShare), (granted_roles, Mode::Share)] {
+        locks.extend(objects.iter().filter_map(|oid| Some((key_of(*oid)?, mode))));
+    }
+    for change in &effects.changes {
+        let is_exclusive = descriptor_class(effects, change.oid()) == ConflictClass::Exclusive;
+        let mode = if is_exclusive { Mode::Update } else { Mode::NoKeyUpdate };
+        locks.extend(key_of(change.oid()).map(|key| (key, mode)));
+        let after = match change {
+            DescriptorChange::Put(after) => Some(after),
+            DescriptorChange::Remove(_) => None,
+        };
+        let mut names = &names_of(catalog.descriptor(change.oid()).as_ref()) ^ &names_of(after);
+        if let Some(Descriptor::Relation(new)) = after {
+            names.extend(new_row_type_names(catalog, new));
+        }
+        locks.extend(names.into_iter().map(|key| (key, Mode::Update)));
+    }
+    locks
+}
+
+/// Whether the transaction has created the object, so that no other can see it.
+pub fn is_created(catalog: &Catalog, oid: Oid) -> bool {
+    own_changes::get(catalog, oid).is_some_and(|change| change.before.is_none())
 }
 
 /// Under READ COMMITTED, adds a commit-time check for each table that the DDL locks against
 /// writers: no row of the table may have changed since the statement's snapshot.
 pub fn record_timestamps(environment: &StatementEnvironment, effects: &DdlEffects) {
     let Some(mut timestamps) = environment.transaction.timestamps() else { return };
-    let is_temporary = |change: &catalog::DescriptorChange| match change {
-        catalog::DescriptorChange::Put(descriptor) => descriptor.is_temporary(),
-        catalog::DescriptorChange::Remove(oid) => environment.catalog.is_temporary(*oid),
-    };
-    if !effects.changes.iter().all(is_temporary) {
-        timestamps.note_own_ddl();
-    }
     let locked =
         effects.locks.modes.iter().filter(|(_, mode)| ddl::locks::excludes_writers(**mode));
     let claimed =

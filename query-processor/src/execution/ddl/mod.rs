@@ -2,6 +2,7 @@
 //! the conflict checks, and does the work on table rows.
 
 mod composites;
+pub(crate) mod conflict_errors;
 pub(crate) mod conflicts;
 pub(crate) mod context;
 pub(crate) mod conversion;

@@ -497,11 +497,14 @@ fn validate_domain(
 ) -> SqlResult<()> {
     let relation = relation(environment, table)?;
     let column = relation.column_by_number(number).ok_or_else(|| missing(table))?;
+    let owner = catalog::bound::Owner::None;
+    let condition = check.map(|text| catalog::bound::expression(&environment.catalog, owner, text));
+    let condition = condition.transpose()?.map(|condition| condition.to_string());
     let text = format!(
         "SELECT 1 FROM (SELECT {} AS value FROM {}) AS v WHERE NOT ({}) LIMIT 1",
         catalog::quote_identifier(&column.name),
         qualified(environment, &relation),
-        check.unwrap_or("pg_catalog.num_nulls(value) = 0"),
+        condition.as_deref().unwrap_or("pg_catalog.num_nulls(value) = 0"),
     );
     if query_all(environment, &text)?.is_empty() {
         return Ok(());

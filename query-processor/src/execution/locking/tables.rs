@@ -10,8 +10,8 @@ use syntax::ast::LockMode;
 use types::{Oid, SqlResult};
 
 use crate::errors;
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::lock_visibility::stale_schema;
 use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
 use crate::services::Services;
@@ -22,7 +22,8 @@ use crate::services::Services;
 pub enum Changes {
     None,
     Rows,
-    Definitions,
+    /// The definition of this relation, or of a descendant.
+    Definitions(Oid),
 }
 
 pub fn table_mode(mode: LockMode) -> Mode {
@@ -108,9 +109,9 @@ pub(crate) fn lock_table_in_place(
         return Ok(());
     }
     acquire_in_place(environment, &[lock_key(relation.oid)], mode, mode)?;
-    if check_locked_table(environment, relation.oid, mode)? == Changes::Definitions {
+    if let Changes::Definitions(oid) = check_locked_table(environment, relation.oid, mode)? {
         environment.attempt.note_outdated(false);
-        return Err(stale_schema());
+        return Err(changed_concurrently(&environment.catalog, oid));
     }
     Ok(())
 }
@@ -209,7 +210,7 @@ fn check_locked_table(
         environment.attempt.catalog_at(),
         latest,
     )? {
-        return Ok(Changes::Definitions);
+        return Ok(Changes::Definitions(relation));
     }
     if let Some(mut timestamps) =
         environment.transaction.timestamps().filter(|_| mode >= Mode::RowExclusive)

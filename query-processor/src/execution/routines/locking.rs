@@ -6,7 +6,8 @@ use std::sync::Arc;
 use planner::plan::Statement;
 use types::{Datum, SqlResult};
 
-use crate::execution::lock_visibility::{follow_catalog_in_function, stale_schema};
+use crate::execution::ddl::conflict_errors::changed_concurrently;
+use crate::execution::lock_visibility::follow_catalog_in_function;
 use crate::execution::locking::attempt::{
     MAXIMUM_ATTEMPTS, Runner, begin_attempt, not_repeatable, refresh_in_function, undo_attempt,
 };
@@ -24,7 +25,9 @@ pub(super) fn run_locking(
 ) -> SqlResult<Query> {
     if !call.is_volatile() {
         return match lock_plan_in_function(&call.environment(), &plan)? {
-            Changes::Definitions => Err(stale_schema()),
+            Changes::Definitions(oid) => {
+                Err(changed_concurrently(&call.environment().catalog, oid))
+            }
             Changes::None | Changes::Rows => call.run(plan, parameters.to_vec(), fetching),
         };
     }
@@ -36,11 +39,13 @@ pub(super) fn run_locking(
         match lock_plan_in_function(&environment, &plan)? {
             Changes::None => {}
             Changes::Rows => environment.attempt.set_snapshot(transaction.tau_start()),
-            Changes::Definitions if follow_catalog_in_function(&environment, true)? => {
+            Changes::Definitions(_) if follow_catalog_in_function(&environment, true)? => {
                 plan = replan(parameters)?;
                 continue;
             }
-            Changes::Definitions => return Err(stale_schema()),
+            Changes::Definitions(oid) => {
+                return Err(changed_concurrently(&environment.catalog, oid));
+            }
         }
         let start = takes_row_locks(&plan).then(|| begin_attempt(&environment, Runner::Function));
         let result = call.run(Arc::clone(&plan), parameters.to_vec(), fetching);

@@ -51,6 +51,8 @@ struct State {
     read: BTreeSet<TableId>,
     /// Views and partitioned tables that statements used.
     named: BTreeSet<Oid>,
+    /// The partitioned tables that statements used other than as the target of an INSERT.
+    queried: BTreeSet<Oid>,
     /// Relations created by this transaction, which need no lock.
     created: BTreeSet<Oid>,
     /// The tables whose rows statements may have changed, in ascending order.
@@ -75,11 +77,23 @@ impl TableAccess {
     /// Records the views and partitioned tables that a plan uses. They store no rows, so reads of
     /// storage do not record them.
     pub fn note_plan(&self, plan: &planner::plan::Statement) {
-        for relation in plan.relations.iter().map(|used| &used.relation) {
+        for used in &plan.relations {
+            let relation = &used.relation;
             if relation.view.is_some() || relation.is_partitioned() {
                 self.note_relation(relation);
             }
+            if relation.is_partitioned() && used.access != planner::plan::Access::Insert {
+                self.0.lock().queried.insert(relation.oid);
+            }
         }
+    }
+
+    pub fn has_queried(&self, partitioned: Oid) -> bool {
+        self.0.lock().queried.contains(&partitioned)
+    }
+
+    pub fn has_written(&self, table: Oid) -> bool {
+        self.0.lock().written.contains(&table)
     }
 
     pub fn note_relation(&self, relation: &Relation) {

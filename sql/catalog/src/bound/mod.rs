@@ -10,8 +10,8 @@
 //!
 //! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`],
 //! [`query`] and [`statements`]. `SQL` is the deparsed form of what these return, and has `LENGTH`
-//! bytes. Nodes of release 0.2.0 plan from `SQL`, so it is generated again when an object that it
-//! names changes. A string without the comment is *unbound*: the format of cluster version 1. See
+//! bytes. Nodes of release 0.2.0 plan from `SQL`. From cluster version 5 on, the names in `SQL` can
+//! be outdated. A string without the comment is *unbound*: the format of cluster version 1. See
 //! `docs/internals/decisions/bound-definitions.md`.
 
 mod aliases;
@@ -59,6 +59,11 @@ pub fn is_bound(text: &str) -> bool {
     matches!(split(text), Some((_, _, "")))
 }
 
+/// Whether two stored definitions are bound, and differ at most in their SQL.
+pub fn have_same_tree(left: &str, right: &str) -> bool {
+    split(left).zip(split(right)).is_some_and(|(left, right)| left.0 == right.0)
+}
+
 /// Every user-defined OID in the tree of a stored definition, and perhaps other numbers. `None` if
 /// the definition has no tree.
 ///
@@ -72,7 +77,7 @@ pub(crate) fn possible_oids(text: &str) -> Option<Vec<Oid>> {
     Some(numbers.filter(|number| *number >= types::oid::FIRST_USER_OID).collect())
 }
 
-/// The SQL of a stored definition.
+/// The SQL of a stored definition. In a bound one, objects may have their former names.
 pub fn sql(text: &str) -> &str {
     match split(text) {
         Some((_, sql, "")) => sql,

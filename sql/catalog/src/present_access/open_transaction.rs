@@ -7,7 +7,8 @@
 //!
 //! A descriptor that the merge has changed never reaches storage. The merge changes it only if
 //! another transaction wrote it after the open transaction's snapshot. If the open transaction
-//! writes it too, its commit is rejected as a conflict.
+//! writes it too, its commit is rejected as a conflict, unless its [`own_changes`] can be applied to
+//! the committed version.
 //!
 //! If another transaction drops an object, the object keeps the privileges that the open
 //! transaction last saw.
@@ -24,7 +25,7 @@ use crate::privileges::{
     database_grants, relation_grants, routine_grants, schema_grants, type_grants,
 };
 use crate::row_security::{Policy, RowSecurity};
-use crate::snapshot::{Catalog, DescriptorChange};
+use crate::snapshot::{Catalog, DescriptorChange, own_changes};
 
 /// The grantee that stands for all roles.
 const ALL_ROLES: Oid = 0;
@@ -35,6 +36,7 @@ impl Catalog {
     /// changes of other transactions.
     pub fn with_own_changes(self: &Arc<Self>, changes: &[DescriptorChange]) -> Catalog {
         let mut catalog = self.with_changes(changes);
+        own_changes::record(self, &mut catalog, changes);
         catalog.present_access.committed.get_or_insert_with(|| Arc::clone(self));
         catalog
     }

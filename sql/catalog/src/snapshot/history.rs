@@ -22,7 +22,12 @@ impl History {
         History(kept.iter().cloned().chain([Arc::new(changed)]).collect())
     }
 
-    fn since(&self, earlier: &History) -> Option<BTreeSet<Oid>> {
+    /// This history, or `other` if this one has no entries.
+    pub fn or<'h>(&'h self, other: &'h History) -> &'h History {
+        if self.0.is_empty() { other } else { self }
+    }
+
+    pub fn since(&self, earlier: &History) -> Option<BTreeSet<Oid>> {
         let last = earlier.0.last()?;
         let position = self.0.iter().position(|entry| Arc::ptr_eq(entry, last))?;
         Some(self.0[position + 1..].iter().flat_map(|entry| entry.iter().copied()).collect())

@@ -1,6 +1,7 @@
 //! Validates `PARTITION BY` and `FOR VALUES`, and converts them to their stored form.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::partitions::{Bound, End, Members, Partitioning, Strategy, compare_ends};
@@ -406,6 +407,24 @@ pub(crate) fn require_no_overlap(
         )
         .at(location)),
     }
+}
+
+/// Whether the partitions that concurrent transactions have added to `parent` can exist together.
+/// `known` are the earlier ones. A new default partition may hold rows of the other new ones.
+pub(crate) fn fit_together(catalog: &Catalog, parent: Oid, known: &BTreeSet<Oid>) -> bool {
+    let members = catalog.relation(parent).and_then(|one| current_partitions(catalog, one).ok());
+    let Some(members) = members else { return false };
+    members.iter().filter(|(oid, _)| !known.contains(oid)).all(|(oid, bound)| {
+        let fits = match bound {
+            Bound::Default => false,
+            Bound::Hash { modulus, .. } => members.iter().all(|(_, other)| {
+                matches!(other, Bound::Hash { modulus: other, .. }
+                    if modulus.is_multiple_of(*other) || other.is_multiple_of(*modulus))
+            }),
+            Bound::List(_) | Bound::Range { .. } => true,
+        };
+        fits && members.overlapping(bound, Some(*oid)).is_none()
+    })
 }
 
 fn require_compatible_modulus(catalog: &Catalog, members: &Members, modulus: u32) -> SqlResult<()> {

@@ -1,6 +1,7 @@
 //! The last step of a DDL statement, which brings stored SQL up to date. This step binds the SQL
-//! text that the statement stored in the catalog. It also regenerates the SQL of other definitions,
-//! such as views, that name an object that the statement changed.
+//! text that the statement stored in the catalog. It also regenerates other definitions, such as
+//! views, that name an object that the statement changed. With [`Feature::ConcurrentDdl`], it writes
+//! such a dependent only if its tree changes, or if it has no tree.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,6 +9,7 @@ use catalog::bound::{self, Owner, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Catalog, Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
+use protocol::Feature;
 use syntax::ast::{AlterEnumAction, AlterTableAction, Statement};
 use types::Oid;
 
@@ -34,7 +36,11 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         NameEffect::Renames => candidates.extend(affected_by_renames(ddl.catalog(), &written)),
     }
     let (mut changes, mut tables) = (Vec::new(), BTreeSet::new());
+    let allows_old_sql = ddl.environment().require_version(Feature::ConcurrentDdl, "").is_ok();
     for oid in candidates {
+        // A temporary object falls back on its SQL when another session drops something that it uses.
+        let keeps_sql =
+            allows_old_sql && !written.contains(&oid) && !ddl.catalog().is_temporary(oid);
         let before = bound::stored_in(ddl.environment().catalog(), oid);
         let before: HashMap<&str, &Stored<'_>> = before.iter().map(|one| (one.text, one)).collect();
         let mut texts = Vec::new();
@@ -47,6 +53,7 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
                 None => encode_new(ddl.scope(), &stored),
             };
             let text = text.filter(|text| text != stored.text);
+            let text = text.filter(|text| !keeps_sql || !bound::have_same_tree(text, stored.text));
             let is_affected = text.is_some() && !written.contains(&oid);
             tables.extend(stored.owner.relation().filter(|_| is_affected).map(|table| table.oid));
             texts.push(text);

@@ -182,8 +182,12 @@ impl DdlEnvironment for Session {
         Vec::new()
     }
 
-    fn require_version(&self, _feature: protocol::Feature, _subject: &str) -> SqlResult<()> {
-        Ok(())
+    /// The scripts show the stored SQL, which renames keep current only without `ConcurrentDdl`.
+    fn require_version(&self, feature: protocol::Feature, subject: &str) -> SqlResult<()> {
+        match feature == protocol::Feature::ConcurrentDdl {
+            true => Err(types::SqlError::new(types::sqlstate::FEATURE_NOT_SUPPORTED, subject)),
+            false => Ok(()),
+        }
     }
 
     fn query(&self, _sql: &str) -> SqlResult<Vec<types::Row>> {

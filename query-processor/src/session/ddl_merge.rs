@@ -1,0 +1,308 @@
+//! Commits DDL although another transaction has changed the same table, if the changes commute.
+//!
+//! A table's indexes, constraints, partitions and referencing tables share its descriptor, so the
+//! adjudicators refuse the second of two such changes. The session then moves its request to a later
+//! snapshot:
+//!
+//! ```text
+//!  1. probe    commit the request's checks, except those of the tables' definitions, without writes
+//!  2. merge    apply the own changes to the catalog as of the probe; see `ddl::rebase`
+//!  3. submit   the merged descriptors, with all checks, and the probe's timestamp as the snapshot
+//! ```
+//!
+//! A probe that leaves out a table lock checks everything that the transaction has read instead. The
+//! transaction is then equivalent to one that began after the other holder of that lock.
+//!
+//! Example with a crash: the node is killed after step 1. The probe has written nothing, so the
+//! transaction is rolled back.
+//!
+//! Upholds: I1
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use catalog::{Catalog, ConstraintKind, Descriptor, Relation, own_changes};
+use commit::claim::data_conflict;
+use commit::lock_log::{self, Lock};
+use commit::revalidation::{Invalid, depends_on_rows};
+use commit::{CommitFailure, SessionCommit, new_commit_id, request_at};
+use ddl::rebase::{Conflict, is_additive, rebase, table_of};
+use protocol::run::RunWrite;
+use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
+use protocol::{Feature, TableId, Timestamp};
+use types::{Oid, SqlResult};
+
+use crate::errors;
+use crate::services::Services;
+use crate::services::commit::relation_of;
+use crate::session::Session;
+use crate::session::execute::run_blocking;
+use crate::session::large_commit::revalidation_scope;
+use crate::session::table_locks::add_read_checks;
+use crate::transaction::Transaction;
+use crate::transaction::concurrency::rows_of;
+
+/// The most probes for one commit. Each further one means that another transaction has committed.
+const MAXIMUM_PROBES: usize = 50;
+
+/// The existing tables that the transaction has changed, by the keys of their descriptors. Empty if
+/// some node may not log the dependencies that a merge relies on.
+pub fn mergeable_tables(transaction: &Transaction, catalog: &Catalog) -> BTreeMap<Bytes, Oid> {
+    if !transaction.first_cluster_version.has(Feature::ConcurrentDdl) {
+        return BTreeMap::new();
+    }
+    let key = |oid| catalog::databases::key_in(catalog.database, catalog::descriptor_key(oid));
+    let tables = own_changes::all(catalog).filter_map(|(_, one)| table_of(one.before.as_deref()));
+    tables.map(|table| (key(table.oid), table.oid)).collect()
+}
+
+/// The value to commit for the descriptor of a table that the transaction has changed.
+pub fn stored_descriptor(catalog: &Catalog, table: Oid) -> Option<Bytes> {
+    own_changes::get(catalog, table)?.after.as_ref().map(Descriptor::encode)
+}
+
+/// What a commit keeps in order to be merged after a refusal.
+#[derive(Clone)]
+pub struct Merge {
+    services: Arc<Services>,
+    transaction: Arc<Transaction>,
+    /// The last request, and the transaction's catalog as of its snapshot.
+    request: CommitRequest,
+    catalog: Arc<Catalog>,
+    descriptors: BTreeMap<Bytes, Oid>,
+    /// The table-level checks that the statements have asked for, without those of their locks.
+    uses: Vec<SchemaUse>,
+    probes: usize,
+}
+
+impl Merge {
+    /// Returns `None` if the transaction has changed no existing table.
+    pub fn prepare(
+        session: &Session,
+        transaction: &Arc<Transaction>,
+        request: &CommitRequest,
+    ) -> Option<Box<Merge>> {
+        let catalog = session.block.catalog().filter(|own| own_changes::exist(own))?;
+        let descriptors = mergeable_tables(transaction, catalog);
+        if descriptors.is_empty() {
+            return None;
+        }
+        let (uses, mut request) = (request.schema.clone(), request.clone());
+        transaction.tables.add_checks(catalog, &mut request);
+        let (services, transaction) = (Arc::clone(&session.services), Arc::clone(transaction));
+        let catalog = Arc::clone(catalog);
+        Some(Box::new(Merge {
+            services,
+            transaction,
+            request,
+            catalog,
+            descriptors,
+            uses,
+            probes: 0,
+        }))
+    }
+
+    /// Returns the request to submit after `refusal`, or the conflict that remains.
+    pub async fn next_request(
+        &mut self,
+        session: &mut Session,
+        mut refusal: Refusal,
+    ) -> SqlResult<Result<CommitRequest, Refusal>> {
+        let mut unlocked = BTreeSet::new();
+        while self.probes < MAXIMUM_PROBES {
+            if let Refusal::Schema { table } = refusal {
+                unlocked = self.additive_tables();
+                if !unlocked.contains(&relation_of(table)) {
+                    break;
+                }
+            } else if !matches!(&refusal, Refusal::Data { key, .. } | Refusal::Fenced { key, .. }
+                if self.descriptors.contains_key(key))
+            {
+                break;
+            }
+            self.probes += 1;
+            let request = self.probe(&unlocked);
+            let scope =
+                revalidation_scope(&self.services, &session.cell, &self.transaction, &request)?;
+            let probe = SessionCommit { session: None, request, scope, retries: true };
+            let tau = match self.services.committer.submit(probe, |_| {}).await {
+                Ok(tau) => tau,
+                Err(CommitFailure::Refused(next @ Refusal::Schema { .. })) => {
+                    refusal = next;
+                    continue;
+                }
+                Err(CommitFailure::Refused(next)) => return Ok(Err(next)),
+                Err(CommitFailure::Unknown { .. }) => break,
+            };
+            self.services.committer.wait_for_storage(tau).await?;
+            self.transaction.locks.raise_horizon(tau);
+            let earlier = self.clone();
+            let moved = run_blocking(session, move || earlier.moved_to(tau, &unlocked)).await?;
+            return Ok(moved.map(|moved| {
+                *self = moved;
+                self.request.clone()
+            }));
+        }
+        Ok(Err(refusal))
+    }
+
+    /// The tables that the transaction has changed additively, or has only locked.
+    fn additive_tables(&self) -> BTreeSet<Oid> {
+        let locked = self.transaction.tables.locked_ids().into_iter().map(relation_of);
+        let is_kept = |oid: &Oid| match own_changes::get(&self.catalog, *oid) {
+            Some(change) => table_of(change.before.as_deref())
+                .zip(table_of(change.after.as_ref()))
+                .is_some_and(|(old, new)| is_additive(old, new)),
+            None => self.catalog.relation(*oid).is_some_and(|one| catalog::is_stored(one.kind)),
+        };
+        locked.chain(self.descriptors.values().copied()).filter(is_kept).collect()
+    }
+
+    /// The checks of the request, without the writes of the tables' descriptors, and without the
+    /// table-level checks of `unlocked`.
+    fn probe(&self, unlocked: &BTreeSet<Oid>) -> CommitRequest {
+        let Merge { request, transaction, .. } = self;
+        let id = new_commit_id(self.services.clock.now().latest);
+        let mut probe = request_at(id, request.tau_start, Vec::new());
+        transaction.note_probe(request.id);
+        transaction.note_probe(id);
+        for (key, class) in request.checked_keys() {
+            let is_merged = class != ConflictClass::KeyShare && self.descriptors.contains_key(key);
+            if !is_merged && transaction.is_shared(key) {
+                probe.checks.push(Check { key: Bytes::copy_from_slice(key), class });
+            }
+        }
+        probe.ranges.clone_from(&request.ranges);
+        let is_unlocked = |used: &&SchemaUse| unlocked.contains(&relation_of(used.table()));
+        probe.schema.extend(request.schema.iter().filter(|used| !is_unlocked(used)));
+        // Under READ COMMITTED, earlier reads may change, but no locked table may be written.
+        let uses = if transaction.is_read_committed() { &request.schema } else { &self.uses };
+        for used in uses.iter().filter(is_unlocked).filter(|used| depends_on_rows(used)) {
+            let tables = self.catalog.with_descendants(relation_of(used.table()));
+            let stored = tables.iter().filter_map(|oid| self.catalog.relation(*oid));
+            probe.ranges.extend(stored.map(|table| rows_of(table.table_id)));
+        }
+        if !unlocked.is_empty() && !transaction.is_read_committed() {
+            add_read_checks(transaction, &mut probe);
+        }
+        probe.ranges.retain(|range| transaction.is_shared(&range.start));
+        probe
+    }
+
+    /// Checks what the probe that committed at `tau` has left out, and moves the request there.
+    fn moved_to(
+        mut self,
+        tau: Timestamp,
+        unlocked: &BTreeSet<Oid>,
+    ) -> SqlResult<Result<Merge, Refusal>> {
+        let then = self.services.catalog_of(self.catalog.database, self.request.tau_start)?;
+        let now = self.services.catalog_of(self.catalog.database, tau)?;
+        for oid in unlocked.iter().copied() {
+            if !self.commutes_on(oid, &then, &now)? {
+                return Ok(Err(Refusal::Schema { table: TableId(oid) }));
+            }
+        }
+        if let Err(invalid) = self.check_new_dependents(tau) {
+            return Ok(Err(invalid.into_refusal()));
+        }
+        self.catalog = match rebase(&self.catalog, &now) {
+            Ok(merged) => Arc::new(merged),
+            Err(Conflict(oid)) => return Ok(Err(Refusal::Schema { table: TableId(oid) })),
+        };
+        let mut values = BTreeMap::new();
+        for (key, oid) in &self.descriptors {
+            now.check_writable(*oid, None)?;
+            values.insert(&key[..], stored_descriptor(&self.catalog, *oid));
+        }
+        let writes = self.request.writes.iter().map(|write| match values.get(write.key) {
+            Some(value) => RunWrite { value: value.as_deref(), ..write },
+            None => write,
+        });
+        self.request.writes = writes.collect();
+        self.request.id = new_commit_id(self.services.clock.now().latest);
+        self.request.tau_start = tau;
+        self.transaction.mark_earlier_load(&mut self.request);
+        Ok(Ok(self))
+    }
+
+    /// Fails if a table that the transaction has changed exclusively has gained a dependent.
+    fn check_new_dependents(&self, tau: Timestamp) -> Result<(), Invalid> {
+        let is_exclusive = |write: &RunWrite<'_>| {
+            write.class == Some(ConflictClass::Exclusive)
+                && self.descriptors.contains_key(write.key)
+        };
+        let written = self.request.writes.system_writes().filter(is_exclusive);
+        let keys: BTreeSet<&[u8]> = written.map(|write| write.key).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        lock_log::visit(&*self.services.storage, (self.request.tau_start, tau), |_, id, lock| {
+            match lock {
+                Lock::Key(lock)
+                    if lock.class == Some(ConflictClass::KeyShare)
+                        && keys.contains(&lock.key[..]) =>
+                {
+                    Err(Invalid::Refused(data_conflict(&lock.key, Some(id))))
+                }
+                Lock::Key(_) | Lock::Definition(_) => Ok(()),
+            }
+        })
+    }
+
+    /// Whether the transaction would have used the table `oid` in the same way, had it seen the
+    /// catalog `now` instead of `then`.
+    fn commutes_on(&self, oid: Oid, then: &Catalog, now: &Catalog) -> SqlResult<bool> {
+        let Some((old, new)) = then.relation(oid).zip(now.relation(oid)) else { return Ok(false) };
+        let tables = &self.transaction.tables;
+        let needs_all_children =
+            then.with_ancestors(oid).into_iter().any(|one| tables.has_queried(one))
+                || self.catalog.relation(oid).is_none_or(|own| own.partitions == old.partitions);
+        if !is_additive(old, new) || needs_all_children && !old.children().eq(new.children()) {
+            return Ok(false);
+        }
+        if !tables.has_written(oid) {
+            return Ok(true);
+        }
+        Ok(has_same_write_rules(old, new, (then, now))
+            && (old.referenced_by == new.referenced_by || !self.removes_keys_of(old)?))
+    }
+
+    /// Whether the request deletes a row of `table` or changes a key, which a new foreign key may
+    /// reference.
+    fn removes_keys_of(&self, table: &Relation) -> SqlResult<bool> {
+        let writes = &self.request.writes;
+        let exclusive = writes.iter().filter(|write| {
+            write.class == Some(ConflictClass::Exclusive)
+                && protocol::key::table_of(write.key) == Some(table.table_id)
+        });
+        let keys: Vec<Bytes> = exclusive.map(|write| writes.share(write.key)).collect();
+        let stored = self.services.storage.multi_get(&keys, self.request.tau_start);
+        Ok(stored.map_err(errors::from_read)?.iter().any(Option::is_some))
+    }
+}
+
+/// Whether a row that was written to `old` is complete and valid in `new`, an additive change of it.
+/// That also depends on other descriptors. For a partition, it depends on all its siblings.
+fn has_same_write_rules(old: &Relation, new: &Relation, (then, now): (&Catalog, &Catalog)) -> bool {
+    let parents = old.constraints.iter().filter_map(|constraint| {
+        let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
+        Some(key.parent)
+    });
+    let keeps_rows = |oid: Oid| {
+        let versions = then.relation(oid).zip(now.relation(oid));
+        versions.is_some_and(|(old, new)| old.partitions == new.partitions && is_additive(old, new))
+    };
+    let is_rule = |oid: Oid| {
+        then.user_type(oid).is_some_and(|old| now.user_type(oid) != Some(old))
+            || then.publication(oid) != now.publication(oid)
+            || catalog::publications::member_by_oid(then, oid)
+                != catalog::publications::member_by_oid(now, oid)
+    };
+    old.partition.is_none()
+        && old.indexes.iter().map(|index| index.oid).eq(new.indexes.iter().map(|index| index.oid))
+        && old.constraints == new.constraints
+        && then.row_security(old.oid) == now.row_security(old.oid)
+        && parents.flat_map(|parent| then.with_descendants(parent)).all(keeps_rows)
+        && !own_changes::changed_by_others(then, now).into_iter().any(is_rule)
+}
