@@ -6,6 +6,7 @@ mod indexes;
 mod migrations;
 mod operations;
 mod races;
+mod sessions;
 
 use tokio_postgres::Client;
 
