@@ -64,6 +64,8 @@ enum Task {
     ReferencePlan(Forwarded),
     /// Import generated PostgreSQL databases under writes and schema changes, and compare both sides.
     Imports(Forwarded),
+    /// Run generated schema changes in two sessions at once, and compare with PostgreSQL 16.
+    ConcurrentDdl(Forwarded),
     /// Simulate a cluster deterministically, under random faults (tests/simulation).
     Sim(simulate::Options),
     /// Run workloads on real nodes under faults, and check their histories (tests/consistency).
@@ -105,6 +107,7 @@ fn main() -> ExitCode {
         Task::DocsSql => docs_sql(),
         Task::DiffPostgres(forwarded) => forward::to_differential("diff-postgres", &forwarded),
         Task::ReferencePlan(forwarded) => forward::to_differential("reference-plan", &forwarded),
+        Task::ConcurrentDdl(forwarded) => forward::to_differential("concurrent-ddl", &forwarded),
         Task::Imports(forwarded) => forward::to_differential("imports", &forwarded),
         Task::Sim(options) => simulate::run(&options),
         Task::Blackbox(options) => blackbox::run(&options),

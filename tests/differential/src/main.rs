@@ -5,6 +5,7 @@
 //! | [`diff_postgres`] | Quorate with PostgreSQL 16, on the corpus or on [`random`] statements |
 //! | [`reference_plan`] | Quorate's optimized plans with its unoptimized reference plans |
 //! | [`imports`] | a generated PostgreSQL database with its import into Quorate |
+//! | [`concurrent_ddl`] | interleaved schema changes on Quorate with their replay on PostgreSQL |
 //! | [`costs`] | Quorate's CPU time with PostgreSQL's, on large inputs |
 #![expect(clippy::print_stdout, reason = "the report is the program's output")]
 
@@ -12,6 +13,7 @@ mod answer_file;
 mod answers;
 mod canonical;
 mod compare;
+mod concurrent_ddl;
 mod corpus;
 mod costs;
 mod diff_postgres;
@@ -40,6 +42,8 @@ enum Command {
     ReferencePlan(reference_plan::Options),
     /// Import generated PostgreSQL databases under writes and schema changes, and compare both sides.
     Imports(imports::Options),
+    /// Run generated schema changes in two sessions at once, and compare with PostgreSQL 16.
+    ConcurrentDdl(concurrent_ddl::Options),
     /// Report the statements that take over ten times the CPU time that they take on PostgreSQL 16.
     #[command(bin_name = "cargo xtask bench costs")]
     Costs(costs::Options),
@@ -50,6 +54,7 @@ fn main() -> ExitCode {
         Command::DiffPostgres(options) => diff_postgres::run(&options),
         Command::ReferencePlan(options) => reference_plan::run(&options),
         Command::Imports(options) => imports::run(&options),
+        Command::ConcurrentDdl(options) => concurrent_ddl::run(&options),
         Command::Costs(options) => costs::run(&options),
     };
     match result {

@@ -112,7 +112,7 @@ impl Instance {
     }
 
     /// Starts a node that joins the cluster of this server.
-    fn start_joining(
+    pub fn start_joining(
         &self,
         program: &Path,
         arguments: &[String],
@@ -121,6 +121,14 @@ impl Instance {
         let addresses = self.node.as_ref().ok_or("this program has not started the server")?;
         let joins = [format!("--role={role}"), format!("--join={}", addresses.node)];
         Instance::start_quorate(program, &[arguments, &joins[..]].concat())
+    }
+
+    /// Fails unless `quorate check` finds the database `postgres` intact.
+    pub fn check(&self, program: &Path) -> Result<(), String> {
+        let (_, folder) = self.started.as_ref().ok_or("this program has not started the server")?;
+        let mut check = Command::new(program);
+        check.args(["check", "--database=postgres", "--data-dir"]).arg(folder.path().join("data"));
+        process::output(check.env_clear(), "quorate check").map(drop)
     }
 
     /// Starts a gateway node that reads the rows of this server, and returns the gateway.

@@ -63,6 +63,7 @@ const SHORT: &[Search] = &[
         45,
         "cargo xtask reference-plan --locale en-US --seed {seed} --rounds 8",
     ),
+    search("ddl", 90, "cargo xtask concurrent-ddl --seed {seed} --rounds 300"),
     search("imports", 90, "cargo xtask imports --seed {seed} --rounds 20"),
     search(
         "sim-large",

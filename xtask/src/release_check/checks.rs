@@ -94,6 +94,7 @@ pub const CHECKS: &[Step] = &[
         .gives(&[Row("programs", QUERIES)]),
     step("effects", 30, "cargo xtask diff-postgres --effects --seed 1 --rounds 20")
         .gives(&[Row("effects", QUERIES)]),
+    step("ddl", 60, "cargo xtask concurrent-ddl --seed 1 --rounds 100 --cluster"),
     step("lock-order", 30, "cargo xtask diff-postgres --lock-order --seed 1 --rounds 8")
         .gives(&[Row("lock-order", WAITS)]),
     step(

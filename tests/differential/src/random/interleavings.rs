@@ -10,7 +10,7 @@ mod history;
 mod lock_order;
 mod round;
 mod schedule;
-mod sessions;
+pub mod sessions;
 
 use std::time::{Duration, Instant};
 

@@ -74,7 +74,7 @@ impl fmt::Display for Status {
 }
 
 /// The rows as text, sorted.
-fn rows(answer: &Answer) -> Vec<String> {
+pub fn rows(answer: &Answer) -> Vec<String> {
     let lines = answer.rows.iter().map(|row| {
         let fields =
             row.iter().map(|field| String::from_utf8_lossy(field.as_deref().unwrap_or(b"\\N")));
@@ -87,15 +87,15 @@ fn rows(answer: &Answer) -> Vec<String> {
 
 /// A connection that runs its statements on its own thread. The thread ends when the `Session` is
 /// dropped.
-struct Session {
+pub struct Session {
     statements: Sender<String>,
     answers: Receiver<io::Result<Answer>>,
-    process_id: String,
+    pub process_id: String,
     is_running: bool,
 }
 
 impl Session {
-    fn open(address: &Address, settings: &str) -> Result<Session, String> {
+    pub fn open(address: &Address, settings: &str) -> Result<Session, String> {
         let failed = |error: io::Error| format!("{}:{}: {error}", address.host, address.port);
         let mut connection = Connection::open(address).map_err(failed)?;
         let sql = format!("set search_path = {SCHEMA}; {settings}; select pg_backend_pid()");
@@ -113,9 +113,14 @@ impl Session {
         Ok(Session { statements, answers, process_id, is_running: false })
     }
 
+    pub fn send(&mut self, sql: &str) -> Result<(), String> {
+        self.is_running = true;
+        self.statements.send(sql.to_owned()).map_err(|_| "a session has ended".to_owned())
+    }
+
     /// Waits up to `time` for the running statement's answer. A caller may retry in an unbounded
     /// loop, because the connection's read timeout eventually makes this call fail.
-    fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
+    pub fn answer_within(&mut self, time: Duration) -> Result<Option<Answer>, String> {
         let answer = match self.answers.recv_timeout(time) {
             Ok(answer) => answer.map_err(|error| format!("a session has no answer: {error}")),
             Err(RecvTimeoutError::Timeout) => return Ok(None),
@@ -125,7 +130,7 @@ impl Session {
         answer.map(Some)
     }
 
-    fn answer(&mut self) -> Result<Answer, String> {
+    pub fn answer(&mut self) -> Result<Answer, String> {
         loop {
             if let Some(answer) = self.answer_within(LONGEST_POLL)? {
                 return Ok(answer);
@@ -175,9 +180,7 @@ impl Sessions {
     }
 
     pub fn send(&mut self, session: usize, sql: &str) -> Result<(), String> {
-        let session = &mut self.sessions[session];
-        session.is_running = true;
-        session.statements.send(sql.to_owned()).map_err(|_| "a session has ended".to_owned())
+        self.sessions[session].send(sql)
     }
 
     /// Returns when the session's statement has finished or is waiting for a lock.
