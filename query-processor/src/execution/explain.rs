@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use planner::plan::OutputColumn;
-use syntax::ast::{OptionItem, OptionValue};
-use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
+use syntax::ast::{Explain, OptionItem, OptionValue};
+use syntax::lexer::{Token, tokenize};
+use syntax::parameterize::{MAXIMUM_BYTES, parameterize};
+use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::prepared::text_column;
+use crate::execution::prepared::{Prepared, text_column};
 use crate::execution::privileges::run_as_owner;
 
 /// The options of an EXPLAIN statement.
@@ -117,11 +119,50 @@ fn format(item: &OptionItem) -> SqlResult<planner::ExplainFormat> {
     }
 }
 
+/// A plan, with the values of its parameters.
+pub type PlanAndValues = (Arc<planner::plan::Statement>, Vec<Datum>);
+
+/// The part of `text` that holds the statement which `explain` explains.
+pub fn explained_text<'t>(explain: &Explain, text: &'t str) -> Option<&'t str> {
+    let last_word = explain.options.last().map_or(explain.location, |option| option.location);
+    let text = text.get(explain.location as usize..)?;
+    // A longer statement has no template.
+    let text = &text[..text.floor_char_boundary(2 * MAXIMUM_BYTES)];
+    let tokens = tokenize(text).tokens;
+    let is = |token: &Token<'_>, symbol| {
+        text.get(token.start as usize..token.end as usize) == Some(symbol)
+    };
+    let mut rest = tokens.iter().skip_while(|token| explain.location + token.start <= last_word);
+    if !explain.options.is_empty() && is(tokens.get(1)?, "(") {
+        rest.find(|token| is(token, ")"))?;
+    }
+    let start = rest.next()?.start as usize;
+    text.get(start..rest.find(|token| is(token, ";")).map_or(text.len(), |end| end.start as usize))
+}
+
+/// The shared plan with which `text` would run as a simple query or an unnamed statement, whose
+/// parameters have the declared `types` and the `values`. `None` if it would be planned as it is written.
+pub fn shared_plan(
+    text: &Arc<str>,
+    (types, values): (&[Oid], &[Datum]),
+    environment: &Arc<StatementEnvironment>,
+) -> SqlResult<Option<PlanAndValues>> {
+    let Some(pattern) = parameterize(text) else { return Ok(None) };
+    let Some(template) = environment.services.plans.known_template(&pattern, types) else {
+        return Ok(None);
+    };
+    let instance = Prepared::instance(text, (&template, &pattern), types, environment)?;
+    let Some((prepared, _)) = instance.filter(|one| one.0.parameters.len() == values.len()) else {
+        return Ok(None);
+    };
+    let chosen = prepared.choose(values, environment)?;
+    Ok(chosen.values.map(|values| (chosen.plan, values)))
+}
+
 /// Returns the plan as lines of text. With ANALYZE the statement is run, and its effects stay in
 /// the transaction.
 pub fn run(
-    make_plan: impl FnOnce() -> SqlResult<Arc<planner::plan::Statement>>,
-    parameters: Vec<Datum>,
+    make_plan: impl FnOnce() -> SqlResult<PlanAndValues>,
     environment: &Arc<StatementEnvironment>,
     options: &Options,
 ) -> SqlResult<Vec<String>> {
@@ -129,12 +170,12 @@ pub fn run(
     let storage = &environment.services.storage;
     inner.remote_nodes = storage.is_scattered().then(|| storage.remote_nodes());
     let begun = Instant::now();
-    let plan = make_plan()?;
+    let (plan, parameters) = make_plan()?;
     if inner.summary {
         inner.planning_ms = Some(milliseconds(begun));
     }
     if !options.analyze {
-        return Ok(planner::explain(plan.speculative.as_ref().unwrap_or(&plan), &inner, None));
+        return Ok(planner::explain(&plan, &inner, None));
     }
     audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     match run_as_owner::writer(environment, &plan) {
@@ -157,13 +198,12 @@ fn analyze(
     let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
     let mut execution =
         executor::Execution::with_instrumentation(Arc::clone(plan), parameters, context)?;
-    execution.expect_all_rows();
     while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = Some(milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
-    Ok(planner::explain(execution.plan(), &inner, Some(&actuals)))
+    Ok(planner::explain(plan, &inner, Some(&actuals)))
 }
 
 fn milliseconds(begun: Instant) -> f64 {

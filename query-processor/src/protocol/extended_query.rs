@@ -352,9 +352,6 @@ async fn run_portal(
     mut running: Box<Running>,
     limit: Option<usize>,
 ) -> SqlResult<()> {
-    if limit.is_none() {
-        running.source.expect_all_rows();
-    }
     let mut remaining = limit;
     loop {
         let batch = remaining.map_or(BATCH_ROWS.get(), |remaining| remaining.min(BATCH_ROWS.get()));

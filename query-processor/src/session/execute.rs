@@ -318,7 +318,6 @@ pub async fn run_to_end(
     mut running: Box<Running>,
 ) -> SqlResult<Box<Running>> {
     let Source::Plan { kind, .. } = running.source else { return Ok(running) };
-    running.source.expect_all_rows();
     let mut rows = std::collections::VecDeque::new();
     loop {
         let step;

@@ -81,7 +81,6 @@ pub async fn stream_all(session: &mut Session, running: Box<Running>) -> SqlResu
 
 /// Sends all rows of a statement and its command tag, without a RowDescription.
 pub async fn stream_rows(session: &mut Session, mut running: Box<Running>) -> SqlResult<()> {
-    running.source.expect_all_rows();
     let mut sent = 0;
     loop {
         let step;

@@ -315,13 +315,6 @@ impl Running {
 }
 
 impl Source {
-    /// See [`Execution::expect_all_rows`].
-    pub fn expect_all_rows(&mut self) {
-        if let Source::Plan { execution, .. } = self {
-            execution.get_mut().expect_all_rows();
-        }
-    }
-
     /// An estimate of the memory that the statement keeps until its next batch.
     fn bytes(&self) -> usize {
         match self {

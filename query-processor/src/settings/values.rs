@@ -2,6 +2,7 @@
 
 use audit::Classes;
 use functions::context::{DateFormat, DateOrder};
+use planner::optimize::Rules;
 use types::charset::Charset;
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -202,6 +203,9 @@ fn canonical_text(setting: &Setting, value: &str) -> SqlResult<String> {
             Ok(_) => Ok(value.to_owned()),
             Err(expected) => Err(invalid(setting, value).detail(expected)),
         },
+        "quorate.disabled_rules" => Rules::parse(value).map(Rules::names).ok_or_else(|| {
+            invalid(setting, value).hint(format!("Available values: all, {}.", Rules::ALL.names()))
+        }),
         "restrict_nonsystem_relation_kind" => {
             let value = value.to_ascii_lowercase();
             let is_valid = limits::Checked::checked(value.split(','))

@@ -19,12 +19,18 @@ use crate::statements::{UtilityResult, parse_one};
 #[derive(Default)]
 pub struct Arguments {
     pub types: Vec<Oid>,
+    /// The types that the client has declared.
+    pub given_types: Vec<Oid>,
     pub values: Vec<Datum>,
 }
 
 impl Arguments {
     pub fn new(prepared: &Prepared, values: Vec<Datum>) -> Arguments {
-        Arguments { types: prepared.parameters.iter().map(|ty| ty.oid).collect(), values }
+        Arguments {
+            types: prepared.parameters.iter().map(|ty| ty.oid).collect(),
+            given_types: prepared.given_types.clone(),
+            values,
+        }
     }
 
     /// Wraps `statement` as a prepared statement with these parameter types.

@@ -25,7 +25,7 @@ use planner::plan::OutputColumn;
 use syntax::ast::{self, DiscardTarget, Show, Statement, Transaction};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
-use crate::errors::{self, no_cursor, unsupported};
+use crate::errors::{self, guarded, no_cursor, unsupported};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::prepared::{Prepared, text_column};
@@ -260,9 +260,23 @@ async fn run_explain(
             (Arc::new(prepared), arguments.values)
         }
     };
+    let explained = guarded(|| Ok(explain::explained_text(explain, text).map(Arc::<str>::from)))?;
+    let given_types = arguments.given_types;
     let lines = run_blocking(session, move || {
-        let plan = || inner.plan_for(&parameters, &environment);
-        explain::run(plan, parameters.clone(), &environment, &options)
+        let plan = || {
+            let written = inner.plan_for(&parameters, &environment)?;
+            let shared = match &explained {
+                Some(text) => {
+                    explain::shared_plan(text, (&given_types, &parameters), &environment)?
+                }
+                None => None,
+            };
+            // Of two plans with the same operators, show the one with the statement's own constants.
+            let differing =
+                shared.filter(|(plan, _)| !planner::parameters::is_alike(plan, &written));
+            Ok(differing.unwrap_or((written, parameters)))
+        };
+        explain::run(plan, &environment, &options)
     })
     .await?;
     Ok(UtilityResult::Rows {

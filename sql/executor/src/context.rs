@@ -50,7 +50,6 @@ pub struct Context {
     pub(crate) exec_parameters: RefCell<Vec<Datum>>,
     pub(crate) subplans: RefCell<FastMap<usize, Box<SubPlanState>>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
-    pub(crate) column_bounds: RefCell<crate::operators::scan::ColumnBounds>,
     pub(crate) caches: Arc<Caches>,
     pub(crate) cached_catalogs: RefCell<crate::operators::virtual_scan::CachedCatalogs>,
     pub(crate) ctes: RefCell<Vec<CteState>>,
@@ -89,7 +88,6 @@ impl Context {
             exec_parameters: RefCell::new(exec_parameters),
             subplans: RefCell::default(),
             in_sets: RefCell::default(),
-            column_bounds: RefCell::default(),
             cached_catalogs: RefCell::default(),
             ctes: RefCell::new(ctes),
             working_tables: RefCell::default(),
@@ -165,11 +163,6 @@ impl Context {
         }
         buffer.finish()?;
         Ok(buffer)
-    }
-
-    /// A new context with the same parameters, for another plan of the statement.
-    pub(crate) fn for_plan(&self, statement: Arc<Statement>) -> Context {
-        Context::new(Arc::clone(&self.env), statement, self.parameters.to_vec(), self.instrumented)
     }
 
     pub(crate) fn count_affected(&self, rows: u64) {

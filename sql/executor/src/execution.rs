@@ -15,7 +15,6 @@ use crate::environment::Environment;
 use crate::evaluate::subplan::discard_kept_rows;
 use crate::modify::foreign_keys::run_events;
 use crate::node::{BATCH_ROWS, Node};
-use crate::speculation;
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// [`Execution::gather`] adds no further batch to rows of this size.
@@ -30,7 +29,6 @@ pub struct Execution {
     /// An error that followed the rows that [`Execution::gather`] has returned.
     error: Option<SqlError>,
     has_begun: bool,
-    may_speculate: bool,
     finished: bool,
     /// The version of the settings when the last rows were computed.
     settings_version: u64,
@@ -45,8 +43,6 @@ enum Source {
     Returning(Box<Node>, Option<Batch>),
     /// The result of a query that has a data-modifying WITH query.
     Rows(Box<RowBuffer>, BufferCursor),
-    /// The result of a speculative plan.
-    Speculated(speculation::Rows),
     Done,
 }
 
@@ -89,20 +85,8 @@ impl Execution {
             pending: BatchReader::default(),
             error: None,
             has_begun: false,
-            may_speculate: false,
             finished: false,
         })
-    }
-
-    /// Announces that all rows will be fetched. Only then may a speculative plan run, because it computes
-    /// all rows before it returns one.
-    pub fn expect_all_rows(&mut self) {
-        self.may_speculate = true;
-    }
-
-    /// The plan that computes the rows. The first fetch may change it to the speculative one.
-    pub fn plan(&self) -> &Statement {
-        &self.statement
     }
 
     /// The memory that the statement's operators hold.
@@ -124,9 +108,6 @@ impl Execution {
     pub fn fetch(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
         if let Some(error) = self.error.take() {
             return Err(error);
-        }
-        if self.may_speculate && !self.has_begun {
-            self.speculate()?;
         }
         let max_rows = max_rows.max(1);
         if let (false, Source::Live(node)) = (self.has_begun, &mut self.source)
@@ -179,15 +160,6 @@ impl Execution {
         false
     }
 
-    fn speculate(&mut self) -> SqlResult<()> {
-        let Some(plan) = self.statement.speculative.clone() else { return Ok(()) };
-        let context = self.context.for_plan(Arc::clone(&plan));
-        if let Some(rows) = speculation::run(&context)? {
-            (self.source, self.context, self.statement) = (Source::Speculated(rows), context, plan);
-        }
-        Ok(())
-    }
-
     fn pull(&mut self) -> SqlResult<Option<Batch>> {
         if matches!(self.source, Source::Unrun) {
             self.run_modification()?;
@@ -204,7 +176,6 @@ impl Execution {
                 first => first,
             },
             Source::Rows(buffer, cursor) => buffer.read(cursor, BATCH_ROWS.get())?,
-            Source::Speculated(rows) => rows.batches.pop_front(),
             Source::Unrun | Source::Done => None,
         };
         self.settings_version = self.context.env().settings_version();

@@ -35,7 +35,6 @@ pub mod operators;
 pub mod ranges;
 mod row_versions;
 pub mod rows;
-mod speculation;
 pub mod spill;
 mod tids;
 mod trivial;

@@ -173,14 +173,6 @@ pub trait EvalContext: Send + Sync {
 
     /// Sends a NOTICE or WARNING to the client.
     fn notice(&self, notice: SqlError);
-
-    /// The number of notices that wait to be sent.
-    fn notice_count(&self) -> usize {
-        0
-    }
-
-    /// Discards the waiting notices after the first `count`, because their work is repeated.
-    fn truncate_notices(&self, _count: usize) {}
 }
 
 /// A context outside of any session.

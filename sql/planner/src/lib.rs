@@ -5,7 +5,7 @@
 //! sessions.
 //!
 //! ```text
-//! syntax tree ── bind ──▶ logical tree ── fold, sublinks, push, postpone ──▶ logical tree ── physical, joins, access ──▶ plan
+//! syntax tree ── bind ──▶ logical tree ── optimize ──▶ plan
 //! ```
 
 pub mod bind;
@@ -80,7 +80,7 @@ pub fn plan_statement(
     catalog: &dyn CatalogView,
     options: &PlanOptions<'_>,
 ) -> SqlResult<plan::Statement> {
-    let plan = || {
+    limits::catch(|| {
         let mut bound = bind::bind(statement, catalog, options)?;
         if !options.parameter_values.is_empty() && !options.is_reusable {
             parameters::substitute(&mut bound.root, &mut bound.columns, options.parameter_values);
@@ -93,8 +93,7 @@ pub fn plan_statement(
             (planned.is_trivial, planned.is_self_contained) = (false, false);
         }
         Ok(planned)
-    };
-    limits::catch(|| optimize::speculation::plan(options.is_cursor, catalog.evaluation(), plan))
+    })
 }
 
 /// Binds a table as the target of a write, with its constraints and indexes. The executor uses the

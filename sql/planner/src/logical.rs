@@ -102,14 +102,11 @@ pub struct Subquery {
     pub columns: Vec<ColumnId>,
     /// Whether only the subquery's first row is needed, as for EXISTS.
     pub first_row_only: bool,
-    /// The placeholder of the simpler subquery that stands for this one. All copies of the expression
-    /// share it, which keeps them from becoming joins with the same column ids.
-    pub simplified: Option<Arc<Plan>>,
 }
 
 impl Subquery {
     pub fn new(input: Logical, columns: Vec<ColumnId>, first_row_only: bool) -> Subquery {
-        Subquery { input, columns, first_row_only, simplified: None }
+        Subquery { input, columns, first_row_only }
     }
 }
 
@@ -323,6 +320,14 @@ pub struct Join {
     pub left: Logical,
     pub right: Logical,
     pub on: Vec<Expr>,
+    /// The join stands for a subquery in an expression, and must keep the order of its left rows.
+    pub keeps_order: bool,
+}
+
+impl Join {
+    pub fn new(kind: JoinKind, left: Logical, right: Logical, on: Vec<Expr>) -> Join {
+        Join { kind, left, right, on, keeps_order: false }
+    }
 }
 
 #[derive(Clone)]

@@ -12,13 +12,9 @@ use crate::expression::{Expr, SortKey};
 use crate::logical::{Bound, Columns};
 use crate::optimize::effort::is_unique_lookup;
 use crate::optimize::selectivity;
-use crate::plan::{ConflictAction, EqualTo, HashJoinMode, Operator, Plan, Scan, Statement};
+use crate::plan::{ConflictAction, EqualTo, Operator, Plan, Scan, Statement};
 use crate::{tree, walk};
 
-/// The estimated costs from which a full scan and a range scan count as costly. If a costly scan
-/// filters by a parameter, planning again for each parameter value is cheap compared with the scan.
-const COSTLY_FULL_SCAN: f64 = 50.0;
-const COSTLY_RANGE_SCAN: f64 = 1_000.0;
 /// A value counts as unusually common if it occurs in at least `COMMON_ROWS` rows, and in at least
 /// `COMMON_FACTOR` times as many rows as the average value.
 const COMMON_FACTOR: f64 = 4.0;
@@ -41,44 +37,31 @@ pub(crate) fn substitute(root: &mut Bound, columns: &mut Columns, values: &[Datu
     }
 }
 
-/// How likely it is that the best plan depends on the parameter values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sensitivity {
-    /// The parameter values are unlikely to affect the plan: they are only stored, returned or
-    /// looked up in an index.
-    #[default]
-    None,
-    /// The parameter values may affect the plan: a parameter bounds a range, filters or limits
-    /// rows, or determines their order.
-    Possible,
-    /// The parameter values probably affect the plan. Either the generic plan reads many rows only
-    /// to filter them by a parameter, or it expects far too few rows for a given value.
-    High,
-}
-
-/// How a generic plan depends on its parameters.
+/// For which parameter values a generic plan may be much worse than a custom plan.
 #[derive(Default)]
 pub struct Dependence {
-    sensitivity: Sensitivity,
+    /// Any values may need another plan: a parameter bounds a range, filters or limits rows, or
+    /// determines their order.
+    is_general: bool,
     /// The parameters that the plan uses as index search values. Each is paired with a value that
     /// is unusually common in the searched column.
     common_values: Vec<(usize, Datum)>,
 }
 
 impl Dependence {
-    pub fn forced(sensitivity: Sensitivity) -> Dependence {
-        Dependence { sensitivity, common_values: Vec::new() }
+    pub fn on_all_values() -> Dependence {
+        Dependence { is_general: true, common_values: Vec::new() }
     }
 
     pub fn is_none(&self) -> bool {
-        self.sensitivity == Sensitivity::None && self.common_values.is_empty()
+        !self.is_general && self.common_values.is_empty()
     }
 
-    pub fn sensitivity_to(&self, values: &[Datum]) -> Sensitivity {
+    pub fn includes(&self, values: &[Datum]) -> bool {
         let is_given = |(number, common): &(usize, Datum)| {
             values.get(*number).is_some_and(|value| selectivity::is_alike(value, common))
         };
-        if self.common_values.iter().any(is_given) { Sensitivity::High } else { self.sensitivity }
+        self.is_general || self.common_values.iter().any(is_given)
     }
 }
 
@@ -91,27 +74,16 @@ pub fn dependence(generic: &Statement, catalog: &dyn CatalogView) -> Dependence 
     // by unique key, and has no set-returning function that could repeat those lookups.
     let (mut has_choice, mut has_scan, mut has_function) = (false, false, false);
     each_node(generic, &mut |plan, Parts { deciding, .. }| {
-        let mut sensitivity = match deciding.iter().any(|expr| has_parameter(expr)) {
-            true => Sensitivity::Possible,
-            false => Sensitivity::None,
-        };
+        found.is_general |= deciding.iter().any(|expr| has_parameter(expr));
         has_function |=
             matches!(plan.operator, Operator::FunctionScan { .. } | Operator::ProjectSet { .. });
         if let Some(scan) = scan_of(plan) {
             has_scan = true;
             if !is_unique_lookup(scan) {
                 has_choice = true;
-                add_common_values(scan, catalog, &mut found.common_values);
+                add_equalities(scan, catalog, &mut found);
             }
         }
-        if let Operator::Scan(scan) = &plan.operator {
-            let is_full = scan.ranges.is_empty() && scan.bitmap.is_none();
-            let costly = if is_full { COSTLY_FULL_SCAN } else { COSTLY_RANGE_SCAN };
-            if plan.estimate.total_cost >= costly && scan.filter.iter().any(has_parameter) {
-                sensitivity = Sensitivity::High;
-            }
-        }
-        found.sensitivity = found.sensitivity.max(sensitivity);
     });
     if has_choice || has_scan && has_function { found } else { Dependence::default() }
 }
@@ -143,30 +115,10 @@ pub fn is_alike(one: &Statement, other: &Statement) -> bool {
     shape(one) == shape(other)
 }
 
-/// The cost of the costliest plan node, which is not the root if a LIMIT expects to stop early.
-pub(crate) fn highest_cost(statement: &Statement) -> f64 {
-    let mut highest = 0.0;
-    each_node(statement, &mut |plan, _| highest = plan.estimate.total_cost.max(highest));
-    highest
-}
-
 fn shape(statement: &Statement) -> u64 {
     let mut hasher = DefaultHasher::new();
-    statement.speculative.as_deref().map(shape).hash(&mut hasher);
-    each_node(statement, &mut |plan, parts| {
+    each_node(statement, &mut |plan, _| {
         std::mem::discriminant(&plan.operator).hash(&mut hasher);
-        // These decide whether the executor may read an input early, or only in part.
-        if let Operator::HashJoin(join) = &plan.operator {
-            matches!(join.mode, HashJoinMode::OnDemand).hash(&mut hasher);
-        } else if let Operator::Filter { peek_budget, condition, .. } = &plan.operator {
-            (*peek_budget > 0.0).hash(&mut hasher);
-            if let Expr::And(terms) = condition {
-                terms.iter().position(walk::has_subplan).hash(&mut hasher);
-            }
-        }
-        let may_fail = |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail);
-        let mut values = parts.deciding.iter().chain(&parts.others);
-        values.any(|value| walk::any(value, &may_fail)).hash(&mut hasher);
         if let Some(scan) = scan_of(plan) {
             let is_ascending = scan.direction == Direction::Ascending;
             let bitmap = scan.bitmap.as_ref().map(|bitmap| bitmap.source.first_index());
@@ -178,7 +130,7 @@ fn shape(statement: &Statement) -> u64 {
     hasher.finish()
 }
 
-fn has_parameter(expr: &Expr) -> bool {
+pub(crate) fn has_parameter(expr: &Expr) -> bool {
     walk::any(expr, &|part| matches!(part, Expr::Parameter { .. }))
 }
 
@@ -190,7 +142,8 @@ fn scan_of(plan: &Plan) -> Option<&Scan> {
     }
 }
 
-fn add_common_values(scan: &Scan, catalog: &dyn CatalogView, found: &mut Vec<(usize, Datum)>) {
+/// Notes for which values the equalities of an index search find far more or fewer rows than on average.
+fn add_equalities(scan: &Scan, catalog: &dyn CatalogView, found: &mut Dependence) {
     let Some(index) = scan.index.map(|position| &scan.relation.indexes[position]) else { return };
     let Some(statistics) = catalog.statistics(scan.relation.oid) else { return };
     let column_of = |key: &IndexKey| match key {
@@ -203,33 +156,30 @@ fn add_common_values(scan: &Scan, catalog: &dyn CatalogView, found: &mut Vec<(us
     };
     for range in &scan.ranges {
         let keys = range.equal.iter().zip(&index.columns).filter_map(|(to, key)| match to {
-            EqualTo::Value(value) => Some((std::slice::from_ref(value), column_of(&key.key)?)),
-            EqualTo::AnyOf(Expr::Array { elements, .. }) => {
-                Some((&elements[..], column_of(&key.key)?))
-            }
+            EqualTo::Value(value) => Some((value, key, column_of(&key.key))),
             EqualTo::AnyOf(_) | EqualTo::IsNull | EqualTo::Each => None,
         });
-        let combinations: f64 = keys.clone().map(|(_, column)| distinct(column)).product();
+        let combinations: f64 = keys.clone().filter_map(|key| key.2).map(distinct).product();
         let average_rows = statistics.rows.max(1.0) / combinations;
-        for (values, column) in keys {
+        for (value, key, column) in keys.filter(|key| has_parameter(key.0)) {
+            // A rare value matters only if the average is high. A partition is exempt, because each
+            // partition would need its own custom plan.
+            let may_be_rare = average_rows >= COMMON_ROWS && scan.relation.partition.is_none();
+            let Some(column) = column.filter(|_| !may_be_rare) else {
+                found.is_general = true;
+                return;
+            };
             let least = COMMON_FACTOR.max(COMMON_ROWS / average_rows) / distinct(column);
-            let common = column.most_common.iter().filter(|(_, share)| *share >= least);
-            for number in values.iter().filter_map(first_parameter) {
-                found.extend(common.clone().map(|(value, _)| (number, value.clone())));
+            for (common, _) in column.most_common.iter().filter(|(_, share)| *share >= least) {
+                match value {
+                    Expr::Parameter { number, .. } if key.sort_key.is_none() => {
+                        found.common_values.push((*number, common.clone()));
+                    }
+                    _ => found.is_general = true,
+                }
             }
         }
     }
-}
-
-/// The number of the first parameter in an index key value. The parameter may be nested in a
-/// conversion to the key's type.
-fn first_parameter(expr: &Expr) -> Option<usize> {
-    if let Expr::Parameter { number, .. } = expr {
-        return Some(*number);
-    }
-    let mut found = None;
-    walk::children(expr, &mut |child| found = found.or_else(|| first_parameter(child)));
-    found
 }
 
 /// Visits the plan nodes of a statement and its subqueries. `visit` receives each node, together

@@ -210,18 +210,6 @@ pub struct Statement {
     pub effects: Effects,
     /// For a reusable custom plan, the parameter values that it serves.
     pub assumptions: Option<Box<crate::optimize::assumptions::Assumptions>>,
-    /// A plan with the same result, which may overflow for rows that the query excludes. The executor
-    /// tries it first.
-    pub speculative: Option<Arc<Statement>>,
-}
-
-impl Statement {
-    /// The estimated cost of the plan that runs first, with its WITH queries.
-    pub fn cost(&self) -> f64 {
-        let first = self.speculative.as_deref().unwrap_or(self);
-        let of_ctes = first.ctes.iter().map(|cte| cte.plan.estimate.total_cost);
-        first.root.estimate.total_cost + of_ctes.sum::<f64>()
-    }
 }
 
 /// What a statement does besides computing its rows. It decides whether rows may be computed before

@@ -122,28 +122,3 @@ fn is_volatile_node(node: &mut Logical) -> bool {
     node.expressions_mut(&mut |expr| found = found || walk::has_effects(expr));
     found
 }
-
-/// Whether the node's rows are sorted by an ORDER BY. A join above the node would lose that order.
-pub fn is_ordered(node: &Logical) -> bool {
-    limits::check();
-    match node {
-        Logical::Sort { .. } | Logical::DistinctOn { .. } => true,
-        Logical::Limit(limit) => is_ordered(&limit.input),
-        Logical::Filter { input, .. }
-        | Logical::Barrier { input }
-        | Logical::Project { input, .. }
-        | Logical::ProjectSet { input, .. }
-        | Logical::Lock { input, .. } => is_ordered(input),
-        Logical::Values { .. }
-        | Logical::Table(_)
-        | Logical::Function { .. }
-        | Logical::Cte { .. }
-        | Logical::WorkingTable { .. }
-        | Logical::Join(_)
-        | Logical::Aggregate(_)
-        | Logical::Window { .. }
-        | Logical::Distinct { .. }
-        | Logical::SetOperation(_)
-        | Logical::Recursive(_) => false,
-    }
-}

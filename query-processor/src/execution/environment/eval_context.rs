@@ -260,14 +260,6 @@ impl EvalContext for StatementEnvironment {
         self.session.notice(notice);
     }
 
-    fn notice_count(&self) -> usize {
-        self.session.notice_count()
-    }
-
-    fn truncate_notices(&self, count: usize) {
-        self.session.truncate_notices(count);
-    }
-
     /// The binder chooses the variant of a function for the locale `C`, also if that is the
     /// database's locale.
     fn is_ascii_locale(&self) -> bool {

@@ -1,13 +1,15 @@
 //! Keeps a few custom plans for each generic plan, and reuses them for similar parameter values.
 //!
 //! A reusable plan keeps most parameters, so it can miss an optimization that needs a constant. It
-//! is therefore stored only if it has the same shape as the plan that is made with constants.
+//! is therefore stored only if it has the same shape as the plan that is made with constants. If the
+//! generic plan has that shape, it serves the similar values that need other constants, such as the
+//! next OFFSET.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use limits::Retained;
-use planner::optimize::assumptions::Assumptions;
+use planner::optimize::assumptions::{Assumptions, Fit};
 use planner::parameters::is_alike;
 use planner::plan::Statement;
 use types::{Datum, SqlResult};
@@ -33,6 +35,7 @@ struct Entry {
     assumptions: Assumptions,
     /// `None` if such values need a plan with constants.
     plan: Option<Arc<Statement>>,
+    suits_generic_plan: bool,
     dependencies: Dependencies,
     retained: Retained,
 }
@@ -44,14 +47,16 @@ impl Default for CustomPlans {
 }
 
 impl CustomPlans {
-    /// A custom plan for `values`. `make` plans the statement for them, and its argument says
-    /// whether the plan is to be reusable.
+    /// A custom plan for `values`, or `None` if `generic` is known to suit them. `make` plans the
+    /// statement for them, and its argument says whether the plan is to be reusable.
     pub fn plan(
         &self,
+        generic: &Statement,
         values: &[Datum],
         environment: &StatementEnvironment,
         make: impl Fn(bool) -> SqlResult<Statement>,
-    ) -> SqlResult<Arc<Statement>> {
+    ) -> SqlResult<Option<Arc<Statement>>> {
+        let with_constants = || make(false).map(|custom| Some(Arc::new(custom)));
         let executions = self.executions.fetch_add(1, Ordering::Relaxed);
         let attempts = self.attempts.load(Ordering::Relaxed);
         let is_valid = |entry: &Arc<Entry>| {
@@ -64,32 +69,41 @@ impl CustomPlans {
                 free = free.or(Some(slot));
                 continue;
             };
-            if entry.assumptions.hold(values, environment)? {
-                let Some(plan) = &entry.plan else { return make(false).map(Arc::new) };
-                if verify::is_on() {
-                    verify::compare(plan, &entry.dependencies.reads, || make(true), environment)?;
+            match (entry.assumptions.fit(values, environment)?, &entry.plan) {
+                (Fit::Reusable, Some(plan)) => {
+                    if verify::is_on() {
+                        verify::compare(
+                            plan,
+                            &entry.dependencies.reads,
+                            || make(true),
+                            environment,
+                        )?;
+                    }
+                    entry.retained.share();
+                    return Ok(Some(Arc::clone(plan)));
                 }
-                entry.retained.share();
-                return Ok(Arc::clone(plan));
+                (Fit::Reusable | Fit::SameShape, _) if entry.suits_generic_plan => return Ok(None),
+                (Fit::Reusable, None) => return with_constants(),
+                (Fit::SameShape | Fit::Different, _) => {}
             }
         }
         // The generic plan may itself be used only once.
         if executions == 0 || attempts >= SLOTS + executions / EXECUTIONS_PER_ATTEMPT {
-            return make(false).map(Arc::new);
+            return with_constants();
         }
         let (custom, reads) = reads::record(Default::default(), || make(false));
         let custom = custom?;
         if !reads.has_effects {
             let slot = self.attempts.fetch_add(1, Ordering::Relaxed) % SLOTS;
-            self.store(free.unwrap_or(slot), &custom, environment, || make(true))?;
+            self.store(free.unwrap_or(slot), (&custom, generic), environment, || make(true))?;
         }
-        Ok(Arc::new(custom))
+        Ok(Some(Arc::new(custom)))
     }
 
     fn store(
         &self,
         slot: u64,
-        custom: &Statement,
+        (custom, generic): (&Statement, &Statement),
         environment: &StatementEnvironment,
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<()> {
@@ -105,7 +119,8 @@ impl CustomPlans {
             let sizes = (bytes, reads.definition_bytes());
             let dependencies =
                 Dependencies::new(reads, plan.as_deref(), (epoch, LITERAL_TIME), environment);
-            let entry = Entry { assumptions: *assumptions, plan, dependencies, retained };
+            let (assumptions, suits_generic_plan) = (*assumptions, is_alike(generic, custom));
+            let entry = Entry { assumptions, plan, suits_generic_plan, dependencies, retained };
             environment.services.plans.insert_holding(&self.key(slot).0, Arc::new(entry), sizes);
         }
         Ok(())

@@ -96,6 +96,11 @@ pub struct Template {
 }
 
 impl PlanCache {
+    /// As [`PlanCache::template`], but does not count as one of the first two uses.
+    pub fn known_template(&self, pattern: &Pattern<'_>, given: &[Oid]) -> Option<Arc<Template>> {
+        self.get::<History>(pattern.key.as_bytes()).and_then(|_| self.template(pattern, given))
+    }
+
     /// The template for a text whose parameters have the types `given`. The first use of a pattern
     /// is only noted, the second records its literals, and the third makes a template.
     pub fn template(&self, pattern: &Pattern<'_>, given: &[Oid]) -> Option<Arc<Template>> {

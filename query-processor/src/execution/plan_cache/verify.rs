@@ -84,11 +84,6 @@ fn difference(cached: &Statement, new: &Statement) -> Option<String> {
     if cached.root.estimate != new.root.estimate {
         return None;
     }
-    if let (Some(cached), Some(new)) = (&cached.speculative, &new.speculative)
-        && let Some(found) = difference(cached, new)
-    {
-        return Some(found);
-    }
     let [cached, new] = [cached, new].map(text);
     (cached != new).then(|| format!("Cached:\n{cached}\nNew:\n{new}"))
 }

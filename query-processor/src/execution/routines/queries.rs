@@ -179,9 +179,6 @@ fn read(execution: &mut Execution, limit: RowLimit, rows: &mut VecDeque<Row>) ->
         RowLimit::StopAfter(count) => (count, count),
         RowLimit::KeepFirst(count) => (count, usize::MAX),
     };
-    if last == usize::MAX {
-        execution.expect_all_rows();
-    }
     let (mut count, mut bytes) = (0, 0);
     while count < last
         && let Some(batch) = execution.fetch(BATCH_ROWS.get().min(last - count))?

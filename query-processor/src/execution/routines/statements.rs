@@ -470,8 +470,9 @@ impl Call {
             }
             Ok(plan)
         };
-        let lines = explain::run(plan, parameters.clone(), &environment, &options)
-            .map_err(without_position)?;
+        let lines =
+            explain::run(|| plan().map(|plan| (plan, parameters.clone())), &environment, &options)
+                .map_err(without_position)?;
         environment.transaction.finish_statement();
         let rows: Vec<Row> = lines.into_iter().map(|line| vec![Datum::text(line)]).collect();
         let column = explain::column(&explain.options);

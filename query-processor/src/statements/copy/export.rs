@@ -45,7 +45,6 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
     // The binary header is sent in the same CopyData message as the data that follows it.
     let mut header = if is_binary { binary::header() } else { Vec::new() };
     let (formats, mut codec) = (vec![Format::Binary; columns.len()], environment.codec(charset));
-    running.source.expect_all_rows();
     let mut sent = 0;
     loop {
         let step;

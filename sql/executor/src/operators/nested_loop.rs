@@ -1,7 +1,6 @@
 //! Nested loop joins: the right side runs once per left row.
 
 mod pair_filter;
-mod sorted_operand;
 mod stored;
 mod wanted;
 

@@ -8,7 +8,6 @@
 //! - the candidate rows of a bitmap ([`super::bitmap`]);
 //! - the rows that are nearest to a vector ([`super::vector_search`]).
 
-mod column_bounds;
 mod decode;
 mod fetch;
 mod remote;
@@ -23,7 +22,6 @@ use protocol::storage::{RowFilter, ScanCursor};
 use protocol::threshold::Threshold;
 use types::SqlResult;
 
-pub(crate) use self::column_bounds::ColumnBounds;
 use self::decode::{Backlog, Loading};
 pub(crate) use self::decode::{Decoder, column_of, decode_columns, decode_into, stored_row};
 pub(crate) use self::fetch::{
@@ -217,7 +215,7 @@ impl ScanState {
             } else if let Some(nearest) = &scan.nearest {
                 let codec = &prepared.reader.codec;
                 self.search = Some(Search::begin(scan, nearest, codec, expected, context)?.into());
-            } else if !column_bounds::excludes_all_rows(scan, context)? {
+            } else {
                 self.ranges =
                     scan_ranges(scan, &prepared.reader.codec, &[], &context.scope())?.into();
             }
@@ -259,9 +257,6 @@ impl ScanState {
             if index.is_none() {
                 self.scanned_rows = rows + if begins { 0 } else { self.scanned_rows };
                 context.env().note_scanned(&scan.relation, self.scanned_rows);
-                if begins && matches!(batch, Ok(None)) && self.groups.is_empty() {
-                    column_bounds::count_empty_run(scan, rows, context)?;
-                }
             }
         }
         batch

@@ -187,7 +187,6 @@ fn with_ctes(root: Plan, ctes: Vec<Cte>) -> Arc<Statement> {
         routines: Vec::new(),
         is_trivial: false,
         is_self_contained: false,
-        speculative: None,
         needs_values: false,
         assumptions: None,
         effects: Default::default(),

@@ -83,12 +83,8 @@ pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
         if let CteKind::Buffered(buffer) = ctes.kind(position) {
             let left = Logical::one_row().projected(vec![buffer.array.clone()]);
             let right = apart(std::mem::replace(query, Logical::one_row()));
-            *query = apart(Logical::Join(Box::new(Join {
-                kind: JoinKind::Inner,
-                left,
-                right,
-                on: Vec::new(),
-            })));
+            *query =
+                apart(Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new()))));
         }
     }
 }

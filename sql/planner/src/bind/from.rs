@@ -68,12 +68,9 @@ pub(super) fn bind_from_list(
         level.columns.extend(source.columns);
         input = Some(match input {
             None => source.input,
-            Some(left) => Logical::Join(Box::new(Join {
-                kind: JoinKind::Inner,
-                left,
-                right: source.input,
-                on: Vec::new(),
-            })),
+            Some(left) => {
+                Logical::Join(Box::new(Join::new(JoinKind::Inner, left, source.input, Vec::new())))
+            }
         });
     }
     Ok(input.unwrap_or_else(Logical::one_row))

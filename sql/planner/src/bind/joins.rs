@@ -49,7 +49,7 @@ pub(super) fn bind_join(binder: &mut Binder<'_>, join: &ast::Join) -> SqlResult<
             mark_nullable(binder, side);
         }
     }
-    let node = Join { kind, left: left.input, right: right.input, on };
+    let node = Join::new(kind, left.input, right.input, on);
     let mut source =
         Source { input: Logical::Join(Box::new(node)), items: left.items, columns: left.columns };
     source.items.extend(right.items);

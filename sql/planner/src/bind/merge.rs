@@ -88,7 +88,7 @@ fn bind_merge_clauses(binder: &mut Binder<'_>, merge: &ast::Merge) -> SqlResult<
     if let Some(id) = has_source {
         source = source.projected(vec![(id, constant(types::Datum::Bool(true), oid::BOOL))]);
     }
-    let mut input = Logical::Join(Box::new(Join { kind, left: target_input, right: source, on }));
+    let mut input = Logical::Join(Box::new(Join::new(kind, target_input, source, on)));
     reject_unreachable_clauses(&merge.clauses)?;
     let mut actions = Vec::with_capacity(merge.clauses.len());
     for clause in &merge.clauses {

@@ -78,7 +78,7 @@ fn bind_write_source(
         return Ok((input, first));
     }
     let others = bind_from_list(binder, from)?;
-    let join = Join { kind: JoinKind::Inner, left: input, right: others, on: Vec::new() };
+    let join = Join::new(JoinKind::Inner, input, others, Vec::new());
     Ok((Logical::Join(Box::new(join)), first))
 }
 

@@ -3,6 +3,7 @@
 
 use types::SqlResult;
 
+use super::Rule;
 use super::kept_joins;
 use super::nearest::is_distance;
 use super::physical::{Need, Physical, Planner};
@@ -49,7 +50,7 @@ pub(super) fn plan_append(
     // single sort above it. Under a LIMIT, a single sort has to keep only the first rows, whereas a
     // separate sort of each input keeps all rows.
     let merges = !need.order.is_empty()
-        && !planner.settings.is_reference
+        && planner.uses(Rule::MergeSortedInputs)
         && (unordered == 0.0 || need.limit.is_some() && streamed >= unordered);
     let mut estimate = Estimate::default();
     let mut plans = Vec::with_capacity(planned.len());

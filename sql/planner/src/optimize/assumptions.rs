@@ -7,23 +7,30 @@
 //! The plan is correct if the fixed parameters have the same values, the compared ones are not NULL,
 //! and no other partition is needed. It is also suitable if the conditions keep about as many rows.
 
+use std::slice::from_ref;
+
+use catalog::IndexKey;
 use functions::Volatility;
 use types::{Datum, SqlResult, SqlType, oid};
 
 use super::fold::fold;
+use super::frequencies::Frequencies;
 use super::index_shape::index_shape;
 use super::physical::Planner;
 use super::sample_rows::Samples;
-use super::selectivity::{Comparison, Estimator, comparison};
+use super::selectivity::{Comparison, Estimator, comparison, ordinal};
 use crate::catalog_view::CatalogView;
 use crate::explain::deparse::operator_name;
-use crate::expression::Expr;
+use crate::expression::{Call, Expr};
 use crate::logical::{Bound, ColumnFacts, ColumnId, Columns, Logical, SetOperation, Table};
+use crate::parameters::has_parameter;
 use crate::partitions::Pruning;
+use crate::plan::RelationUse;
 use crate::{tree, walk};
 
-/// Two selectivities are similar if they differ by at most this factor.
-const SIMILAR_FACTOR: f64 = 4.0;
+/// Two selectivities are similar if they differ by at most this factor. All conditions together
+/// may differ by its square.
+const SIMILAR_FACTOR: f64 = 3.0;
 /// Estimates are not told apart below `FEW_ROWS` rows, or `FEW_SHARE` of a small table.
 const FEW_ROWS: f64 = 30.0;
 const FEW_SHARE: f64 = 0.01;
@@ -39,7 +46,36 @@ enum Use {
     /// The value is only stored or returned.
     Ignored,
     Compared,
+    /// The value is fixed, but only gives a number of rows, as a LIMIT or the array of `unnest` does.
+    Counted,
     Fixed,
+}
+
+/// How parameter values relate to those for which a plan was made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fit {
+    /// The plan is correct and suitable for them.
+    Reusable,
+    /// A plan of the same shape suits them, but this one has other constants.
+    SameShape,
+    Different,
+}
+
+/// Conditions that each execution estimates again.
+struct Estimate {
+    test: Test,
+    table_rows: f64,
+    /// The selectivity for which the plan was made.
+    planned: f64,
+}
+
+enum Test {
+    /// An equality with one of these values.
+    OneOf(Frequencies, Vec<Expr>),
+    /// An equality with an element of this array.
+    AnyOf(Frequencies, Expr),
+    /// Any other conditions. If they depend only on parameters, also the planned values of those.
+    Terms(Vec<Expr>, Option<Vec<(usize, Datum)>>),
 }
 
 /// The parameter values for which a plan may be reused.
@@ -49,19 +85,18 @@ pub struct Assumptions {
     fixed: Vec<u8>,
     /// For each partitioned table, which partitions the plan reads.
     partitions: Vec<(Pruning, Vec<bool>)>,
-    /// Conditions that are estimated together, with their selectivity.
-    estimates: Vec<(Vec<Expr>, f64)>,
+    /// The numbers of the counted parameters, with their values.
+    counted: Vec<(usize, Datum)>,
+    estimates: Vec<Estimate>,
     /// The columns to which `estimates` refer.
     facts: Vec<ColumnFacts>,
-    /// What the statement's speculative plan assumes.
-    pub(super) speculative: Option<Box<Assumptions>>,
 }
 
 impl Assumptions {
     /// Replaces the fixed parameters of a bound statement with their `values`.
     pub(crate) fn apply(root: &mut Bound, columns: &mut Columns, values: &[Datum]) -> Assumptions {
-        let mut uses = Uses { found: vec![Use::Ignored; values.len()], values };
-        let Columns { ctes, subqueries, .. } = columns;
+        let Columns { ctes, subqueries, relations, .. } = columns;
+        let mut uses = Uses { found: vec![Use::Ignored; values.len()], values, relations };
         let mut trees: Vec<_> = ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]).collect();
         for bound in &mut trees {
             tree::each_statement_node(bound, subqueries, &mut |node| uses.add_node(node));
@@ -71,8 +106,8 @@ impl Assumptions {
                 node.expressions_mut(&mut |expr| uses.substitute(expr));
             });
         }
-        let (fixed, partitions, estimates, facts) = Default::default();
-        Assumptions { uses: uses.found, fixed, partitions, estimates, facts, speculative: None }
+        let (fixed, counted, partitions, estimates, facts) = Default::default();
+        Assumptions { uses: uses.found, fixed, counted, partitions, estimates, facts }
     }
 
     /// Records the conditions of a tree that has been rewritten, and prunes its partitions.
@@ -82,7 +117,7 @@ impl Assumptions {
         } else if let Logical::SetOperation(operation) = node {
             self.prune(planner, operation)?;
         }
-        self.add_estimates(conditions(node).unwrap_or_default());
+        self.add_estimates(planner, conditions(node).unwrap_or_default());
         node.inputs_mut().into_iter().try_for_each(|input| self.add_tree(planner, input))
     }
 
@@ -96,7 +131,11 @@ impl Assumptions {
                 walk::columns(term, &mut |id| restricted.push(id));
             }
         }
-        let mut uses = Uses { found: std::mem::take(&mut self.uses), values: planner.parameters };
+        let mut uses = Uses {
+            found: std::mem::take(&mut self.uses),
+            values: planner.parameters,
+            relations: &[],
+        };
         for term in &mut table.filter {
             if !walk::all_columns(term, &|id| !restricted.contains(&id)) {
                 uses.add(term, Use::Fixed);
@@ -122,7 +161,7 @@ impl Assumptions {
     }
 
     /// The terms on one column are estimated together, because they may be the ends of a range.
-    fn add_estimates(&mut self, terms: &[Expr]) {
+    fn add_estimates(&mut self, planner: &Planner<'_>, terms: &[Expr]) {
         let mut groups: Vec<(Option<ColumnId>, Vec<&Expr>)> = Vec::new();
         for term in terms {
             let column = first_column(term).filter(|id| walk::all_columns(term, &|one| one == *id));
@@ -132,12 +171,12 @@ impl Assumptions {
             }
         }
         let varies = |term: &&Expr| {
-            walk::any(term, &|part| matches!(part, Expr::Parameter { .. }))
+            has_parameter(term)
                 || walk::volatility(term) == Volatility::Stable && !walk::has_subplan(term)
         };
         for (_, terms) in groups {
             if self.estimates.len() < MAXIMUM_ESTIMATES && terms.iter().any(varies) {
-                self.estimates.push((terms.into_iter().cloned().collect(), 0.0));
+                self.estimates.extend(Estimate::new(planner, &terms));
             }
         }
     }
@@ -150,10 +189,12 @@ impl Assumptions {
         catalog: &dyn CatalogView,
     ) -> Assumptions {
         self.fixed = self.encode_fixed(values);
-        for (terms, recorded) in &mut self.estimates {
-            *recorded = selectivity(terms, &facts, values, catalog);
+        let counted = (0..values.len()).filter(|number| self.uses[*number] == Use::Counted);
+        self.counted = counted.map(|number| (number, values[number].clone())).collect();
+        for estimate in &mut self.estimates {
+            estimate.planned = estimate.selectivity(&facts, values, catalog);
         }
-        if !self.estimates.is_empty() {
+        if self.estimates.iter().any(|estimate| matches!(estimate.test, Test::Terms(..))) {
             self.facts = facts;
         }
         self
@@ -167,26 +208,139 @@ impl Assumptions {
         bytes
     }
 
-    /// Whether the plan is correct and suitable for `values`.
-    pub fn hold(&self, values: &[Datum], catalog: &dyn CatalogView) -> SqlResult<bool> {
-        let is_allowed = |(used, value): (&Use, &Datum)| *used != Use::Compared || !value.is_null();
+    pub fn fit(&self, values: &[Datum], catalog: &dyn CatalogView) -> SqlResult<Fit> {
+        let is_allowed = |(used, value): (&Use, &Datum)| {
+            !matches!(used, Use::Compared | Use::Counted) || !value.is_null()
+        };
         let has_partitions = |(pruning, read): &(Pruning, Vec<bool>)| {
             kept_partitions(pruning, values)
                 .is_ok_and(|needed| needed.iter().zip(read).all(|(needed, read)| *read || !needed))
         };
-        let is_similar = |(terms, recorded): &(Vec<Expr>, f64)| {
-            let ratio = selectivity(terms, &self.facts, values, catalog) / recorded;
-            (1.0 / SIMILAR_FACTOR..=SIMILAR_FACTOR).contains(&ratio)
+        let of_counts =
+            self.counted.iter().map(|(number, planned)| count(&values[*number]) / count(planned));
+        let of_conditions = self.estimates.iter().map(|estimate| match &estimate.test {
+            Test::Terms(_, Some(planned)) if are_unchanged(planned, values) => 1.0,
+            Test::Terms(..) | Test::OneOf(..) | Test::AnyOf(..) => {
+                estimate.selectivity(&self.facts, values, catalog) / estimate.planned
+            }
+        });
+        let add_ratio = |all: f64, ratio: f64| {
+            let factor = ratio.max(ratio.recip());
+            Some(all * factor).filter(|all| factor.max(all.sqrt()) <= SIMILAR_FACTOR)
         };
         limits::catch(|| {
-            Ok(values.len() == self.uses.len()
+            let is_similar = values.len() == self.uses.len()
                 && self.uses.iter().zip(values).all(is_allowed)
                 && self.encode_fixed(values) == self.fixed
                 && self.partitions.iter().all(has_partitions)
-                && self.estimates.iter().all(is_similar)
-                && self.speculative.as_ref().map_or(Ok(true), |own| own.hold(values, catalog))?)
+                && of_counts.chain(of_conditions).try_fold(1.0, add_ratio).is_some();
+            Ok(match is_similar {
+                true if are_unchanged(&self.counted, values) => Fit::Reusable,
+                true => Fit::SameShape,
+                false => Fit::Different,
+            })
         })
     }
+}
+
+/// Compares the encoded values, because equal ones such as 1.0 and 1.00 can give different results.
+fn are_unchanged(planned: &[(usize, Datum)], values: &[Datum]) -> bool {
+    planned.iter().all(|(number, planned)| match (planned, &values[*number]) {
+        (Datum::Int8(planned), Datum::Int8(value)) => planned == value,
+        (planned, value) => {
+            let mut bytes = [Vec::new(), Vec::new()];
+            encoding::write_datum(planned, &mut bytes[0]);
+            encoding::write_datum(value, &mut bytes[1]);
+            bytes[0] == bytes[1]
+        }
+    })
+}
+
+/// The number of rows that a counted parameter gives.
+fn count(value: &Datum) -> f64 {
+    match value {
+        Datum::Array(array) => array.elements.len().max(1) as f64,
+        other => ordinal(other).unwrap_or(1.0).max(1.0),
+    }
+}
+
+impl Estimate {
+    /// Returns `None` if all values have the same estimate.
+    fn new(planner: &Planner<'_>, terms: &[&Expr]) -> Option<Estimate> {
+        let mut estimator = planner.estimator(UNKNOWN_ROWS);
+        let known_rows = first_column(terms[0]).and_then(|id| estimator.table_rows(id));
+        let table_rows = known_rows.unwrap_or(UNKNOWN_ROWS);
+        estimator.rows = table_rows;
+        let frequencies = |operand| Frequencies::of(&estimator, operand, least_share(table_rows));
+        let test = match (terms, equality(terms[0])) {
+            ([Expr::AnyAll { array, .. }], Some((operand, _))) => {
+                Test::AnyOf(frequencies(operand), (**array).clone())
+            }
+            ([_], Some((operand, values))) => {
+                let skewed = Some(frequencies(operand)).filter(|all| !all.common.is_empty());
+                Test::OneOf(skewed?, values.to_vec())
+            }
+            _ => {
+                let mut planned = Vec::new();
+                terms.iter().for_each(|term| add_values(term, planner.parameters, &mut planned));
+                let reads_session = |part: &Expr| {
+                    !reads_rows(part) && walk::volatility(part) != Volatility::Immutable
+                };
+                let is_pure = !terms.iter().any(|term| walk::any(term, &reads_session));
+                Test::Terms(terms.iter().copied().cloned().collect(), is_pure.then_some(planned))
+            }
+        };
+        Some(Estimate { test, table_rows, planned: 0.0 })
+    }
+
+    fn selectivity(
+        &self,
+        facts: &[ColumnFacts],
+        parameters: &[Datum],
+        catalog: &dyn CatalogView,
+    ) -> f64 {
+        let (samples, rows) = (&Samples::default(), self.table_rows);
+        let estimator = Estimator { facts, catalog, parameters, samples, rows };
+        let value = |expr| estimator.value(expr).unwrap_or_default();
+        let share = match &self.test {
+            Test::OneOf(all, values) => values.iter().map(|one| all.share(&value(one))).sum(),
+            Test::AnyOf(all, array) => match &*value(array) {
+                Datum::Array(array) => array.elements.iter().map(|one| all.share(one)).sum(),
+                unknown => all.share(unknown),
+            },
+            Test::Terms(terms, _) => estimator.independent(terms.iter()),
+        };
+        share.min(1.0).max(least_share(rows))
+    }
+}
+
+fn least_share(table_rows: f64) -> f64 {
+    (table_rows * FEW_SHARE).clamp(1.0, FEW_ROWS) / table_rows
+}
+
+/// Matches `=`, IN and `= ANY` between an operand without parameters and values that read no row.
+fn equality(term: &Expr) -> Option<(&Expr, &[Expr])> {
+    let (operand, values): (&Expr, &[Expr]) = match (term, comparison(term)) {
+        (_, Some((left, Comparison::Equal, right))) if reads_rows(left) => (left, from_ref(right)),
+        (_, Some((left, Comparison::Equal, right))) => (right, from_ref(left)),
+        (Expr::InList { operand, list, negated: false, .. }, _) => (operand, list),
+        (Expr::AnyAll { operand, array, function, all: false }, _)
+            if operator_name(function.oid) == Some("=") =>
+        {
+            (operand, from_ref(&**array))
+        }
+        // The estimator handles all other conditions.
+        _ => return None,
+    };
+    (!has_parameter(operand) && !values.iter().any(reads_rows)).then_some((operand, values))
+}
+
+/// Adds the number and the value of each parameter in `expr`.
+fn add_values(expr: &Expr, values: &[Datum], found: &mut Vec<(usize, Datum)>) {
+    if let Expr::Parameter { number, .. } = expr {
+        found.extend(values.get(*number).map(|value| (*number, value.clone())));
+    }
+    walk::children(expr, &mut |child| add_values(child, values, found));
 }
 
 fn conditions(node: &Logical) -> Option<&[Expr]> {
@@ -220,20 +374,6 @@ fn kept_partitions(pruning: &Pruning, values: &[Datum]) -> SqlResult<Vec<bool>> 
     Ok(kept)
 }
 
-fn selectivity(
-    terms: &[Expr],
-    facts: &[ColumnFacts],
-    parameters: &[Datum],
-    catalog: &dyn CatalogView,
-) -> f64 {
-    let samples = &Samples::default();
-    let mut estimator = Estimator { facts, catalog, parameters, samples, rows: UNKNOWN_ROWS };
-    let column = terms.first().and_then(first_column);
-    estimator.rows = column.and_then(|id| estimator.table_rows(id)).unwrap_or(UNKNOWN_ROWS);
-    let few_rows = (estimator.rows * FEW_SHARE).clamp(1.0, FEW_ROWS);
-    estimator.independent(terms.iter()).max(few_rows / estimator.rows)
-}
-
 fn is_typed(ty: SqlType) -> bool {
     !matches!(ty.oid, 0 | oid::UNKNOWN)
 }
@@ -249,6 +389,7 @@ fn reads_rows(expr: &Expr) -> bool {
 struct Uses<'v> {
     found: Vec<Use>,
     values: &'v [Datum],
+    relations: &'v [RelationUse],
 }
 
 impl Uses<'_> {
@@ -259,7 +400,8 @@ impl Uses<'_> {
         if let (Some(found), Some(value)) = (self.found.get_mut(*number), self.values.get(*number))
         {
             // IS NULL of a row tests its fields.
-            let is_fixed = matches!(value, Datum::Null | Datum::Bool(_) | Datum::Record(_));
+            let is_fixed = matches!(value, Datum::Null | Datum::Bool(_) | Datum::Record(_))
+                || (used.min(*found), used.max(*found)) == (Use::Compared, Use::Counted);
             *found = if is_fixed { Use::Fixed } else { used.max(*found) };
         }
     }
@@ -268,12 +410,59 @@ impl Uses<'_> {
         if let Some(terms) = conditions(node) {
             return terms.iter().for_each(|term| self.add_condition(term));
         }
-        let decides_rows = matches!(node, Logical::Limit(_) | Logical::Function { .. });
-        node.expressions_mut(&mut |expr| {
-            if decides_rows || reads_rows(expr) {
-                self.add(expr, Use::Fixed);
+        if let Logical::Function { calls, .. } = node {
+            for call in calls {
+                // The estimates for other functions do not depend on their arguments.
+                let used = match &*call.function.name {
+                    "generate_series" => Use::Fixed,
+                    "unnest" => Use::Counted,
+                    _ => Use::Ignored,
+                };
+                call.arguments.iter().for_each(|argument| self.add(argument, used));
             }
-        });
+        } else if matches!(node, Logical::Limit(_)) {
+            node.expressions_mut(&mut |expr| self.add(expr, Use::Counted));
+        } else {
+            node.expressions_mut(&mut |expr| {
+                if reads_rows(expr) {
+                    self.add_operand(expr, Use::Ignored);
+                }
+            });
+        }
+    }
+
+    /// Gives the parameters of a computed value the use `used`, unless a constant could simplify it.
+    fn add_operand(&mut self, value: &Expr, used: Use) {
+        match value {
+            _ if !reads_rows(value) => self.add(value, used),
+            Expr::Call(call) if self.needs_constants(call) => self.add(value, Use::Fixed),
+            Expr::Call(_)
+            | Expr::Cast(_)
+            | Expr::Distinct { .. }
+            | Expr::AnyAll { .. }
+            | Expr::SubPlan(_) => {
+                walk::children(value, &mut |child| self.add_operand(child, used));
+            }
+            Expr::Case { branches, otherwise, .. } => {
+                branches.iter().for_each(|branch| self.add_condition(&branch.0));
+                let results = branches.iter().map(|branch| &branch.1).chain(otherwise.as_deref());
+                results.for_each(|result| self.add_operand(result, used));
+            }
+            Expr::And(_) | Expr::Or(_) | Expr::InList { .. } => self.add_condition(value),
+            other => self.add(other, Use::Fixed),
+        }
+    }
+
+    /// Whether the call matches a pattern or a network, or may be the key of an index.
+    fn needs_constants(&self, call: &Call) -> bool {
+        let name = operator_name(call.function.oid).unwrap_or(&call.function.name);
+        let is_user_defined = call.function.oid >= oid::FIRST_USER_OID;
+        let indexes = self.relations.iter().flat_map(|used| &used.relation.indexes);
+        name.contains('~')
+            || matches!(name, "^@" | "<<" | "<<=" | ">>" | ">>=")
+            || indexes.flat_map(|index| &index.columns).any(|column| {
+                matches!(&column.key, IndexKey::Expression { sql, .. } if is_user_defined || sql.contains(name))
+            })
     }
 
     fn add_condition(&mut self, condition: &Expr) {
@@ -310,21 +499,24 @@ impl Uses<'_> {
             Expr::RowCompare { pairs, .. } => {
                 pairs.iter().for_each(|(left, right)| self.add_pair(left, right));
             }
+            other if reads_rows(other) => self.add_operand(other, Use::Compared),
             other => self.add(other, Use::Fixed),
         }
     }
 
     fn add_pair(&mut self, left: &Expr, right: &Expr) {
-        let (of_left, of_right) = (reads_rows(left), reads_rows(right));
-        self.add(left, if of_right && !of_left { Use::Compared } else { Use::Fixed });
-        self.add(right, if of_left && !of_right { Use::Compared } else { Use::Fixed });
+        let used = if reads_rows(left) || reads_rows(right) { Use::Compared } else { Use::Fixed };
+        self.add_operand(left, used);
+        self.add_operand(right, used);
     }
 
     /// Replaces the fixed parameters, and the NULL tests of the compared ones.
     fn substitute(&self, expr: &mut Expr) {
         let is = |number: &usize, used| self.found.get(*number) == Some(&used);
         walk::replace(expr, &mut |part| match part {
-            Expr::Parameter { number, ty } if is(number, Use::Fixed) && is_typed(*ty) => {
+            Expr::Parameter { number, ty }
+                if (is(number, Use::Fixed) || is(number, Use::Counted)) && is_typed(*ty) =>
+            {
                 Some(Expr::Constant { value: self.values.get(*number)?.clone(), ty: *ty })
             }
             Expr::IsNull { operand, negated } if matches!(&**operand, Expr::Parameter { number, .. } if is(number, Use::Compared)) => {

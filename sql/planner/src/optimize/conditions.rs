@@ -9,15 +9,14 @@ use std::cmp::Ordering;
 use functions::{FunctionDef, tables};
 use types::Datum;
 
-use super::failures::{may_fail_for_moderate_values, may_fail_in_practice};
+use super::failures::Failure;
 use super::fold::{boolean, equality, is_null, logic, truth};
 use super::outer_joins::rejects_nulls;
-use super::selectivity::{Comparison, as_column, comparison, comparison_or_negation};
+use super::selectivity::{Comparison, comparison};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr, SubPlanKind};
 use crate::families::Family;
-use crate::logical::{ColumnId, Logical};
-use crate::plan::JoinKind;
+use crate::logical::ColumnId;
 use crate::walk;
 
 /// In a longer list of conditions or values, the items are not compared with each other.
@@ -153,7 +152,7 @@ fn combine(terms: &mut Vec<Expr>) -> bool {
         Expr::Not(test) => terms.iter().any(|other| is_itself(test, other)),
         other => null_column(other).is_some_and(|column| excludes_null(terms, column)),
     };
-    if terms.iter().any(is_contradicted) || has_two_values(terms) || has_two_orders(terms) {
+    if terms.iter().any(is_contradicted) || has_two_values(terms) {
         *terms = vec![boolean(Some(false))];
         return true;
     }
@@ -193,20 +192,6 @@ fn excludes_null(terms: &[Expr], column: ColumnId) -> bool {
     terms.iter().any(|term| may_drop(term) && rejects_nulls(term, &|id| id == column))
 }
 
-/// Whether a filter requires a column to be NULL, and an inner join in its `input` drops such rows.
-pub(super) fn contradicts_join(terms: &[Expr], input: &Logical) -> bool {
-    fn drops_null(node: &Logical, column: ColumnId) -> bool {
-        limits::check();
-        let Logical::Join(join) = node else { return false };
-        let keeps_left_values = matches!(join.kind, JoinKind::Inner | JoinKind::Left);
-        let keeps_right_values = matches!(join.kind, JoinKind::Inner | JoinKind::Right);
-        join.kind == JoinKind::Inner && excludes_null(&join.on, column)
-            || keeps_left_values && drops_null(&join.left, column)
-            || keeps_right_values && drops_null(&join.right, column)
-    }
-    terms.iter().filter_map(null_column).take(COMPARED_MAX).any(|column| drops_null(input, column))
-}
-
 /// Whether two terms equate one value with different constants.
 fn has_two_values(terms: &[Expr]) -> bool {
     fn equated(term: &Expr) -> Option<(&Expr, &Datum, Family)> {
@@ -230,40 +215,6 @@ fn has_two_values(terms: &[Expr]) -> bool {
     })
 }
 
-/// Whether two terms compare the same two values, and no order of these satisfies both.
-pub(super) fn has_two_orders(terms: &[Expr]) -> bool {
-    let excludes = |one: Comparison, other: Comparison| {
-        let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
-        !orders.into_iter().any(|order| one.accepts(order) && other.accepts(order))
-    };
-    let known = terms.iter().take(COMPARED_MAX).filter_map(plain_comparison);
-    known.clone().enumerate().any(|(place, (left, kind, right))| {
-        known.clone().take(place).any(|(first, other, second)| {
-            excludes(kind, other) && is_itself(left, first) && is_itself(right, second)
-                || excludes(kind.swapped(), other)
-                    && is_itself(left, second)
-                    && is_itself(right, first)
-        })
-    })
-}
-
-/// The column that `term` compares by `<`, `<=`, `>` or `>=` with a value that reads no column, in the
-/// order of `types::compare::compare`.
-pub fn limited_column(term: &Expr) -> Option<ColumnId> {
-    let (left, _, right) = plain_comparison(term)
-        .filter(|(_, kind, _)| !matches!(kind, Comparison::Equal | Comparison::NotEqual))?;
-    [(left, right), (right, left)].into_iter().find_map(|(column, value)| {
-        as_column(column).filter(|_| walk::all_columns(value, &|_| false))
-    })
-}
-
-/// Matches a comparison in a total order, or its negation.
-fn plain_comparison(term: &Expr) -> Option<(&Expr, Comparison, &Expr)> {
-    let test = if let Expr::Not(test) = term { test } else { term };
-    Family::of_comparison(test).filter(|family| family.is_plainly_ordered())?;
-    comparison_or_negation(term)
-}
-
 /// Whether a comparison operator is one of a total order.
 fn is_plain(function: &FunctionDef) -> bool {
     Family::of_operator(function).is_some_and(Family::is_plainly_ordered)
@@ -283,11 +234,11 @@ fn is_value(expr: &Expr) -> bool {
 fn may_drop(value: &Expr) -> bool {
     !walk::is_volatile(value)
         && !walk::has_subplan(value)
-        && !may_fail_for_moderate_values(value, &|_| true)
+        && Failure::of(value) <= Failure::Overflow
 }
 
 fn fails(value: &Expr) -> bool {
-    may_fail_in_practice(value, &|_| true)
+    Failure::of(value) > Failure::Negligible
 }
 
 fn not_null(value: &Expr) -> Expr {

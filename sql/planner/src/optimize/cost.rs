@@ -1,6 +1,8 @@
 //! The parameters of the cost model. They are PostgreSQL's, plus the cost of a round trip to
 //! storage for each batch of lookups.
 
+use super::Rules;
+
 /// The size of a page in the cost model, the same as PostgreSQL's.
 pub const PAGE_BYTES: f64 = 8_192.0;
 /// Pages assumed for a table that was never analyzed.
@@ -30,6 +32,8 @@ pub struct Settings {
     /// The setting `quorate.reference_plan`. If it is on, the query is not optimized: it runs as it
     /// is written, with full scans, nested loops and sorts.
     pub is_reference: bool,
+    /// The rules that `quorate.disabled_rules` leaves on. A reference plan has none.
+    pub rules: Rules,
 }
 
 /// The cost penalty for a method that an `enable_*` setting turns off.
@@ -45,6 +49,8 @@ impl Settings {
         let flag = |name: &str| {
             setting(name).is_none_or(|text| !matches!(text.as_str(), "off" | "false" | "no" | "0"))
         };
+        let is_reference = setting("quorate.reference_plan").is_some_and(|text| text == "on");
+        let disabled = setting("quorate.disabled_rules").and_then(|names| Rules::parse(&names));
         Settings {
             sequential_page: number("seq_page_cost", 1.0),
             random_page: number("random_page_cost", 4.0),
@@ -62,7 +68,12 @@ impl Settings {
             sort: flag("enable_sort"),
             hash_aggregate: flag("enable_hashagg"),
             materialize: flag("enable_material"),
-            is_reference: setting("quorate.reference_plan").is_some_and(|text| text == "on"),
+            is_reference,
+            rules: if is_reference {
+                Rules::NONE
+            } else {
+                disabled.unwrap_or(Rules::NONE).others()
+            },
         }
     }
 

@@ -12,16 +12,19 @@
 
 use types::{Datum, SqlType, oid};
 
-use super::failures::{is_recoverable, may_fail, may_fail_to_accumulate};
+use super::failures::{Failure, is_recoverable};
+use super::physical::Planner;
 use super::postpone;
 use super::push::substituted;
+use super::row_order::{RowOrder, is_sorted, rewrite_nodes};
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::{self, uses_any_of};
 use crate::expression::{Aggregate, Call, Expr, SubPlan, SubPlanKind};
 use crate::families::{self, Family};
 use crate::logical::{Aggregation, ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
-use crate::{tree, walk};
+use crate::sort_keys::without_key;
+use crate::walk;
 
 /// Aggregates that are NULL over no rows.
 const NULL_FOR_EMPTY_INPUT: &[&str] = &[
@@ -42,26 +45,55 @@ const NULL_FOR_EMPTY_INPUT: &[&str] = &[
     "string_agg",
 ];
 
+/// Turns the correlated aggregates of filters and select lists into joins.
+pub(super) fn to_joins(planner: &mut Planner<'_>, node: &mut Logical, is_order_visible: bool) {
+    if !sublinks::may_add_joins(&planner.columns) {
+        return;
+    }
+    rewrite_nodes(node, is_order_visible, &mut |node, is_order_visible| {
+        let (input, values): (_, Vec<&mut Expr>) = match node {
+            Logical::Filter { input, conditions } => (input, conditions.iter_mut().collect()),
+            // Sorted rows are usually one short page, which needs only a few of the groups.
+            Logical::Project { input, items } if !is_sorted(input) => {
+                (input, items.iter_mut().map(|item| &mut item.1).collect())
+            }
+            // Elsewhere, the subqueries stay as they are written.
+            _ => return,
+        };
+        if !sublinks::repeated(values.iter().map(|value| &**value)) {
+            let keeps_order = is_order_visible && RowOrder::of(input) > RowOrder::Arbitrary;
+            values.into_iter().for_each(|value| within(planner, value, input, keeps_order));
+        }
+    });
+}
+
 /// Decorrelates the aggregate subqueries in `expr`, an expression over the rows of `current`. For
 /// each one, `current` is joined with the grouped subquery, and `expr` is changed to read the
 /// joined result.
-pub fn within(expr: &mut Expr, current: &mut Logical, columns: &mut Columns) {
+fn within(planner: &mut Planner<'_>, expr: &mut Expr, current: &mut Logical, keeps_order: bool) {
     match expr {
         // Do not turn a subquery inside CASE, COALESCE or OR into a join, because it may be
         // evaluated for only some rows.
         Expr::Case { .. } | Expr::Coalesce { .. } | Expr::Or(_) => {}
         Expr::SubPlan(plan) => {
-            if let Some(value) = joined(plan, current, columns) {
+            if let Some(value) = joined(planner, plan, current, keeps_order) {
                 *expr = value;
             }
         }
-        other => walk::children_mut(other, &mut |child| within(child, current, columns)),
+        other => {
+            walk::children_mut(other, &mut |child| within(planner, child, current, keeps_order))
+        }
     }
 }
 
-fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Option<Expr> {
+fn joined(
+    planner: &mut Planner<'_>,
+    plan: &SubPlan,
+    current: &mut Logical,
+    keeps_order: bool,
+) -> Option<Expr> {
     let is_outer = |id: ColumnId| current.makes(id);
-    let (mut groups, mut value) = plain_aggregate(plan, &is_outer, columns)?;
+    let (mut groups, mut value) = plain_aggregate(planner, plan, &is_outer)?;
     let projections = postpone::detach(&mut groups.input);
     let mut correlation = Vec::new();
     sublinks::extract(&mut groups.input, &|term| uses_any_of(term, &is_outer), &mut correlation);
@@ -76,8 +108,8 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
     if left_over {
         return None;
     }
-    let on = group_by(&mut groups, &correlation, &is_outer, columns)?;
-    defer_failures(&mut groups, columns)?;
+    let on = group_by(&mut groups, &correlation, &is_outer, &mut planner.columns)?;
+    defer_failures(planner, &mut groups)?;
     let is_count = |id: ColumnId| {
         groups.aggregates.iter().any(|(own, call)| *own == id && call.function.name == "count")
     };
@@ -92,12 +124,13 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
         _ => None,
     });
     if let Some(failed) = groups.failed {
-        let branches = vec![(columns.column(failed), Expr::SubPlan(Box::new(plan.clone())))];
+        let branches =
+            vec![(planner.columns.column(failed), Expr::SubPlan(Box::new(plan.clone())))];
         value = Expr::Case { branches, otherwise: Some(Box::new(value)), ty: plan.ty };
     }
     let left = std::mem::replace(current, Logical::one_row());
     let right = Logical::Aggregate(Box::new(groups));
-    *current = Logical::Join(Box::new(Join { kind: JoinKind::Left, left, right, on }));
+    *current = Logical::Join(Box::new(Join { kind: JoinKind::Left, left, right, on, keeps_order }));
     Some(value)
 }
 
@@ -106,9 +139,9 @@ fn joined(plan: &SubPlan, current: &mut Logical, columns: &mut Columns) -> Optio
 /// in which outer columns replace the parameters. The second is the subquery's result as an
 /// expression over the aggregates.
 fn plain_aggregate(
+    planner: &Planner<'_>,
     plan: &SubPlan,
     is_outer: &dyn Fn(ColumnId) -> bool,
-    columns: &mut Columns,
 ) -> Option<(Aggregation, Expr)> {
     let Operator::CteScan { id } = plan.plan.operator else {
         return None;
@@ -120,13 +153,13 @@ fn plain_aggregate(
     if !matches!(plan.kind, SubPlanKind::Scalar) || plan.parameters.is_empty() || !ours {
         return None;
     }
-    let subquery = columns.subqueries[id].as_ref()?;
+    let subquery = planner.columns.subqueries[id].as_ref()?;
     let [output] = subquery.columns.as_slice() else {
         return None;
     };
-    let mut value = columns.column(*output);
+    let mut value = planner.columns.column(*output);
     let mut node = subquery.input.clone();
-    if tree::is_volatile(&mut node) {
+    if !planner.is_deterministic_tree(&mut node) {
         return None;
     }
     sublinks::substitute(&mut node, plan);
@@ -179,12 +212,12 @@ fn group_by(
         // key may raise an error, rewrite only if the original subquery also evaluates the key for
         // all rows. The original does so if it has no other condition that could be evaluated
         // first.
-        if may_fail(inner)
+        if Failure::of(inner) > Failure::Never
             && (correlation.len() > 1 || sublinks::may_fail_within(&mut groups.input))
         {
             return None;
         }
-        if as_column(inner).is_some_and(|column| has_index(&groups.input, column)) {
+        if as_column(without_key(inner)).is_some_and(|column| has_index(&groups.input, column)) {
             return None;
         }
         let mut call = in_one_family(call)?;
@@ -201,10 +234,10 @@ fn group_by(
 /// group as failed instead. An error in one group then does not abort the statement. Returns `None`
 /// if an error could occur outside any group, or if the statement could not continue after the
 /// error.
-fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()> {
+fn defer_failures(planner: &mut Planner<'_>, groups: &mut Aggregation) -> Option<()> {
     let mut filters = Vec::new();
     sublinks::extract(&mut groups.input, &sublinks::is_fallible_filter, &mut filters);
-    sublinks::flatten(&mut groups.input, columns);
+    sublinks::rewrite_nested(planner, &mut groups.input, true);
     if sublinks::may_fail_within(&mut groups.input) {
         return None;
     }
@@ -212,14 +245,14 @@ fn defer_failures(groups: &mut Aggregation, columns: &mut Columns) -> Option<()>
     for (_, call) in &mut groups.aggregates {
         let own = call.filter.take();
         call.filter = walk::conjunction(filters.iter().cloned().chain(own).collect());
-        fails = fails || may_fail_to_accumulate(call);
+        fails = fails || Failure::of_aggregate(call) > Failure::Never;
         walk::aggregate_mut(call, &mut |expr| {
-            fails = fails || may_fail(expr);
+            fails = fails || Failure::of(expr) > Failure::Never;
             recovers = recovers && is_recoverable(expr);
         });
     }
     if fails {
-        groups.failed = Some(columns.add("failed", SqlType::new(oid::BOOL)));
+        groups.failed = Some(planner.columns.add("failed", SqlType::new(oid::BOOL)));
     }
     (!fails || recovers).then_some(())
 }

@@ -5,7 +5,7 @@
 //! join. `(x = 1 AND y = 2) OR (x = 2 AND y = 1)` implies `x = 1 OR x = 2`, which can filter the
 //! table of `x`.
 
-use super::failures::may_fail;
+use super::failures::Failure;
 use super::selectivity::{Comparison, comparison};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Logical};
@@ -52,7 +52,7 @@ fn factor_branches(branches: Vec<Expr>, result: &mut Vec<Expr>) {
         if !others.iter().all(|other| other.iter().any(|known| same(known, term))) {
             continue;
         }
-        if place == common.len() || !may_fail(term) {
+        if place == common.len() || Failure::of(term) == Failure::Never {
             common.push(term.clone());
         } else if matches!(comparison(term), Some((_, Comparison::Equal, _))) {
             keys.push(term.clone());
@@ -102,7 +102,9 @@ pub fn implied(term: &Expr, side: &Logical) -> Option<Expr> {
         // Keep only the conditions that use just this side of the join and cannot raise an error.
         // In the original OR, a condition on the other side may exclude the rows that would raise
         // the error.
-        terms.retain(|term| uses_only(term, &|id| side.makes(id)) && !may_fail(term));
+        terms.retain(|term| {
+            uses_only(term, &|id| side.makes(id)) && Failure::of(term) == Failure::Never
+        });
         match terms.len() {
             0 => return None,
             1 => kept.extend(terms),

@@ -13,7 +13,7 @@ use super::outer_joins::to_anti_join;
 use super::physical::Planner;
 use super::sublinks::uses_outer;
 use crate::expression::{Aggregate, Expr};
-use crate::logical::{ColumnId, Join, Logical, SetOperation};
+use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::{JoinKind, SetKind};
 use crate::{tree, walk};
 
@@ -21,21 +21,11 @@ use crate::{tree, walk};
 /// its inputs.
 const GROWTH_MIN: f64 = 4.0;
 
-/// Simplifies the tree of a statement without effects. The parent reads the columns `used`, and
+/// Simplifies a tree, unless the statement has effects. The parent reads the columns `used`, and
 /// `is_set` says that it ignores duplicates.
 pub fn simplify(planner: &Planner<'_>, node: &mut Logical, used: &[ColumnId], is_set: bool) {
-    if has_join(node) {
+    if !planner.columns.effects.is_volatile && has_join(node) {
         simplify_below(planner, node, used.to_vec(), is_set);
-    }
-}
-
-/// Makes a UNION at the top of a tree a UNION ALL, which returns its first rows sooner.
-pub fn keep_in_union(mut node: &mut Logical) {
-    while let Logical::Project { input, .. } = node {
-        node = input;
-    }
-    if let Logical::SetOperation(operation) = node {
-        operation.all |= operation.kind == SetKind::Union;
     }
 }
 
@@ -124,23 +114,6 @@ fn simplify_join(planner: &Planner<'_>, node: &mut Logical, mut used: Vec<Column
     };
     if let Some(side) = sufficient {
         *node = std::mem::replace(side, Logical::one_row());
-        return simplify_below(planner, node, used, is_set);
-    }
-    // A full join has a row if either side has one.
-    if join.kind == JoinKind::Full
-        && is_left_unread
-        && is_right_unread
-        && has_keys(&join.on, &join.left, &join.right)
-    {
-        let sides = [&mut join.left, &mut join.right];
-        let inputs = sides.map(|side| (std::mem::replace(side, Logical::one_row()), Vec::new()));
-        *node = Logical::SetOperation(Box::new(SetOperation {
-            kind: SetKind::Union,
-            all: true,
-            inputs: inputs.into(),
-            columns: Vec::new(),
-            partitions: None,
-        }));
         return simplify_below(planner, node, used, is_set);
     }
     // A join by keys normally stays, so that either side can be searched by the rows of the other.

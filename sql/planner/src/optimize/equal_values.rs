@@ -5,7 +5,7 @@
 //! join. This applies only to equalities within one type family (types that compare without
 //! conversion), because other equalities are not transitive.
 
-use super::failures::{may_fail_in_practice, never_fails};
+use super::failures::Failure;
 use super::fold::{equality, is_null};
 use super::push::substituted;
 use super::selectivity::{Comparison, as_column, comparison};
@@ -68,7 +68,7 @@ pub fn by_constants(terms: &mut [Expr]) {
             && !is_null(a)
             && !walk::is_constant(x)
             && !walk::is_constant(b)
-            && never_fails(b)
+            && Failure::of_all_parts(b) == Failure::Never
     });
 }
 
@@ -82,17 +82,6 @@ pub fn between_inputs(terms: &mut [Expr], inputs: &[Logical]) {
     shortcut(terms, &|[_, _, derived], [a, x, b]| {
         count(x) > 1 && count(a) == 1 && count(b) == 1 && is_joining(derived)
     });
-}
-
-/// Replaces `b = x` with `b = a`, for each column `x` whose equality `a = x` is `known` to hold.
-pub fn bypass(terms: &mut [Expr], known: &[(ColumnId, Expr)]) {
-    for (column, equality) in known.iter().take(COMPARED_MAX) {
-        for term in terms.iter_mut().take(COMPARED_MAX) {
-            let mut pair = [equality.clone(), term.clone()];
-            shortcut(&mut pair, &|_, [_, x, _]| as_column(x) == Some(*column));
-            [_, *term] = pair;
-        }
-    }
 }
 
 /// Decides whether to replace a condition. It gets the conditions `a = x`, `b = x` and `a = b`, and then
@@ -115,7 +104,7 @@ fn shortcut(terms: &mut [Expr], is_better: IsBetter<'_>) {
             && one.function.arguments[0] == one.function.arguments[1];
         let equality = Expr::Call(Box::new(equality(&one.function, b.clone(), a.clone())));
         let is_safe = !walk::has_subplan(&equality)
-            && !may_fail_in_practice(&equality, &|_| true)
+            && Failure::of(&equality) <= Failure::Negligible
             && ![first, second].into_iter().any(walk::is_volatile);
         (is_plain && is_safe && is_better([first, second, &equality], [a, x, b]))
             .then_some(equality)

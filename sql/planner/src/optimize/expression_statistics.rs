@@ -85,7 +85,7 @@ impl Estimator<'_> {
         Some(if kind == Comparison::Equal { equal } else { 1.0 - equal - nulls }.clamp(0.0, 1.0))
     }
 
-    fn expression_group(&self, expr: &Expr) -> Option<GroupStatistics> {
+    pub(super) fn expression_group(&self, expr: &Expr) -> Option<GroupStatistics> {
         let column = Cell::new(None);
         walk::all_columns(expr, &|id| column.replace(Some(id)).is_none());
         let (first, _) = self.instance(column.get()?)?;

@@ -5,6 +5,7 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::Rule;
 use super::aggregation::plan_groups;
 use super::join_order::size;
 use super::physical::{Need, Physical, Planner};
@@ -25,7 +26,7 @@ pub(super) fn extreme_probes(
     whole: &mut Aggregation,
 ) -> Option<Vec<Aggregation>> {
     let is_one_group = whole.keys.is_empty() && whole.sets.len() == 1 && whole.mask.is_none();
-    if !is_one_group || whole.failed.is_some() || planner.settings.is_reference {
+    if !is_one_group || whole.failed.is_some() || !planner.uses(Rule::MinMaxByIndex) {
         return None;
     }
     let keys = whole.aggregates.iter().map(|(_, call)| extreme_key(planner.catalog, call));
@@ -38,7 +39,11 @@ pub(super) fn extreme_probes(
     let mut probes = Vec::with_capacity(keys.len());
     for (key, call) in keys.into_iter().zip(&whole.aggregates) {
         let operand = Box::new(key.expression.clone());
-        let input = push(whole.input.clone(), vec![Expr::IsNull { operand, negated: true }]);
+        let input = push(
+            whole.input.clone(),
+            vec![Expr::IsNull { operand, negated: true }],
+            planner.settings.rules,
+        );
         let fraction = 1.0 / size(planner, &input).0;
         // The query filters out NULLs before this sort, so an index works whether it has NULLS
         // FIRST or NULLS LAST. Try both orders.

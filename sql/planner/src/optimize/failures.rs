@@ -1,14 +1,10 @@
-//! Determines which expressions can raise an error. A rewrite must not cause such an expression to
-//! be evaluated for rows that the query excludes.
-//!
-//! An expression counts as fallible unless it is known to succeed for all values. While a speculative
-//! plan is made, all tests here also ignore overflow.
+//! Classifies how an expression can fail. A rewrite must not cause an error for a row that the query
+//! excludes, so each one names the worst [`Failure`] that it accepts.
 
 use functions::{CastPath, FunctionDef, leakproof};
 use types::{Datum, oid};
 
 use super::selectivity::Comparison;
-use super::speculation;
 use crate::explain::deparse::operator_name;
 use crate::expression::{
     Aggregate, Call, Cast, Expr, FrameBound, SubPlan, SubPlanKind, WindowCall,
@@ -16,56 +12,109 @@ use crate::expression::{
 use crate::logical::{ColumnId, Logical};
 use crate::walk;
 
-/// Whether the expression can raise an error that depends on the value of a column for which `of`
-/// returns true.
-pub fn may_fail_for(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    walk::any(expr, &|part| !is_total(part) && !walk::all_columns(part, &|id| !of(id)))
+/// How an evaluation can raise an error, from the safest class to the least safe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Failure {
+    /// It succeeds for all values, like `a < b` or `lower(a)`.
+    Never,
+    /// It fails only for a `numeric` with over 65,000 digits, like `price * quantity`. A subquery that
+    /// is as safe is in this class. Most rewrites accept it.
+    Negligible,
+    /// It fails only if an integer or a time overflows, like `id + 1`. That is accepted for the sake
+    /// of a hash key, by rewrites that omit work, and by those that PostgreSQL makes too.
+    Overflow,
+    /// Anything that is not known to be safer, like `a / b`, `word::int` or a user-defined function.
+    Possible,
 }
 
-/// As [`may_fail_for`], but ignores the parts that are [safe in practice](is_safe_in_practice).
-pub fn may_fail_in_practice(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(&|_| false, expr, of)
+impl Failure {
+    /// How the expression can fail for some rows and not for others.
+    pub fn of(expr: &Expr) -> Failure {
+        Failure::by_columns(expr, &|_| true)
+    }
+
+    /// How the expression can fail by the values of the columns that `of` accepts.
+    pub fn by_columns(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> Failure {
+        worst_part(expr, &|part| match of_part(part) {
+            Failure::Never => Failure::Never,
+            _ if walk::all_columns(part, &|id| !of(id)) => Failure::Never,
+            failure => failure,
+        })
+    }
+
+    /// How the expression can fail at all: also by a constant, a parameter or a subquery's own rows.
+    pub fn of_all_parts(expr: &Expr) -> Failure {
+        worst_part(expr, &of_part_or_subquery)
+    }
+
+    /// How computing the tree can fail, for any outer values.
+    pub fn of_tree(node: &mut Logical) -> Failure {
+        of_nodes(node, &mut Vec::new())
+    }
+
+    /// How the use `plan` of the subquery `input` can fail.
+    pub fn of_subquery(plan: &SubPlan, input: &mut Logical) -> Failure {
+        let is_safe_kind = match &plan.kind {
+            SubPlanKind::Exists => true,
+            SubPlanKind::Quantified { tests, .. } => tests.iter().all(|test| is_comparison(test)),
+            SubPlanKind::Scalar => has_one_row(input),
+            SubPlanKind::Array { .. } => false,
+        };
+        if is_safe_kind && !plan.is_volatile { Failure::of_tree(input) } else { Failure::Possible }
+    }
+
+    /// How the aggregate can fail while it adds a row. Sums of floats, intervals and money can
+    /// overflow, and `array_agg` rejects arrays of different dimensions.
+    pub fn of_aggregate(call: &Aggregate) -> Failure {
+        let is_safe = match &*call.function.name {
+            _ if !is_builtin(&call.function) || !call.direct.is_empty() => false,
+            "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => true,
+            "any_value" => true,
+            "array_agg" => *call.function.arguments != [oid::ANYARRAY],
+            _ => call.function.arguments.iter().all(is_exact),
+        };
+        if is_safe { Failure::Never } else { Failure::Possible }
+    }
 }
 
-/// Whether a comparison must not become a hash key. One with integer `+`, `-` and `*` may.
-pub fn may_fail_as_key(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(&|part| is_exact_operation(part, &["+", "-", "*"]), expr, of)
+fn worst_part(expr: &Expr, of_part: &dyn Fn(&Expr) -> Failure) -> Failure {
+    let mut worst = of_part(expr);
+    walk::children(expr, &mut |child| {
+        if worst < Failure::Possible {
+            worst = worst.max(worst_part(child, of_part));
+        }
+    });
+    worst
 }
 
-/// As [`may_fail_in_practice`], but also ignores integer `+`, `-` and `abs`, and the shifting of times. They
-/// overflow only near the limits of a type. This suffices for a rewrite that PostgreSQL makes too, or that
-/// omits work.
-pub fn may_fail_for_moderate_values(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(
-        &|part| is_exact_operation(part, &["+", "-", "abs"]) || shifts_time(part),
-        expr,
-        of,
-    )
+/// Classifies one expression node, whatever values its children have.
+fn of_part(part: &Expr) -> Failure {
+    if is_total(part) {
+        return Failure::Never;
+    }
+    if matches!(part, Expr::SubPlan(plan) if !plan.may_fail) || fits_its_type(part) {
+        return Failure::Negligible;
+    }
+    let Some((name, call)) = arithmetic(part) else {
+        return if shifts_time(part) { Failure::Overflow } else { Failure::Possible };
+    };
+    let types = &call.function.arguments;
+    match name {
+        "round" => Failure::Negligible,
+        "+" | "-" | "*" if types.iter().all(|ty| *ty == oid::NUMERIC) => Failure::Negligible,
+        "abs" if integer_bits(types[0]).is_none() => Failure::Negligible,
+        "+" | "-" | "*" | "abs" if types.iter().all(is_exact) => Failure::Overflow,
+        _ => Failure::Possible,
+    }
 }
 
-/// As [`may_fail_for_moderate_values`], but also ignores integer `*`.
-pub fn may_fail_without_arithmetic(expr: &Expr, of: &dyn Fn(ColumnId) -> bool) -> bool {
-    may_fail_except(
-        &|part| is_exact_operation(part, &["+", "-", "*", "abs"]) || shifts_time(part),
-        expr,
-        of,
-    )
-}
-
-fn may_fail_except(
-    is_excepted: &dyn Fn(&Expr) -> bool,
-    expr: &Expr,
-    of: &dyn Fn(ColumnId) -> bool,
-) -> bool {
-    walk::any(expr, &|part| {
-        !is_excepted(part) && !is_safe_in_practice(part) && !walk::all_columns(part, &|id| !of(id))
-    })
-}
-
-fn is_exact_operation(part: &Expr, names: &[&str]) -> bool {
-    arithmetic(part).is_some_and(|(name, call)| {
-        names.contains(&name) && call.function.arguments.iter().all(is_exact)
-    })
+/// As [`of_part`], but includes the errors of a subquery that do not depend on the outer row.
+fn of_part_or_subquery(part: &Expr) -> Failure {
+    match part {
+        Expr::SubPlan(plan) if plan.may_fail => Failure::Possible,
+        Expr::SubPlan(_) => Failure::Negligible,
+        other => of_part(other),
+    }
 }
 
 /// Whether this expression node adds to, or subtracts from, a date or a timestamp.
@@ -74,24 +123,6 @@ fn shifts_time(part: &Expr) -> bool {
     matches!(part, Expr::Call(call) if is_builtin(&call.function)
         && matches!(operator_name(call.function.oid), Some("+" | "-"))
         && is_time(&call.function.result))
-}
-
-/// Whether this expression node cannot fail, or only for a `numeric` with over 65,000 digits.
-fn is_safe_in_practice(part: &Expr) -> bool {
-    if let Expr::SubPlan(plan) = part {
-        return !plan.may_fail || is_total(part);
-    }
-    let is_safe_arithmetic = |(name, call): (&str, &Call)| {
-        let takes_only =
-            |types: &[types::Oid]| call.function.arguments.iter().all(|ty| types.contains(ty));
-        match name {
-            "+" | "-" | "*" => takes_only(&[oid::NUMERIC]),
-            "abs" => takes_only(&[oid::NUMERIC, oid::FLOAT4, oid::FLOAT8]),
-            "round" => true,
-            _ => false,
-        }
-    };
-    is_total(part) || arithmetic(part).is_some_and(is_safe_arithmetic) || fits_its_type(part)
 }
 
 /// Whether the operands of an integer operation or cast are too narrow for it to overflow.
@@ -151,41 +182,23 @@ fn is_exact(ty: &types::Oid) -> bool {
     matches!(*ty, oid::INT2 | oid::INT4 | oid::INT8 | oid::NUMERIC)
 }
 
-/// Computes [`SubPlan::may_fail`] for the subquery `input`.
-pub fn subquery_may_fail(plan: &SubPlan, input: &mut Logical) -> bool {
-    fn has_one_row(node: &Logical) -> bool {
-        match node {
-            Logical::Project { input, .. } | Logical::Filter { input, .. } => has_one_row(input),
-            other => {
-                matches!(other, Logical::Aggregate(all) if all.keys.is_empty() && all.sets.len() == 1)
-            }
-        }
+fn has_one_row(mut node: &Logical) -> bool {
+    while let Logical::Project { input, .. } | Logical::Filter { input, .. } = node {
+        node = input;
     }
-    let is_safe_kind = match &plan.kind {
-        SubPlanKind::Exists => true,
-        SubPlanKind::Quantified { tests, .. } => tests.iter().all(|test| is_comparison(test)),
-        SubPlanKind::Scalar => has_one_row(input),
-        SubPlanKind::Array { .. } => false,
-    };
-    !is_safe_kind || plan.is_volatile || tree_may_fail(input)
-}
-
-/// Whether computing the tree, for any outer values, can raise an error in practice.
-pub fn tree_may_fail(node: &mut Logical) -> bool {
-    has_fallible_node(node, &mut Vec::new())
+    matches!(node, Logical::Aggregate(all) if all.keys.is_empty() && all.sets.len() == 1)
 }
 
 /// `counts` collects the results of `count`, which are taken to fit into an `integer`.
-fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
-    if node.inputs_mut().into_iter().any(|input| has_fallible_node(input, counts)) {
-        return true;
-    }
+fn of_nodes(node: &mut Logical, counts: &mut Vec<ColumnId>) -> Failure {
+    let inputs = node.inputs_mut().into_iter().map(|input| of_nodes(input, counts));
+    let mut worst = inputs.max().unwrap_or(Failure::Never);
     if let Logical::Aggregate(groups) = &*node {
         let calls = groups.aggregates.iter().filter(|call| &*call.1.function.name == "count");
         counts.extend(calls.map(|call| call.0));
     }
     let is_count = |count: &Expr| matches!(count, Expr::Constant { value: Datum::Int8(0..), .. });
-    let mut fails = match &*node {
+    let fails = match &*node {
         Logical::Values { .. }
         | Logical::Table(_)
         | Logical::Join(_)
@@ -196,9 +209,9 @@ fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
         | Logical::DistinctOn { .. }
         | Logical::Sort { .. }
         | Logical::SetOperation(_) => false,
-        Logical::Aggregate(groups) => groups.aggregates.iter().any(|(_, call)| {
-            !is_builtin(&call.function) || !call.direct.is_empty() || may_fail_to_accumulate(call)
-        }),
+        Logical::Aggregate(groups) => {
+            groups.aggregates.iter().any(|(_, call)| Failure::of_aggregate(call) > Failure::Never)
+        }
         Logical::Limit(limit) => !limit.limit.iter().chain(&limit.offset).all(is_count),
         Logical::Window { calls, .. } => !calls.iter().all(|call| only_counts_rows(&call.1)),
         Logical::Function { .. }
@@ -208,18 +221,16 @@ fn has_fallible_node(node: &mut Logical, counts: &mut Vec<ColumnId>) -> bool {
         | Logical::Recursive(_)
         | Logical::Lock { .. } => true,
     };
-    let is_fallible = |part: &Expr| match part {
-        Expr::SubPlan(plan) => plan.may_fail,
-        Expr::Cast(cast)
-            if cast.ty.oid == oid::INT4
-                && matches!(cast.operand, Expr::Column { index, .. } if counts.contains(&index)) =>
-        {
-            false
-        }
-        other => !is_safe_in_practice(other),
+    if fails || worst == Failure::Possible {
+        return Failure::Possible;
+    }
+    let classify = |part: &Expr| {
+        let narrows_count = matches!(part, Expr::Cast(cast) if cast.ty.oid == oid::INT4
+            && matches!(cast.operand, Expr::Column { index, .. } if counts.contains(&index)));
+        if narrows_count { Failure::Negligible } else { of_part_or_subquery(part) }
     };
-    node.expressions_mut(&mut |expr| fails = fails || walk::any(expr, &is_fallible));
-    fails
+    node.expressions_mut(&mut |expr| worst = worst.max(worst_part(expr, &classify)));
+    worst
 }
 
 /// Whether a window function ranks or counts rows, in a frame without an offset that could be invalid.
@@ -230,39 +241,6 @@ fn only_counts_rows(call: &WindowCall) -> bool {
         && matches!(&*call.function.name, "row_number" | "rank" | "dense_rank" | "count")
         && !has_offset(&call.frame.start)
         && !has_offset(&call.frame.end)
-}
-
-/// Whether the aggregate may raise an error while it adds a row. For example, sums of floats,
-/// intervals and money can overflow, and `array_agg` rejects arrays of different dimensions.
-pub fn may_fail_to_accumulate(call: &Aggregate) -> bool {
-    match &*call.function.name {
-        "count" | "min" | "max" | "bool_and" | "bool_or" | "every" | "string_agg" => false,
-        "array_agg" => *call.function.arguments == [oid::ANYARRAY],
-        _ => !call.function.arguments.iter().all(is_exact),
-    }
-}
-
-/// Whether the expression can fail for some rows and not for others.
-pub fn may_fail(expr: &Expr) -> bool {
-    may_fail_for(expr, &|_| true)
-}
-
-/// Whether the expression raises no error for any row or parameter, and runs no subquery.
-pub fn never_fails(expr: &Expr) -> bool {
-    !walk::any(expr, &|part| !is_total(part) || matches!(part, Expr::SubPlan(_)))
-}
-
-/// Whether all parts of the expression are [safe in practice](is_safe_in_practice), for any row or parameter.
-pub fn never_fails_in_practice(expr: &Expr) -> bool {
-    !walk::any(expr, &|part| !is_safe_in_practice(part))
-}
-
-/// As [`never_fails`], but allows subqueries that do not fail in practice.
-pub fn never_fails_outside_subqueries(expr: &Expr) -> bool {
-    !walk::any(expr, &|part| match part {
-        Expr::SubPlan(plan) => plan.may_fail,
-        other => !is_total(other),
-    })
 }
 
 /// Whether the expression may be computed for rows that the query excludes, or that row security
@@ -291,10 +269,7 @@ pub fn may_compute_early(expr: &Expr) -> bool {
 
 /// Whether this expression node is known to take no more time than the size of its operands implies.
 pub fn has_bounded_cost(part: &Expr) -> bool {
-    arithmetic(part).is_some()
-        || shifts_time(part)
-        || converts_number(part)
-        || is_safe_in_practice(part)
+    arithmetic(part).is_some() || converts_number(part) || of_part(part) <= Failure::Overflow
 }
 
 /// Combines the conditions with AND, putting those that cannot raise an error first. The conditions
@@ -303,7 +278,9 @@ pub fn has_bounded_cost(part: &Expr) -> bool {
 /// others, unless they may protect another condition from an error.
 pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
     if terms.len() > 1 {
-        let is_safe = |term: &Expr| !walk::is_volatile(term) && never_fails_in_practice(term);
+        let is_safe = |term: &Expr| {
+            !walk::is_volatile(term) && worst_part(term, &of_part) <= Failure::Negligible
+        };
         let may_move = |is_costly: fn(&Expr) -> bool| {
             terms.iter().any(is_costly) && terms.iter().all(|term| is_costly(term) || is_safe(term))
         };
@@ -311,7 +288,8 @@ pub fn ordered_conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
         let moves_subqueries = may_move(walk::has_subplan);
         terms.sort_by_cached_key(|term| {
             let is_late = moves_subqueries && walk::has_subplan(term);
-            (!never_fails(term), is_late, moves_correlated && walk::has_correlated_subplan(term))
+            let may_fail = Failure::of_all_parts(term) > Failure::Never;
+            (may_fail, is_late, moves_correlated && walk::has_correlated_subplan(term))
         });
     }
     walk::conjunction(terms)
@@ -363,8 +341,8 @@ fn is_builtin(function: &FunctionDef) -> bool {
 /// Whether this expression node cannot raise an error, whatever values its children have.
 fn is_total(expr: &Expr) -> bool {
     match expr {
-        Expr::Call(call) => is_total_call(call) || is_assumed_to_fit(expr),
-        Expr::Cast(cast) => is_total_cast(cast) || is_assumed_to_fit(expr),
+        Expr::Call(call) => is_total_call(call),
+        Expr::Cast(cast) => is_total_cast(cast),
         Expr::Distinct { equal: function, .. }
         | Expr::NullIf { equal: function, .. }
         | Expr::InList { equal: function, .. }
@@ -398,22 +376,6 @@ fn is_total(expr: &Expr) -> bool {
     }
 }
 
-/// Whether this expression node fails only by overflow, and is part of a [speculative](speculation) plan.
-fn is_assumed_to_fit(part: &Expr) -> bool {
-    let is_divisor = |value: &Expr| {
-        matches!(value, Expr::Constant { value: Datum::Int4(1..) | Datum::Int8(1..), .. })
-    };
-    let only_overflows = match arithmetic(part) {
-        Some(("/" | "%", call)) => call.arguments.last().is_some_and(is_divisor),
-        Some(_) => true,
-        None => shifts_time(part) || converts_number(part),
-    };
-    let varies = |value: &Expr| {
-        matches!(value, Expr::Column { .. } | Expr::ExecParameter { .. } | Expr::SubPlan(_))
-    };
-    only_overflows && walk::any(part, &varies) && speculation::ignores_overflow()
-}
-
 fn converts_number(part: &Expr) -> bool {
     matches!(part, Expr::Cast(cast)
         if is_exact(&walk::type_of(&cast.operand).oid) && is_number(&cast.ty.oid)
@@ -429,7 +391,8 @@ fn is_total_call(call: &Call) -> bool {
     if !is_builtin(function) {
         return false;
     }
-    if leakproof::is_listed(function.oid) || is_comparison(function) {
+    let is_sort_key = function.oid == functions::collations::KEY.oid;
+    if leakproof::is_listed(function.oid) || is_sort_key || is_comparison(function) {
         return true;
     }
     match (operator_name(function.oid), &*function.arguments) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use functions::Volatility;
 use types::{SqlResult, SqlType};
 
+use super::Rule;
 use super::invariants::UNKNOWN_EVALUATIONS;
 use super::physical::{Need, Physical, Planner};
 use crate::expression::{ExecParameter, Expr, SubPlan, SubPlanKind};
@@ -171,7 +172,7 @@ impl Planner<'_> {
             SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
         };
         let may_memoize = is_correlated
-            && !self.settings.is_reference
+            && self.uses(Rule::MemoizeSubqueries)
             && tests.iter().all(|test| test.volatility == Volatility::Immutable)
             && self.is_deterministic_tree(&mut input);
         // A subquery that reads only the values of a query further out is the same for all rows.
@@ -184,14 +185,6 @@ impl Planner<'_> {
         let evaluations = std::mem::replace(&mut self.evaluations, UNKNOWN_EVALUATIONS);
         let runs = self.runs;
         let is_set = matches!(plan.kind, SubPlanKind::Exists | SubPlanKind::Quantified { .. });
-        if is_set
-            && is_correlated
-            && !plan.may_fail
-            && !plan.is_volatile
-            && !self.settings.is_reference
-        {
-            super::duplicates::keep_in_union(&mut input);
-        }
         let planned = if is_correlated {
             let times = if is_same_for_rows { 1.0 } else { evaluations };
             self.repeating(times, |planner| planner.plan_rows(input, &need, is_set))?

@@ -6,6 +6,7 @@
 
 use functions::Volatility;
 
+use super::Rule;
 use super::join_order::free_columns;
 use super::nearest::is_distance;
 use super::physical::{Need, Planner};
@@ -66,7 +67,7 @@ impl Planner<'_> {
 
     /// Whether the results of a deterministic plan are worth keeping for repeated outer values.
     pub(super) fn is_worth_memoizing(&self, plan: &Plan) -> bool {
-        !self.settings.is_reference && plan.cost_without_match() >= MEMOIZED_FROM_COST
+        self.uses(Rule::MemoizeSubqueries) && plan.cost_without_match() >= MEMOIZED_FROM_COST
     }
 }
 

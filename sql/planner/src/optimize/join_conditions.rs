@@ -16,12 +16,12 @@ pub(super) fn has_keys(on: &[Expr], left: &Logical, right: &Logical) -> bool {
 
 /// Divides the conditions of a hash or merge join into its keys and the others. A key with a
 /// subquery is computed for every row of its side. So it is used only if the other keys would leave
-/// more pairs than that to test.
+/// more pairs than that to test, and not by a join that `keeps_order`.
 pub(super) fn split_conditions(
     planner: &Planner<'_>,
     on: &[Expr],
-    left: &Logical,
-    right: &Logical,
+    (left, right): (&Logical, &Logical),
+    keeps_order: bool,
 ) -> Conditions {
     let found: Vec<Option<(Expr, Expr)>> =
         on.iter().map(|term| equal_sides(term, left, right)).collect();
@@ -37,7 +37,8 @@ pub(super) fn split_conditions(
     };
     let mut conditions = Conditions::default();
     for (term, key) in on.iter().zip(&found) {
-        match key.as_ref().filter(|key| !walk::has_subplan(term) || leaves_many_pairs(key)) {
+        let is_usable = |key| !walk::has_subplan(term) || !keeps_order && leaves_many_pairs(key);
+        match key.as_ref().filter(|key| is_usable(*key)) {
             Some(key) => conditions.keys.push(key.clone()),
             None => conditions.residual.push(term.clone()),
         }

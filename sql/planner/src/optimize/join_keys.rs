@@ -10,11 +10,12 @@ use super::access::table_size;
 use super::index_shape::index_shape;
 use super::join_order::{lookup_cost, size};
 use super::physical::Planner;
-use super::push::push;
+use super::push::{collated_keys, push};
 use super::row_goal::is_fixed;
 use super::selectivity::{Comparison, as_column, comparison};
 use crate::expression::{ExecParameter, Expr};
 use crate::logical::{ColumnId, Logical, PartitionedTable, SetOperation, Table};
+use crate::sort_keys::without_key;
 use crate::{tree, walk};
 
 /// The cost of restarting a join's right side that runs once per left row.
@@ -39,7 +40,7 @@ pub fn key_of(term: &Expr, side: &Logical) -> Option<(ColumnId, usize)> {
         return None;
     }
     [(left, right, 1), (right, left, 0)].into_iter().find_map(|(own, other, position)| {
-        let column = as_column(own).filter(|id| side.makes(*id))?;
+        let column = as_column(without_key(own)).filter(|id| side.makes(*id))?;
         walk::all_columns(other, &|id| !side.makes(id)).then_some((column, position))
     })
 }
@@ -74,7 +75,11 @@ pub(super) fn parameterized_by_keys(
             others.push(term);
         }
     }
-    Some(ParameterizedSide { right: push(right.clone(), pushed), parameters, on: others })
+    Some(ParameterizedSide {
+        right: push(right.clone(), pushed, planner.settings.rules),
+        parameters,
+        on: others,
+    })
 }
 
 /// The cost of finding the rows of `side` that match one row of the join's other side, using the
@@ -89,7 +94,8 @@ pub(super) fn cost_by_keys(planner: &Planner<'_>, side: &Logical, on: &[Expr]) -
 /// function visits the same plan nodes that [`push`] would visit to push down that equality.
 fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Option<f64> {
     limits::check();
-    let is_among = |keys: &[Expr]| keys.iter().any(|key| as_column(key) == Some(column));
+    let is_among =
+        |keys: &[Expr]| keys.iter().any(|key| as_column(without_key(key)) == Some(column));
     let source = |items: &[(ColumnId, Expr)]| match items.iter().find(|item| item.0 == column) {
         Some(item) => as_column(&item.1),
         None => Some(column),
@@ -106,7 +112,8 @@ fn cost_by_column(planner: &Planner<'_>, node: &Logical, column: ColumnId) -> Op
         | Logical::ProjectSet { input, .. } => cost_by_column(planner, input, column),
         Logical::Project { input, items } => cost_by_column(planner, input, source(items)?),
         Logical::Aggregate(aggregation) if aggregation.sets.len() == 1 => {
-            cost_by_column(planner, &aggregation.input, source(&aggregation.keys)?)
+            let keys = [aggregation.keys.clone(), collated_keys(aggregation)].concat();
+            cost_by_column(planner, &aggregation.input, source(&keys)?)
         }
         Logical::Window { input, partition: keys, .. }
         | Logical::DistinctOn { input, keys, .. } => {

@@ -9,7 +9,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use self::hashed_side::SWAPPED_FROM_ROWS;
 use super::access::{Access, index_joinable};
 use super::cost::DISABLED;
-use super::failures::{may_fail_in_practice, ordered_conjunction};
+use super::failures::{Failure, ordered_conjunction};
 use super::index_joins::{Search, index_join, lookup};
 use super::join_conditions::{has_keys, split_conditions, swap_sides, unmatched_keys};
 use super::join_keys::{RESTART_COST, parameterized_by_keys};
@@ -22,6 +22,7 @@ use super::order::ascending;
 use super::physical::{Need, Physical, Planner};
 use super::searched_join::parameterized_by_search;
 use super::selectivity::{Comparison, comparison};
+use super::{Rule, Rules};
 use crate::expression::{ExecParameter, Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical, Table};
 use crate::plan::{
@@ -79,7 +80,7 @@ struct Pair {
     /// Whether the join must preserve the order of its left side so that it can stop after
     /// `left_goal` left rows. This is the case if the parent node wants its first rows in that
     /// order.
-    keeps_order: bool,
+    stops_in_order: bool,
     /// Whether the join needs only some left rows, in their order or very few, and the right side is the
     /// same throughout the statement.
     may_hash_in_order: bool,
@@ -104,6 +105,7 @@ struct KeyedPlan {
 
 /// Plans a join of two inputs. The join order has already been chosen.
 pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> SqlResult<Physical> {
+    let keeps_order = join.keeps_order;
     let (pair, mut right, search) = Pair::plan_left(planner, join, need)?;
     if let (Some((access, residual)), Logical::Table(table)) = (search, &right)
         && let Some((cost, right_rows)) = pair.index_join_cost(planner, table, &access, &residual)
@@ -140,13 +142,18 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     {
         return pair.kept_join(planner, inner.right, rows);
     }
-    if pair.hashes_on_demand(planner, &inner.right) {
+    // Unlike a plain hash join, this one keeps the left order even if it spills.
+    let must_hash_in_order = keeps_order && !pair.keys.is_empty() && pair.allows_kept_table();
+    if must_hash_in_order || pair.hashes_on_demand(planner, &inner.right) {
         let conditions = Conditions { keys: pair.keys, residual: pair.residual };
         let (sides, mode) = ((pair.left, inner.right), HashJoinMode::OnDemand);
         return kept_joins::join(planner, pair.kind, sides, conditions, rows, mode);
     }
     let settings = planner.settings;
-    if !pair.keys.is_empty() && !pair.is_sooner_in_order(planner, &inner.right, rows, f64::MAX) {
+    if !keeps_order
+        && !pair.keys.is_empty()
+        && !pair.is_sooner_in_order(planner, &inner.right, rows, f64::MAX)
+    {
         let right = inner.right;
         return match settings.hash_join || !settings.merge_join || !sortable(pair.kind) {
             true => pair.hash_join(planner, right, rows),
@@ -156,10 +163,10 @@ pub(super) fn plan_pair(planner: &mut Planner<'_>, join: Join, need: &Need) -> S
     // A nested loop is the only remaining algorithm, so reject the joins that may not use one. A
     // right or full join may not if its right side refers to its left side. A full join also may
     // not if its condition is not constant. The executor could run the latter, but PostgreSQL
-    // rejects it, so Quorate allows it only if `quorate.reference_plan` is on.
+    // rejects it, so Quorate allows it only if a rule that might have avoided it is off.
     let is_constant = pair.on.iter().all(walk::is_constant);
     if keeps_right(pair.kind) && pair.is_lateral
-        || pair.kind == JoinKind::Full && !is_constant && !settings.is_reference
+        || pair.kind == JoinKind::Full && !is_constant && settings.rules == Rules::ALL
     {
         return Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
@@ -177,7 +184,7 @@ impl Pair {
         join: Join,
         need: &Need,
     ) -> SqlResult<(Pair, Logical, Option<Search>)> {
-        let Join { mut kind, mut left, mut right, on } = join;
+        let Join { mut kind, mut left, mut right, on, keeps_order } = join;
         let both = need.clone().with(&on);
         let mut free = Vec::new();
         free_columns(&mut right, &mut free);
@@ -199,11 +206,10 @@ impl Pair {
             free_columns(&mut right, &mut free);
         }
         let may_keep = kept_joins::may_keep(planner) && !is_lateral;
-        let is_left_invariant = may_keep && planner.is_invariant_input(&mut left, need);
+        let is_left_invariant =
+            may_keep && !keeps_order && planner.is_invariant_input(&mut left, need);
         let is_right_invariant = may_keep && planner.is_invariant_tree(&mut right);
-        let lateral = free.iter().filter(|id| left.makes(**id));
-        let lateral: Vec<Expr> = lateral.map(|id| planner.columns.column(*id)).collect();
-        let mut left_need = side_need(&both, &left).with(&lateral);
+        let mut left_need = side_need(&Need::of(&[&both.columns[..], &free].concat()), &left);
         if !keeps_right(kind) || kind == JoinKind::Full && need.order.is_empty() {
             left_need.order.clone_from(&need.order);
             left_need.limit = need.limit;
@@ -228,7 +234,7 @@ impl Pair {
         let Conditions { keys, residual } = match is_lateral || is_reference {
             true => Conditions { keys: Vec::new(), residual: on.clone() },
             false if kind == JoinKind::Full && never_holds(&on) => unmatched_keys(),
-            false => split_conditions(planner, &on, &left, &right),
+            false => split_conditions(planner, &on, (&left, &right), keeps_order),
         };
         let mut left = planner.plan(left, &left_need)?;
         // Without keys, each left row is tested against all right rows.
@@ -247,8 +253,8 @@ impl Pair {
         let left_goal = left_goal.filter(|goal| {
             *goal < left.plan.estimate.rows && planner.presorted(&left, &left_need.order).streams()
         });
-        let keeps_order = left_goal.is_some() && !need.order.is_empty();
-        let may_hash_in_order = (keeps_order
+        let stops_in_order = left_goal.is_some() && !need.order.is_empty();
+        let may_hash_in_order = (stops_in_order
             || left_goal.is_some_and(|goal| goal <= LAZY_LEFT_ROWS_MAX))
             && !is_left_invariant
             && planner.settings.hash_join
@@ -264,7 +270,7 @@ impl Pair {
             is_left_invariant: is_left_invariant && !is_right_invariant,
             is_right_invariant: is_right_invariant && !is_left_invariant,
             left_goal,
-            keeps_order,
+            stops_in_order,
             may_hash_in_order,
             unsorted_goal: (multiplies_rows && searches_range).then_some(left_need),
         };
@@ -300,8 +306,11 @@ impl Pair {
         // A search by a range alone may read most of the table for each row that has no match.
         let is_safe = is_by_equality || self.keys.is_empty();
         let starts_sooner = self.left_goal.filter(|_| is_safe).is_some_and(|goal| {
-            let per_right_row =
-                if self.keeps_order { goal.max(1.0) * PAIR_COST } else { 1.5 * settings.cpu_row };
+            let per_right_row = if self.stops_in_order {
+                goal.max(1.0) * PAIR_COST
+            } else {
+                1.5 * settings.cpu_row
+            };
             goal.max(1.0) * cost_of(read * goal.min(1.0)) < scan_cost + scan_rows * per_right_row
         });
         let is_cheaper = if self.keys.is_empty() {
@@ -329,7 +338,7 @@ impl Pair {
         let runs = self.right_runs();
         let may_push_keys = index_joinable(self.kind)
             && !self.is_lateral
-            && !settings.is_reference
+            && planner.uses(Rule::PushJoinKeys)
             && settings.nested_loop;
         if !may_push_keys {
             return Ok(None);
@@ -344,7 +353,7 @@ impl Pair {
         let inner = plan_repeated(planner, keyed.right, &need, runs)?;
         let (right_rows, whole_cost) = size(planner, right);
         let pairs = self.loop_cost(runs, right_rows);
-        let joining = match (self.keys.is_empty(), self.keeps_order) {
+        let joining = match (self.keys.is_empty(), self.stops_in_order) {
             (true, _) => pairs,
             (false, true) => pairs.min(left.total_cost + settings.sort_cost(left.rows)),
             (false, false) => 0.0,
@@ -394,7 +403,7 @@ impl Pair {
             && index_joinable(self.kind)
             && right.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64
             && self.allows_kept_table()
-            && match self.keeps_order {
+            && match self.stops_in_order {
                 true => {
                     self.is_sooner_in_order(planner, right, rows, 2.0 * planner.settings.cpu_row)
                 }
@@ -437,7 +446,7 @@ impl Pair {
         }
         self.is_left_invariant
             && self.kind == JoinKind::Inner
-            && !self.keeps_order
+            && !self.stops_in_order
             && self.keys.iter().all(|key| is_own(&self.left, &key.0))
             && kept_joins::is_worth_keeping(planner, &self.left, right)
     }
@@ -489,7 +498,7 @@ impl Pair {
         row_cost: f64,
     ) -> bool {
         let (settings, left) = (&planner.settings, self.left.plan.estimate);
-        self.left_goal.filter(|_| self.keeps_order && settings.nested_loop).is_some_and(|goal| {
+        self.left_goal.filter(|_| self.stops_in_order && settings.nested_loop).is_some_and(|goal| {
             right.plan.estimate.rows * row_cost.min(goal.max(1.0) * PAIR_COST)
                 < left.total_cost * (1.0 - goal / left.rows) + settings.sort_cost(rows)
         })
@@ -576,7 +585,7 @@ fn sorted_for_goal(planner: &mut Planner<'_>, left: Physical, need: &Need) -> Sq
         walk::all_columns(&key.expression, &|id| left.layout.contains(&id))
             && !walk::is_volatile(&key.expression)
             && !walk::has_subplan(&key.expression)
-            && !may_fail_in_practice(&key.expression, &|_| true)
+            && Failure::of(&key.expression) <= Failure::Negligible
     };
     let keys = &need.order[..need.order.iter().take_while(is_computable).count()];
     let is_worthwhile = need.limit.is_some_and(|goal| goal * 2.0 < left.plan.estimate.rows)

@@ -1,6 +1,6 @@
 //! Chooses the order of joins: describes their inputs and conditions for the [`search`].
 //!
-//! Semi- and anti-joins only filter rows, and left joins only add columns, so they may be placed
+//! Semi- and anti-joins only filter rows, so they may be placed
 //! anywhere after the inputs that they refer to. The search treats the right side of such a join as
 //! one more input, which has this placement rule.
 //!
@@ -22,7 +22,7 @@ pub use self::estimates::{
     join_selectivity, joined_rows, kept_fraction, kept_of, key_correlation, least_kept,
     match_fraction, scan_size, size,
 };
-pub use self::search::{MAXIMUM_BUSHY, Step};
+pub use self::search::Step;
 use self::search::{Search, Start};
 use super::access::{Access, table_size};
 use super::cost::PAGE_BYTES;
@@ -170,8 +170,6 @@ struct Leaf {
     depends: u64,
     /// For the right side of a semi- or anti-join: the fraction of left rows that it keeps.
     keeps: Option<f64>,
-    /// Whether this is the right side of a left join.
-    is_nullable: bool,
     /// For a LATERAL input, the greatest number of its runs; see [`lateral_runs`].
     lateral_runs: Option<f64>,
     lookups: Vec<Lookup>,
@@ -181,7 +179,7 @@ struct Leaf {
     keyed: Vec<(u64, f64)>,
 }
 
-/// A semi-, anti- or left join with the result of a group of inner joins.
+/// A semi- or anti-join with the result of a group of inner joins.
 pub struct Filter {
     pub kind: JoinKind,
     pub on: Vec<Expr>,
@@ -286,8 +284,7 @@ pub fn best(
     let correlated = correlated_pairs(planner, &terms, &joined);
     let classes = classes.sets.len();
     let search = Search { leaves, terms: joined, correlated, classes };
-    let whole =
-        |leaf: &Leaf| (leaf.depends == 0 && !leaf.is_nullable).then_some((leaf.rows, leaf.cost));
+    let whole = |leaf: &Leaf| (leaf.depends == 0).then_some((leaf.rows, leaf.cost));
     let starts: Vec<Start> = search.leaves.iter().map(whole).collect();
     let Some(mut all_rows) = search.best(&starts, &starts) else { return as_written() };
     if let Some(limit) = need.limit.filter(|limit| *limit < all_rows.rows) {
@@ -361,8 +358,7 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
         });
         let filter = place.checked_sub(inner).map(|number| &filters[number]);
         depends |= filter.map_or(0, |filter| places(nodes, &filter.on) & !(1 << place));
-        let is_nullable = filter.is_some_and(|filter| filter.kind == JoinKind::Left);
-        if let Some(filter) = filter.filter(|_| !is_nullable) {
+        if let Some(filter) = filter {
             if depends == 0 {
                 depends = (1 << inner) - 1;
             }
@@ -386,7 +382,6 @@ fn leaves_of(planner: &Planner<'_>, nodes: &mut [Logical], filters: &[Filter]) -
             cost,
             depends,
             keeps,
-            is_nullable,
             lateral_runs,
             lookups: Vec::new(),
             keyed: Vec::new(),

@@ -17,7 +17,7 @@ pub fn sufficient_side<'j>(
     need: &Need,
     effects: Effects,
 ) -> Option<&'j mut Logical> {
-    let Join { kind, left, right, on } = join;
+    let Join { kind, left, right, on, .. } = join;
     let (preserved, nullable) = match kind {
         JoinKind::Left => (left, right),
         JoinKind::Right => (right, left),
@@ -35,7 +35,7 @@ pub fn sufficient_side<'j>(
 }
 
 /// Whether at most one row of a join's input `side` satisfies `on` for a row of the other input.
-pub fn has_one_match(side: &Logical, on: &[Expr]) -> bool {
+fn has_one_match(side: &Logical, on: &[Expr]) -> bool {
     let equated = on.iter().filter_map(|term| equated_column(term, &|id| !side.makes(id)));
     is_unique(side, equated.collect())
 }

@@ -2,14 +2,14 @@
 
 use types::SqlResult;
 
-use super::failures::{may_fail, may_fail_in_practice};
+use super::failures::Failure;
 use super::join_methods::plan_pair;
 use super::join_order::{self, Classes, Step, free_columns};
 use super::outer_joins::may_reveal_errors;
 use super::physical::{Need, Physical, Planner};
 use super::push::{may_copy_subqueries, push, substituted};
 use super::sublinks::uses_any_of;
-use super::{equal_values, join_removal, semi_join};
+use super::{Rule, Rules, equal_values, join_removal, semi_join};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
@@ -19,15 +19,20 @@ use crate::walk;
 const POSTPONED_GROWTH_MAX: f64 = 1.5;
 
 pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlResult<Physical> {
-    if planner.settings.is_reference {
-        return plan_pair(planner, join, need);
-    }
-    if let Some(side) = join_removal::sufficient_side(&mut join, need, planner.columns.effects) {
+    if planner.uses(Rule::RemoveUnusedJoins)
+        && let Some(side) = join_removal::sufficient_side(&mut join, need, planner.columns.effects)
+    {
         return planner.plan(std::mem::replace(side, Logical::one_row()), need);
     }
-    if join.kind != JoinKind::Inner && !filters_cluster(&join) {
-        let plan = if join.kind == JoinKind::Semi { semi_join::plan } else { plan_pair };
-        return plan(planner, join, need);
+    if join.keeps_order {
+        return plan_pair(planner, join, need);
+    }
+    if !planner.uses(Rule::ReorderJoins) || join.kind != JoinKind::Inner && !filters_cluster(&join)
+    {
+        return match join.kind == JoinKind::Semi && planner.uses(Rule::DriveBySubqueries) {
+            true => semi_join::plan(planner, join, need),
+            false => plan_pair(planner, join, need),
+        };
     }
     let mut cluster = Cluster::default();
     cluster.gather(Logical::Join(Box::new(join)));
@@ -44,7 +49,7 @@ pub fn plan_join(planner: &mut Planner<'_>, mut join: Join, need: &Need) -> SqlR
     let postponed = cluster.take_left_joins(planner);
     if !postponed.is_empty() {
         let joined = postponed.into_iter().rfold(cluster.rebuild(), |left, (right, on)| {
-            Logical::Join(Box::new(Join { kind: JoinKind::Left, left, right, on }))
+            Logical::Join(Box::new(Join::new(JoinKind::Left, left, right, on)))
         });
         return planner.plan(joined, &need);
     }
@@ -87,9 +92,7 @@ impl Unjoined {
                 Some(filter) => (filter.kind, filter.on),
                 None => (JoinKind::Inner, self.take_terms(is_elsewhere)),
             };
-            let above =
-                if kind == JoinKind::Left { self.take_terms(is_elsewhere) } else { Vec::new() };
-            current = Some(Logical::Join(Box::new(Join { kind, left, right, on })).filtered(above));
+            current = Some(Logical::Join(Box::new(Join::new(kind, left, right, on))));
         }
         current.unwrap_or_else(Logical::one_row)
     }
@@ -112,7 +115,7 @@ fn is_filter(join: &Join) -> bool {
     if kind {
         free_columns(&mut join.right.clone(), &mut free);
     }
-    kind && free.is_empty()
+    kind && free.is_empty() && !join.keeps_order
 }
 
 /// Whether `join` is a semi- or anti-join above a tree of inner joins, so that it can be reordered
@@ -125,7 +128,7 @@ fn filters_cluster(join: &Join) -> bool {
             Logical::Join(next) => below = next,
             Logical::Project { input, items } => {
                 // The joins below the projection may protect an item from errors.
-                return !items.iter().any(|item| may_fail_in_practice(&item.1, &|_| true))
+                return !items.iter().any(|item| Failure::of(&item.1) > Failure::Negligible)
                     && is_movable(items, input);
             }
             _ => return false,
@@ -138,7 +141,7 @@ fn filters_cluster(join: &Join) -> bool {
 fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
     limits::check();
     // A semi-join may protect an item from errors.
-    let is_safe = || !items.iter().any(|item| may_fail(&item.1));
+    let is_safe = || !items.iter().any(|item| Failure::of(&item.1) > Failure::Never);
     let is_on_joins = match input {
         Logical::Join(join) => join.kind == JoinKind::Inner || filters_cluster(join) && is_safe(),
         Logical::Project { input, items } => is_movable(items, input) && is_safe(),
@@ -147,7 +150,7 @@ fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
     };
     let may_copy = |value: &Expr| {
         !walk::has_subplan(value)
-            || may_copy_subqueries(value) && !may_fail_in_practice(value, &|_| true)
+            || may_copy_subqueries(value) && Failure::of(value) <= Failure::Negligible
     };
     is_on_joins && items.iter().all(|item| !walk::is_volatile(&item.1) && may_copy(&item.1))
 }
@@ -155,21 +158,21 @@ fn is_movable(items: &[(ColumnId, Expr)], input: &Logical) -> bool {
 /// A tree of inner joins, flattened into lists of inputs and conditions so that it can be
 /// reordered, together with the semi- and anti-joins above it.
 #[derive(Default)]
-pub(super) struct Cluster {
-    pub leaves: Vec<Logical>,
-    pub terms: Vec<Expr>,
+struct Cluster {
+    leaves: Vec<Logical>,
+    terms: Vec<Expr>,
     /// The output columns and expressions of the projections that were between the joins.
     /// Flattening moves these projections above the joins.
-    pub items: Vec<(ColumnId, Expr)>,
-    pub filters: Vec<join_order::Filter>,
+    items: Vec<(ColumnId, Expr)>,
+    filters: Vec<join_order::Filter>,
     /// The right input of each join in `filters`.
-    pub rights: Vec<Logical>,
+    rights: Vec<Logical>,
 }
 
 impl Cluster {
     /// Joins the inputs in their cheapest order. Also returns the conditions to test above the joins.
     /// The row goal of `need` is cleared unless that order stops early.
-    pub fn ordered(self, planner: &mut Planner<'_>, need: &mut Need) -> (Logical, Vec<Expr>) {
+    fn ordered(self, planner: &mut Planner<'_>, need: &mut Need) -> (Logical, Vec<Expr>) {
         let Cluster { mut leaves, mut terms, rights, filters, .. } = self;
         if leaves.is_empty() {
             // Every input of the inner joins was a single row without columns, so all were dropped.
@@ -179,11 +182,15 @@ impl Cluster {
         // A condition without columns of the inputs is tested once, before any input is read.
         let is_outer = |id| !leaves.iter().chain(&rights).any(|leaf| leaf.makes(id));
         let is_tested_once = |term: &mut Expr| {
-            walk::all_columns(term, &is_outer) && !may_fail(term) && !walk::is_volatile(term)
+            walk::all_columns(term, &is_outer)
+                && Failure::of(term) == Failure::Never
+                && !walk::is_volatile(term)
         };
         let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
         equal_values::between_inputs(&mut terms, &leaves);
-        filter_inputs(&mut leaves, &mut terms);
+        if planner.uses(Rule::PushFilters) {
+            filter_inputs(&mut leaves, &mut terms, planner.settings.rules);
+        }
         let classes = Classes::of(planner, &leaves, &mut terms);
         let inner = leaves.len();
         leaves.extend(rights);
@@ -200,7 +207,7 @@ impl Cluster {
     fn gather(&mut self, node: Logical) {
         limits::check();
         match node {
-            Logical::Join(join) if join.kind == JoinKind::Inner => {
+            Logical::Join(join) if join.kind == JoinKind::Inner && !join.keeps_order => {
                 self.gather(join.left);
                 self.gather(join.right);
                 self.terms.extend(join.on);
@@ -265,6 +272,7 @@ impl Cluster {
         for (leaf, rows) in self.leaves.iter_mut().zip(rows) {
             while let Logical::Join(join) = leaf
                 && join.kind == JoinKind::Left
+                && !join.keeps_order
                 && joined <= rows * POSTPONED_GROWTH_MAX
                 && !used.iter().any(|id| join.right.makes(*id))
             {
@@ -283,37 +291,37 @@ impl Cluster {
         let mut leaves = self.leaves.into_iter();
         let first = leaves.next().unwrap_or_else(Logical::one_row);
         let mut joined = leaves.fold(first, |left, right| {
-            Logical::Join(Box::new(Join { kind: JoinKind::Inner, left, right, on: Vec::new() }))
+            Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new())))
         });
         match &mut joined {
             Logical::Join(join) if join.kind == JoinKind::Inner => join.on.extend(self.terms),
             _ => joined = joined.filtered(self.terms),
         }
         self.filters.into_iter().zip(self.rights).fold(joined, |left, (filter, right)| {
-            Logical::Join(Box::new(Join { kind: filter.kind, left, right, on: filter.on }))
+            Logical::Join(Box::new(Join::new(filter.kind, left, right, filter.on)))
         })
     }
 }
 
 /// Moves the conditions that read only one of the `inputs` into it. Flattening leaves such conditions if it
 /// replaces a computed column with a constant.
-fn filter_inputs(inputs: &mut [Logical], terms: &mut Vec<Expr>) {
+fn filter_inputs(inputs: &mut [Logical], terms: &mut Vec<Expr>, rules: Rules) {
     for input in inputs {
         let is_own = |term: &mut Expr| {
             uses_any_of(term, &|_| true)
                 && walk::all_columns(term, &|id| input.makes(id))
                 && !walk::has_subplan(term)
                 && !walk::is_volatile(term)
-                && !may_fail_in_practice(term, &|_| true)
+                && Failure::of(term) <= Failure::Negligible
         };
         let own: Vec<Expr> = terms.extract_if(.., is_own).collect();
         if !own.is_empty() {
-            *input = push(std::mem::replace(input, Logical::one_row()), own);
+            *input = push(std::mem::replace(input, Logical::one_row()), own, rules);
         }
     }
 }
 
-pub(super) fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
+fn substitute_within(node: &mut Logical, items: &[(ColumnId, Expr)]) {
     node.expressions_mut(&mut |expr| {
         *expr = substituted(std::mem::replace(expr, Expr::And(Vec::new())), items)
     });

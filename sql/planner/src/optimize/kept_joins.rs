@@ -9,8 +9,9 @@
 use protocol::threshold::Threshold;
 use types::SqlResult;
 
+use super::Rule;
 use super::access::Access;
-use super::failures::{is_recoverable, may_fail, may_fail_in_practice, never_fails};
+use super::failures::{Failure, is_recoverable};
 use super::join_methods::{finish_condition, finish_keys, output_layout};
 use super::physical::{Need, Physical, Planner};
 use super::selectivity::{Comparison, comparison};
@@ -80,7 +81,7 @@ pub(super) fn run_cost(planner: &Planner<'_>, table: &Table, access: &Access) ->
 }
 
 pub(super) fn may_keep(planner: &Planner<'_>) -> bool {
-    planner.is_repeated() && planner.settings.hash_join && !planner.settings.is_reference
+    planner.is_repeated() && planner.settings.hash_join && planner.uses(Rule::KeepHashTables)
 }
 
 /// Splits the filter of an access path into the conditions that select the rows to hash, and those
@@ -100,10 +101,11 @@ fn split_filter(
     if !is_suitable {
         return None;
     }
-    let (own, others): (Vec<Expr>, Vec<Expr>) = (access.rest.iter().cloned())
-        .partition(|term| is_invariant(term) && !may_fail(term) && !walk::has_subplan(term));
+    let (own, others): (Vec<Expr>, Vec<Expr>) = (access.rest.iter().cloned()).partition(|term| {
+        is_invariant(term) && Failure::of(term) == Failure::Never && !walk::has_subplan(term)
+    });
     // If an outer value raises an error, the executor runs the direct plan, which may not reach it.
-    let conditions = split_keys(planner, others, &is_own, (&is_recoverable, &may_fail));
+    let conditions = split_keys(planner, others, &is_own, (&is_recoverable, Failure::Never));
     (!conditions.keys.is_empty()).then_some((own, conditions))
 }
 
@@ -113,14 +115,14 @@ fn split_keys(
     planner: &Planner<'_>,
     terms: Vec<Expr>,
     is_own: &dyn Fn(ColumnId) -> bool,
-    (allows_outer, fails): (&dyn Fn(&Expr) -> bool, &dyn Fn(&Expr) -> bool),
+    (allows_outer, accepted): (&dyn Fn(&Expr) -> bool, Failure),
 ) -> Conditions {
     let is_only_term = terms.len() == 1;
     let as_key = |(outer, inner): (&Expr, &Expr)| {
         let fits = uses_any_of(inner, is_own)
             && planner.is_invariant(inner, is_own)
             && !walk::has_subplan(inner)
-            && (is_only_term || !fails(inner))
+            && (is_only_term || Failure::of(inner) <= accepted)
             && !uses_any_of(outer, is_own)
             && !planner.is_invariant(outer, is_own)
             && !walk::has_effects(outer)
@@ -153,14 +155,15 @@ pub(super) fn plan_filter(
         return planner.filter(input, terms);
     }
     // Rows that fail the same condition in every run are not kept.
-    let (early, terms): (Vec<Expr>, Vec<Expr>) = terms
-        .into_iter()
-        .partition(|term| is_invariant(term) && !walk::has_subplan(term) && !may_fail(term));
+    let (early, terms): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(|term| {
+        is_invariant(term) && !walk::has_subplan(term) && Failure::of(term) == Failure::Never
+    });
     let input = planner.filter(input, early)?;
     let rows = input.plan.estimate.rows;
     let is_own = |id| input.layout.contains(&id);
-    let fails = |key: &Expr| may_fail_in_practice(key, &|_| true);
-    let mut conditions = split_keys(planner, terms.clone(), &is_own, (&never_fails, &fails));
+    let is_safe = |outer: &Expr| Failure::of_all_parts(outer) == Failure::Never;
+    let mut conditions =
+        split_keys(planner, terms.clone(), &is_own, (&is_safe, Failure::Negligible));
     let is_searched = !conditions.keys.is_empty() && rows >= HASHED_FROM_ROWS.get() as f64;
     if !is_searched && !is_costly(planner, &input) {
         return planner.filter(input, terms);

@@ -10,7 +10,8 @@ use functions::FunctionRef;
 use protocol::threshold::Threshold;
 use types::{SqlType, oid};
 
-use super::failures::{may_fail, never_fails};
+use super::Rule;
+use super::failures::Failure;
 use super::fold::fold;
 use super::index_search::parts_of;
 use super::physical::Planner;
@@ -37,7 +38,7 @@ struct List<'e> {
 
 /// Rewrites the long key lists among the terms of a conjunction, and returns whether there was one.
 pub(super) fn hash_lists(planner: &Planner<'_>, terms: &mut Vec<Expr>) -> bool {
-    if planner.settings.is_reference {
+    if !planner.uses(Rule::HashKeyLists) {
         return false;
     }
     let (mut implied, mut found) = (Vec::new(), false);
@@ -47,7 +48,7 @@ pub(super) fn hash_lists(planner: &Planner<'_>, terms: &mut Vec<Expr>) -> bool {
         let written = std::mem::replace(&mut terms[place], hashed);
         // A condition that cannot fail is evaluated before those that can. One with a subquery is
         // not sorted that way, so it is moved here.
-        if never_fails(&written) {
+        if Failure::of_all_parts(&written) == Failure::Never {
             terms[..=place].rotate_right(1);
         }
     }
@@ -111,8 +112,8 @@ fn equality(term: &Expr) -> Option<Equality<'_>> {
     let fits = Family::of_operator(&call.function).is_some()
         && family(operand) == family(value)
         && !walk::any(value, &is_computed)
-        && never_fails(value)
-        && !may_fail(operand)
+        && Failure::of_all_parts(value) == Failure::Never
+        && Failure::of(operand) == Failure::Never
         && !walk::all_columns(operand, &|_| false)
         && !walk::has_subplan(operand);
     fits.then_some((operand, &call.function, value))

@@ -4,19 +4,18 @@
 
 use types::{Datum, SqlType, oid};
 
-use super::failures::{
-    may_fail_for_moderate_values, may_fail_in_practice, never_fails, tree_may_fail,
-};
-use super::join_conditions::{equal_sides, has_keys};
+use super::failures::Failure;
+use super::join_conditions::equal_sides;
 use super::join_keys::key_of;
-use super::join_order::free_columns;
+use super::physical::Planner;
 use super::postpone::{self, Items};
-use super::push::{substituted, take_gates};
-use super::selectivity::{Comparison, as_column, comparison};
+use super::push::take_gates;
+use super::row_order::is_sorted;
+use super::selectivity::{Comparison, comparison};
 use super::sublinks::{extract, has_new_failures, may_fail_within, uses_any_of, uses_outer};
-use super::{booleans, conditions, equal_values, lateral_values};
+use super::{Rule, booleans, conditions, simplify};
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Columns, Join, Logical};
+use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
 
@@ -29,7 +28,7 @@ struct Parts {
     lifted: Vec<Items>,
 }
 
-pub fn has_lateral(node: &mut Logical) -> bool {
+fn has_lateral(node: &mut Logical) -> bool {
     if let Logical::Join(join) = node {
         let Join { left, right, .. } = &mut **join;
         if !matches!(right, Logical::Table(_)) && uses_outer(right, &|id| left.makes(id)) {
@@ -39,82 +38,38 @@ pub fn has_lateral(node: &mut Logical) -> bool {
     node.inputs_mut().into_iter().any(has_lateral)
 }
 
-/// The columns that the conditions above a node may depend on.
-#[derive(Default)]
-struct Tested {
-    all: Vec<ColumnId>,
-    /// Those whose values can make such a condition fail.
-    fallible: Vec<ColumnId>,
+pub(super) fn flatten(planner: &mut Planner<'_>, node: &mut Logical) {
+    // The subquery's select list must not fail for the rows that the join drops.
+    if planner.uses(Rule::PostponeProjections) && has_lateral(node) {
+        if planner.uses(Rule::PropagateConstants) {
+            simplify::propagate(planner, node);
+        }
+        flatten_tree(planner, node, &mut Vec::new());
+    }
 }
 
-impl Tested {
-    fn add(&mut self, node: &mut Logical) {
-        let Tested { all, fallible } = self;
-        let above = all.len();
-        node.expressions_mut(&mut |expr| {
-            walk::columns(expr, &mut |id| all.push(id));
-            if may_fail_for_moderate_values(expr, &|_| true) {
-                walk::columns(expr, &mut |id| fallible.push(id));
-            }
-        });
+/// `tested` has the columns that the conditions above `node` may depend on.
+fn flatten_tree(planner: &mut Planner<'_>, node: &mut Logical, tested: &mut Vec<ColumnId>) {
+    let above = tested.len();
+    if above > 0 || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
+        node.expressions_mut(&mut |expr| walk::columns(expr, &mut |id| tested.push(id)));
         if let Logical::SetOperation(operation) = node {
-            all.extend(operation.inputs.iter().flat_map(|input| &input.1));
-        }
-        if let Logical::Project { items, .. } = node {
-            for (id, value) in items {
-                if fallible.contains(id) {
-                    walk::columns(value, &mut |id| fallible.push(id));
-                }
-            }
-        } else if matches!(node, Logical::SetOperation(_) | Logical::Aggregate(_))
-            && fallible.iter().any(|id| node.makes(*id))
-        {
-            fallible.extend(&all[above..]);
+            tested.extend(operation.inputs.iter().flat_map(|input| &input.1));
         }
     }
+    node.inputs_mut().into_iter().for_each(|input| flatten_tree(planner, input, tested));
+    flatten_join(planner, node, tested);
+    tested.truncate(above);
 }
 
-pub fn flatten(node: &mut Logical, columns: &mut Columns) {
-    flatten_tree(node, columns, &mut Tested::default());
-}
-
-/// Equalities of inner joins that have moved into LATERAL subqueries, each with the subquery's column.
-type PassedKeys = Vec<(ColumnId, Expr)>;
-
-fn flatten_tree(node: &mut Logical, columns: &mut Columns, tested: &mut Tested) -> PassedKeys {
-    let above = (tested.all.len(), tested.fallible.len());
-    if !tested.all.is_empty() || matches!(node, Logical::Filter { .. } | Logical::Join(_)) {
-        tested.add(node);
-    }
-    let mut passed = PassedKeys::new();
-    for input in node.inputs_mut() {
-        passed.extend(flatten_tree(input, columns, tested));
-    }
-    // Other inputs can then be joined before the subquery runs.
-    match node {
-        Logical::Join(join) => equal_values::bypass(&mut join.on, &passed),
-        Logical::Filter { conditions, .. } => equal_values::bypass(conditions, &passed),
-        _ => passed.clear(),
-    }
-    flatten_join(node, columns, tested, &mut passed);
-    tested.all.truncate(above.0);
-    tested.fallible.truncate(above.1);
-    passed
-}
-
-fn flatten_join(
-    node: &mut Logical,
-    columns: &mut Columns,
-    tested: &Tested,
-    passed: &mut PassedKeys,
-) {
+fn flatten_join(planner: &mut Planner<'_>, node: &mut Logical, tested: &[ColumnId]) {
     let Logical::Join(join) = node else { return };
-    lateral_values::lift(join, &tested.fallible);
-    let Some(Parts { mut plain, on, mut lifted }) = divide(join, &tested.all) else {
-        inline_left_values(join);
-        pass_keys(join, passed);
-        return lateral_values::lift_above_join(node, &tested.fallible);
-    };
+    // PostgreSQL runs any other subquery for each row, with the settings of that moment.
+    if !only_filters(&join.right) && !planner.is_deterministic_tree(&mut join.right) {
+        return;
+    }
+    let Some(Parts { mut plain, on, mut lifted }) = divide(join, tested) else { return };
+    let columns = &mut planner.columns;
     if join.kind == JoinKind::Left && !lifted.is_empty() {
         // The subquery's columns must be NULL for a left row without a match.
         let ty = SqlType::new(oid::BOOL);
@@ -131,101 +86,13 @@ fn flatten_join(
     }
 }
 
-/// Rewrites the join conditions that read only values which a LATERAL subquery computes from the left
-/// row. They can then be tested before the subquery runs.
-fn inline_left_values(join: &mut Join) {
-    let Join { kind: JoinKind::Inner | JoinKind::Left, left, right, on } = join else { return };
-    let is_left = |id| left.makes(id);
-    if !uses_outer(right, &is_left) || tree::is_volatile(right) {
-        return;
-    }
-    for term in on {
-        let (mut inlined, mut node) = (term.clone(), &*right);
-        while let Logical::Project { input, items } = node {
-            (inlined, node) = (substituted(inlined, items), input);
-        }
-        if walk::all_columns(&inlined, &is_left)
-            && !walk::has_subplan(&inlined)
-            && !may_fail_for_moderate_values(&inlined, &|_| true)
-        {
-            *term = inlined;
-        }
-    }
-}
-
-/// Moves the equalities of a join into a LATERAL subquery that groups a table's rows, so that each
-/// run computes only the matching groups.
-fn pass_keys(join: &mut Join, passed: &mut PassedKeys) {
-    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = join else {
-        return;
-    };
-    let is_left = |id| left.makes(id);
-    if only_filters(right) || !uses_outer(right, &is_left) || tree::is_volatile(right) {
-        return;
-    }
-    // A key from an unrelated input would make the subquery run for each row of a cross join.
-    let (mut read, mut source) = (Vec::new(), &*left);
-    free_columns(right, &mut read);
-    read.retain(|id| is_left(*id));
-    while let Logical::Join(pair) = source
-        && pair.kind == JoinKind::Inner
-        && !has_keys(&pair.on, &pair.left, &pair.right)
-        && let Some(side) =
-            [&pair.left, &pair.right].into_iter().find(|side| read.iter().all(|id| side.makes(*id)))
-    {
-        source = side;
-    }
-    let is_key = |term: &mut Expr| {
-        never_fails(term)
-            && walk::all_columns(term, &|id| !is_left(id) || source.makes(id))
-            && key_of(term, right).is_some_and(|(column, _)| reaches_table(right, column, &is_left))
-    };
-    let keys: Vec<Expr> = on.extract_if(.., is_key).collect();
-    if *kind == JoinKind::Inner {
-        // An outer join above makes both operands NULL only if both are columns of this join.
-        let is_own = |operand: &Expr| as_column(operand).is_some_and(is_left);
-        let of_columns = keys
-            .iter()
-            .filter(|key| comparison(key).is_some_and(|(a, _, b)| is_own(a) || is_own(b)));
-        passed.extend(of_columns.filter_map(|key| Some((key_of(key, right)?.0, key.clone()))));
-    }
-    *right = std::mem::replace(right, Logical::one_row()).filtered(keys);
-}
-
-/// Whether a condition on `column` moves down to a table. It must not pass a grouping that is the
-/// same for all left rows, because that one is computed only once.
-fn reaches_table(node: &mut Logical, column: ColumnId, is_left: &dyn Fn(ColumnId) -> bool) -> bool {
-    limits::check();
-    let source = |items: &[(ColumnId, Expr)]| {
-        items.iter().find(|item| item.0 == column).map_or(Some(column), |item| as_column(&item.1))
-    };
-    match node {
-        Logical::Table(table) => (table.first..table.end()).contains(&column),
-        Logical::Filter { input, .. } => reaches_table(input, column, is_left),
-        Logical::Project { input, items } => {
-            source(items).is_some_and(|column| reaches_table(input, column, is_left))
-        }
-        Logical::Distinct { input, .. } => {
-            uses_outer(input, is_left) && reaches_table(input, column, is_left)
-        }
-        Logical::Aggregate(groups) => {
-            groups.sets.len() == 1
-                && uses_outer(&mut groups.input, is_left)
-                && source(&groups.keys)
-                    .is_some_and(|column| reaches_table(&mut groups.input, column, is_left))
-        }
-        // The condition then stays in the join.
-        _ => false,
-    }
-}
-
 /// Returns `None` if the right side is not LATERAL, or must run for each left row.
 fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
-    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on } = join else {
+    let Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), left, right, on, .. } = join else {
         return None;
     };
     let (is_left, is_outer) = (|id| left.makes(id), *kind == JoinKind::Left);
-    if !uses_outer(right, &is_left) || tree::is_volatile(right) || tree::is_ordered(right) {
+    if !uses_outer(right, &is_left) || tree::is_volatile(right) || is_sorted(right) {
         return None;
     }
     let (mut plain, mut correlation, mut lifted) = (right.clone(), Vec::new(), Vec::new());
@@ -234,7 +101,7 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
     let is_gate = |term: &Expr| {
         uses_any_of(term, &is_left) && walk::all_columns(term, &is_left) && !fails(term)
     };
-    let is_fallible = tree_may_fail(&mut plain);
+    let is_fallible = Failure::of_tree(&mut plain) > Failure::Negligible;
     if !is_fallible {
         take_gates(&mut plain, &is_gate, &mut correlation);
     }
@@ -275,7 +142,7 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
                 || key_of(term, &plain).is_some()
                 || joins_by_key && !filters_by_key
                 || !matches!(comparison(term), Some((_, Comparison::Equal, _)))
-                    && !may_fail_for_moderate_values(term, &|_| true)
+                    && Failure::of(term) <= Failure::Negligible
         };
         if is_fallible && has_new_failures(&mut rest, &fails)
             || !correlation.iter().all(is_suitable)
@@ -287,13 +154,13 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
     if !correlation.is_empty() {
         let projections = [&lifted[..], &postpone::detach(&mut plain.clone())].concat();
         let mut outputs = projections.iter().flatten().filter(|item| tested.contains(&item.0));
-        let may_fail = |value: &Expr, of: &dyn Fn(ColumnId) -> bool| {
+        let fails_by = |value: &Expr, of: &dyn Fn(ColumnId) -> bool| {
             let mut value = value.clone();
             postpone::inline(&mut value, &projections);
-            may_fail_for_moderate_values(&value, of)
+            Failure::by_columns(&value, of) > Failure::Negligible
         };
-        if outputs.any(|item| may_fail(&item.1, &|_| true))
-            || on.iter().any(|term| may_fail(term, &|id| plain.makes(id)))
+        if outputs.any(|item| fails_by(&item.1, &|_| true))
+            || on.iter().any(|term| fails_by(term, &|id| plain.makes(id)))
         {
             return None;
         }
@@ -305,7 +172,7 @@ fn divide(join: &mut Join, tested: &[ColumnId]) -> Option<Parts> {
 }
 
 fn fails(expr: &Expr) -> bool {
-    may_fail_in_practice(expr, &|_| true)
+    Failure::of(expr) > Failure::Negligible
 }
 
 /// Moves the conditions that [`extract`] leaves, because they have subqueries, from the filters at the

@@ -4,11 +4,10 @@ use types::{Datum, SqlResult, SqlType, oid};
 
 use super::append::plan_append;
 use super::distinct::plan_distinct;
-use super::failures::may_fail;
+use super::failures::Failure;
 use super::nearest::EnclosingLimit;
 use super::partitioned::plan_partitioned_table;
 use super::physical::{Need, Physical, Planner};
-use super::speculation::without_assumption;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{Limit, Logical};
 use crate::plan::{Estimate, Operator, Plan, SetKind};
@@ -155,7 +154,7 @@ fn has_fallible_projection(operator: &Operator) -> bool {
     limits::check();
     let Operator::Project { input, expressions } = operator else { return false };
     !expressions.iter().any(|value| walk::is_volatile(value) || walk::has_subplan(value))
-        && (without_assumption(|| expressions.iter().any(may_fail))
+        && (expressions.iter().any(|value| Failure::of(value) > Failure::Never)
             || has_fallible_projection(&input.operator))
 }
 

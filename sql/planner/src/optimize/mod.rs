@@ -1,32 +1,75 @@
-//! From logical tree to physical plan: rewriting, choice of access paths and joins, costs.
+//! From logical tree to physical plan, by one ordered list of named [`Rule`]s.
+//!
+//! [`modify::plan_statement`] applies the first group of rules, and `rewrite` the second. Then
+//! [`physical`] chooses an operator for each node by cost: an access path for a table, and an order and
+//! a method for joins. It consults the third group as it goes. A subquery that has not become a join
+//! passes through the last two groups when [`finish`] reaches its expression.
+//!
+//! Every rule keeps these properties of the query as it is written:
+//!
+//! | property | decided by |
+//! | --- | --- |
+//! | no expression fails for a row that the query excludes | [`failures::Failure`] |
+//! | rows keep their order where the query has no join | `row_order` |
+//! | no result is reused if a volatile function or a setting may change it | `invariants` |
+//!
+//! `SET quorate.disabled_rules = 'name, …'` turns rules off. A new rule needs the query of a real
+//! application in `tests/growth`. The examples use `users (id, name, age)` and
+//! `orders (id, user_id, total)`, with indexes on `id` and `user_id`. The test `planner_rules` runs them.
 
-pub mod access;
-mod aggregation;
-mod append;
-pub mod assumptions;
-pub mod bitmap;
+// What the rules may assume.
+pub mod failures;
+mod invariants;
+mod row_order;
+mod rules;
+
+// Rewrites of the logical tree.
 mod booleans;
 pub mod conditions;
-pub mod cost;
 pub mod decorrelate;
 pub mod disjunctions;
-mod distinct;
 mod duplicates;
-pub(crate) mod effort;
 mod equal_values;
+pub mod fold;
+mod inline_ctes;
+mod known_subqueries;
+mod laterals;
+mod outer_joins;
+mod postpone;
+pub mod push;
+mod simplify;
+pub mod sublinks;
+mod using_columns;
+
+// Estimates and costs.
+pub mod assumptions;
+pub mod cost;
 mod expression_statistics;
 pub mod extended;
-mod extremes;
-pub mod failures;
-pub mod finish;
-pub mod fold;
+mod frequencies;
+pub mod patterns;
+mod row_goal;
+mod sample_rows;
+pub mod selectivity;
+mod shared_filters;
+mod stable_values;
+
+// Access paths.
+pub mod access;
+pub mod bitmap;
 pub mod implied;
 mod index_conditions;
-mod index_joins;
 mod index_search;
 pub mod index_shape;
-mod inline_ctes;
-mod invariants;
+mod key_lists;
+pub mod nearest;
+pub mod partitioned;
+pub(crate) mod quantified;
+pub mod system_catalogs;
+mod unread;
+
+// Joins.
+mod index_joins;
 mod join_conditions;
 mod join_keys;
 mod join_methods;
@@ -34,34 +77,209 @@ pub mod join_order;
 mod join_removal;
 pub mod joins;
 mod kept_joins;
-mod key_lists;
-mod known_subqueries;
-mod lateral_values;
-mod laterals;
+mod searched_join;
+mod semi_join;
+
+// The other operators, and whole statements.
+mod aggregation;
+mod append;
+mod distinct;
+pub(crate) mod effort;
+mod extremes;
+pub mod finish;
 pub mod limiting;
 pub mod modify;
-pub mod nearest;
 pub mod order;
-mod outer_joins;
-mod outer_order;
-pub mod partitioned;
-pub mod patterns;
 pub mod physical;
-mod postpone;
-pub mod push;
-pub(crate) mod quantified;
-mod row_goal;
-mod sample_rows;
-mod searched_join;
-pub mod selectivity;
-mod semi_join;
 pub mod shaping;
-mod shared_filters;
-mod simplify;
-pub(crate) mod speculation;
-mod stable_values;
-pub mod sublinks;
-pub mod system_catalogs;
-mod unread;
-mod using_columns;
 mod windows;
+
+use types::SqlResult;
+
+use self::physical::Planner;
+pub use self::rules::Rules;
+use self::rules::{Definition, Reader, define_rules};
+use crate::logical::Logical;
+
+define_rules! {
+    // 1. On the whole statement.
+
+    /// Replaces the call of a simple SQL function with its body (`bind::inlining`).
+    ///
+    /// Before: `SELECT id FROM users WHERE is_adult(age)`
+    /// After:  `SELECT id FROM users WHERE age >= 18`
+    InlineFunctions "inline_functions";
+
+    /// Plans a WITH query that is read once as a subquery (`inline_ctes`).
+    ///
+    /// Before: `WITH u AS (SELECT * FROM users) SELECT name FROM u WHERE id = 7`
+    /// After:  `SELECT name FROM (SELECT * FROM users) u WHERE id = 7`
+    InlineCtes "inline_ctes";
+
+    // 2. Passes over the tree of the query, and later over that of each remaining subquery.
+
+    /// Computes constant expressions, and simplifies conditions.
+    ///
+    /// Before: `SELECT name FROM users WHERE 1 = 0 OR NOT (id <> 3 + 4)`
+    /// After:  `SELECT name FROM users WHERE id = 7`
+    FoldConstants "fold_constants" => |planner, tree, _| simplify::fold_tree(planner, tree);
+
+    /// Makes an outer join an inner one if a condition rejects its NULL-extended rows.
+    ///
+    /// Before: `SELECT name FROM users u LEFT JOIN orders ON user_id = u.id WHERE total > 95`
+    /// After:  `SELECT name FROM users u JOIN orders ON user_id = u.id WHERE total > 95`
+    ReduceOuterJoins "reduce_outer_joins" => |_, tree, _| outer_joins::reduce(tree);
+
+    /// Makes a LATERAL subquery that only filters an ordinary input of its join.
+    ///
+    /// Before: `SELECT name, total FROM users u, LATERAL (SELECT * FROM orders WHERE user_id = u.id) o`
+    /// After:  `SELECT name, total FROM users u JOIN orders ON user_id = u.id`
+    FlattenLaterals "flatten_laterals" => |planner, tree, _| laterals::flatten(planner, tree);
+
+    /// Computes the costly items of a select list only for the rows within its LIMIT.
+    ///
+    /// Before: `SELECT (SELECT count(*) FROM orders WHERE user_id = u.id) FROM users u ORDER BY name LIMIT 3`
+    /// After:  `SELECT (SELECT count(*) FROM orders WHERE user_id = u.id)
+    ///          FROM (SELECT id FROM users ORDER BY name LIMIT 3) u`
+    PostponePastLimits "postpone_past_limits" => |_, tree, _| postpone::past_limits(tree);
+
+    /// Makes EXISTS and IN a semi-join, and NOT EXISTS an anti-join.
+    ///
+    /// Before: `SELECT name FROM users u WHERE NOT EXISTS (SELECT FROM orders WHERE user_id = u.id)`
+    /// After:  `SELECT name FROM users u LEFT JOIN orders o ON user_id = u.id WHERE o.id IS NULL`
+    SubqueriesToJoins "subqueries_to_joins"
+        => |planner, tree, reader| sublinks::to_joins(planner, tree, !reader.is_set);
+
+    /// Computes a correlated aggregate for all groups at once, unless its key has an index.
+    ///
+    /// Before: `SELECT (SELECT max(id) FROM orders WHERE total = age) FROM users`
+    /// After:  `SELECT last FROM users
+    ///          LEFT JOIN (SELECT total, max(id) AS last FROM orders GROUP BY 1) o ON total = age`
+    DecorrelateAggregates "decorrelate_aggregates"
+        => |planner, tree, reader| decorrelate::to_joins(planner, tree, !reader.is_set);
+
+    /// Passes the constants of a select list to the conditions and sort keys that read them.
+    ///
+    /// Before: `SELECT name FROM (SELECT 7 AS wanted) p JOIN users ON id = wanted`
+    /// After:  `SELECT name FROM users WHERE id = 7`
+    PropagateConstants "propagate_constants" => |planner, tree, _| simplify::propagate(planner, tree);
+
+    /// Moves conditions down to their tables, where they can search an index or prune partitions.
+    ///
+    /// Before: `SELECT * FROM (SELECT user_id, sum(total) FROM orders GROUP BY 1) o WHERE user_id = 7`
+    /// After:  `SELECT user_id, sum(total) FROM orders WHERE user_id = 7 GROUP BY 1`
+    PushFilters "push_filters" => |planner, tree, _| push::push_all(tree, planner.settings.rules);
+
+    /// Computes a column that may fail only for the rows that the joins keep.
+    ///
+    /// Before: `SELECT n FROM users JOIN (SELECT id, total * 2 AS n FROM orders) o ON o.id = age WHERE name = 'u7'`
+    /// After:  `SELECT total * 2 FROM users JOIN orders o ON o.id = age WHERE name = 'u7'`
+    PostponeProjections "postpone_projections" => |_, tree, _| postpone::projections(tree);
+
+    /// Tests EXISTS and IN before an outer join whose nullable side they do not read.
+    ///
+    /// Before: `SELECT name, total FROM users u LEFT JOIN orders ON user_id = u.id
+    ///          WHERE age IN (SELECT total FROM orders)`
+    /// After:  `SELECT name, total FROM (SELECT * FROM users WHERE age IN (SELECT total FROM orders)) u
+    ///          LEFT JOIN orders ON user_id = u.id`
+    LowerSemiJoins "lower_semi_joins" => |_, tree, _| outer_joins::lower_semi_joins(tree);
+
+    /// Omits a join, or ends it at the first match, if further matches make no difference.
+    ///
+    /// Before: `SELECT DISTINCT age FROM users u LEFT JOIN orders ON user_id = u.id`
+    /// After:  `SELECT DISTINCT age FROM users`
+    IgnoreDuplicates "ignore_duplicates"
+        => |planner, tree, reader| duplicates::simplify(planner, tree, reader.columns, reader.is_set);
+
+    /// Looks up the few values of an IN subquery, instead of testing each row against them.
+    ///
+    /// Before: `SELECT total FROM orders WHERE user_id IN (SELECT id FROM users WHERE name = 'u7')`
+    /// After:  `SELECT total FROM (SELECT DISTINCT id FROM users WHERE name = 'u7') u JOIN orders ON user_id = u.id`
+    DriveBySubqueries "drive_by_subqueries"
+        => |planner, tree, _| semi_join::drive_by_subqueries(planner, tree);
+
+    // 3. While `physical` chooses the operators, from the root down.
+
+    /// Omits an outer join that has at most one match, which nothing reads (`join_removal`).
+    ///
+    /// Before: `SELECT total FROM orders LEFT JOIN users u ON u.id = user_id`
+    /// After:  `SELECT total FROM orders`
+    RemoveUnusedJoins "remove_unused_joins";
+
+    /// Makes inner joins in their cheapest order (`joins`, `join_order`).
+    ///
+    /// Before: `SELECT total FROM orders JOIN users u ON u.id = user_id WHERE name = 'u7'`
+    /// After:  `SELECT total FROM users u JOIN orders ON u.id = user_id WHERE name = 'u7'`
+    ReorderJoins "reorder_joins";
+
+    /// Computes a joined view only for the keys of the other side (`join_keys`, `searched_join`).
+    ///
+    /// Before: `SELECT n FROM users LEFT JOIN (SELECT user_id, sum(total) AS n FROM orders GROUP BY 1) o
+    ///          ON user_id = id WHERE name = 'u7'`
+    /// After:  `SELECT (SELECT sum(total) FROM orders WHERE user_id = u.id) FROM users u WHERE name = 'u7'`
+    PushJoinKeys "push_join_keys";
+
+    /// Hashes once what a repeated subquery would scan in each run (`kept_joins`).
+    ///
+    /// Before: `SELECT EXISTS (SELECT FROM orders WHERE total = age) FROM users`
+    /// After:  `SELECT age IN (SELECT total FROM orders) FROM users`
+    KeepHashTables "keep_hash_tables";
+
+    /// Reuses the result of a subquery for identical outer values (`invariants`).
+    ///
+    /// Before: `SELECT (SELECT count(*) FROM orders WHERE id < age) FROM users`
+    /// After:  `SELECT n FROM users JOIN (SELECT age, (SELECT count(*) FROM orders WHERE id < age) AS n
+    ///          FROM users GROUP BY age) a USING (age)`
+    MemoizeSubqueries "memoize_subqueries";
+
+    /// Ends a window at the last rank that a condition accepts (`windows`).
+    ///
+    /// Before: `SELECT * FROM (SELECT id, row_number() OVER (ORDER BY id) AS n FROM users) u WHERE n <= 3`
+    /// After:  `SELECT id, row_number() OVER (ORDER BY id) FROM users ORDER BY id LIMIT 3`
+    LimitRankedWindows "limit_ranked_windows";
+
+    /// Reads a minimum or a maximum from one end of an index (`extremes`).
+    ///
+    /// Before: `SELECT max(id) FROM orders`
+    /// After:  `SELECT id FROM orders ORDER BY id DESC LIMIT 1`
+    MinMaxByIndex "min_max_by_index";
+
+    /// Merges the sorted inputs of a UNION ALL or a partitioned table (`append`).
+    ///
+    /// Before: `SELECT id FROM users UNION ALL SELECT id FROM orders ORDER BY 1 LIMIT 3`
+    /// After:  `(SELECT id FROM users ORDER BY 1 LIMIT 3)
+    ///          UNION ALL (SELECT id FROM orders ORDER BY 1 LIMIT 3) ORDER BY 1 LIMIT 3`
+    MergeSortedInputs "merge_sorted_inputs";
+
+    /// Tests a long list of keys by hashing (`key_lists`).
+    ///
+    /// Before: `SELECT id FROM orders WHERE (total, total % 2) IN ((1, 1), (2, 0), …)`
+    /// After:  `SELECT id FROM orders WHERE (total, total % 2) IN (VALUES (1, 1), (2, 0), …)`
+    HashKeyLists "hash_key_lists";
+}
+
+/// Runs the passes of the rules that are on, in their order.
+fn rewrite(planner: &mut Planner<'_>, tree: &mut Logical, reader: Reader<'_>) -> SqlResult<()> {
+    planner.samples.note_hidden_rows(tree, false);
+    for Definition { rule, pass, .. } in RULES {
+        if let Some(pass) = pass.filter(|_| planner.uses(*rule)) {
+            pass(planner, tree, reader);
+        }
+        // The conditions are now in their places, and the later rules need estimates.
+        if *rule == Rule::PushFilters {
+            prepare_estimates(planner, tree)?;
+        }
+    }
+    Ok(())
+}
+
+fn prepare_estimates(planner: &mut Planner<'_>, tree: &mut Logical) -> SqlResult<()> {
+    expression_statistics::note_sources(tree, &mut planner.columns.facts);
+    expression_statistics::note_groups(planner, tree, false);
+    if let Some(mut assumptions) = planner.assumptions.take() {
+        assumptions.add_tree(planner, tree)?;
+        planner.assumptions = Some(assumptions);
+    }
+    shared_filters::collect(tree, false, &mut planner.filtered_tables);
+    Ok(())
+}

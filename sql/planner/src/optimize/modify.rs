@@ -2,6 +2,7 @@
 
 use types::{Datum, SqlResult};
 
+use super::Rule;
 use super::assumptions::Assumptions;
 use super::effort::{self, Effort};
 use super::fold;
@@ -40,7 +41,7 @@ pub fn plan_statement(
         || planner.columns.effects.is_volatile
         || write_runs_volatile_code(&bound)
         || planner.columns.ctes.iter().any(|cte| write_runs_volatile_code(&cte.bound));
-    if !planner.settings.is_reference {
+    if planner.uses(Rule::InlineCtes) {
         inline_ctes(&mut bound, &mut planner.columns);
     }
     drop_unused_markers(&mut bound, &mut planner.columns);
@@ -78,7 +79,6 @@ pub fn plan_statement(
         needs_values: planner.columns.needs_values,
         effects: planner.columns.effects,
         assumptions,
-        speculative: None,
     };
     if !statement.is_trivial && !planner.settings.is_reference {
         // The planner shares the plans of uncorrelated subqueries, which prevents changes to them.

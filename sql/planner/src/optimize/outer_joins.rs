@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use functions::FunctionKind;
 
-use super::failures::{may_fail_in_practice, may_fail_without_arithmetic};
+use super::failures::Failure;
 use super::fold::{boolean, truth};
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
@@ -70,11 +70,11 @@ fn reduce_below(node: &mut Logical, mut required: Vec<ColumnId>) {
 /// Inner joins are reordered, so a condition could then fail for a row that an outer join omits. As in
 /// PostgreSQL, arithmetic on integers and times does not prevent that.
 pub(super) fn may_reveal_errors(terms: &[Expr]) -> bool {
-    terms.iter().any(|term| may_fail_without_arithmetic(term, &|_| true))
+    terms.iter().any(|term| Failure::of(term) > Failure::Overflow)
 }
 
 pub(super) fn any_may_fail(terms: &[Expr]) -> bool {
-    terms.iter().any(|term| may_fail_in_practice(term, &|_| true))
+    terms.iter().any(|term| Failure::of(term) > Failure::Negligible)
 }
 
 /// The columns that must not be NULL for the conditions to hold.
@@ -215,11 +215,11 @@ pub fn lower_semi_joins(node: &mut Logical) {
 
 fn exchange_with_outer_join(node: &mut Logical) -> bool {
     let Logical::Join(filter) = node else { return false };
-    let Join { kind: JoinKind::Semi | JoinKind::Anti, left, right, on } = &mut **filter else {
+    let Join { kind: JoinKind::Semi | JoinKind::Anti, left, right, on, .. } = &mut **filter else {
         return false;
     };
     let Logical::Join(outer) = left else { return false };
-    let Join { kind, left: first, right: second, on: outer_on } = &mut **outer;
+    let Join { kind, left: first, right: second, on: outer_on, .. } = &mut **outer;
     let (preserved, nullable) = match kind {
         JoinKind::Left => (first, second),
         JoinKind::Right => (second, first),

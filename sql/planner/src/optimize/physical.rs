@@ -12,9 +12,7 @@ use super::assumptions::Assumptions;
 use super::bitmap::{self, BitmapAccess};
 use super::cost::{self, Settings};
 use super::distinct::{plan_distinct, plan_distinct_on};
-use super::failures::{
-    may_fail, never_fails_outside_subqueries, ordered_conjunction, tree_may_fail,
-};
+use super::failures::{Failure, ordered_conjunction};
 use super::finish::{InitPlans, OuterReferences};
 use super::index_shape::ShapeCache;
 use super::invariants::UNKNOWN_EVALUATIONS;
@@ -26,11 +24,8 @@ use super::row_goal::{first_rows_of_access, groups_of, keep_narrowest, sort_in_g
 use super::sample_rows::Samples;
 use super::selectivity::{Estimator, as_column};
 use super::shaping::{plan_project_set, plan_projection};
-use super::shared_filters::{self, FilteredTable};
-use super::{
-    duplicates, joins, kept_joins, key_lists, laterals, outer_joins, outer_order, postpone, push,
-    semi_join, simplify, sublinks, system_catalogs, windows,
-};
+use super::shared_filters::FilteredTable;
+use super::{Reader, Rule, joins, kept_joins, key_lists, system_catalogs, windows};
 use crate::catalog_view::{CatalogView, Statistics};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Expr, SortKey, SubPlanKind};
@@ -133,7 +128,7 @@ pub struct Planner<'a> {
     pub(super) outer_references: OuterReferences,
     pub(super) init_plans: InitPlans,
     pub(super) shapes: ShapeCache,
-    samples: Samples,
+    pub(super) samples: Samples,
     /// The estimated number of runs of the tree that is being planned. Above one for any tree that
     /// may run repeatedly.
     pub(super) runs: f64,
@@ -173,6 +168,10 @@ impl<'a> Planner<'a> {
             cte_rows: Vec::new(),
             working_rows: Vec::new(),
         }
+    }
+
+    pub(super) fn uses(&self, rule: Rule) -> bool {
+        self.settings.rules.has(rule)
     }
 
     /// Records the row estimate of a WITH query that was just planned. WITH queries must be planned
@@ -216,40 +215,11 @@ impl<'a> Planner<'a> {
         need: &Need,
         is_set: bool,
     ) -> SqlResult<Physical> {
-        if self.settings.is_reference {
-            // The setting `quorate.reference_plan` turns off all rewrites. Conditions then stay
-            // where they are written, so no partitions are pruned either.
-            return self.plan(node, need);
-        }
-        self.samples.note_hidden_rows(&mut node, false);
-        let context = self.catalog.evaluation();
-        simplify::fold_tree(&mut node, &mut self.columns, context);
-        outer_joins::reduce(&mut node);
-        if laterals::has_lateral(&mut node) {
-            simplify::propagate_constants(&mut node, self.columns.effects, context);
-        }
-        laterals::flatten(&mut node, &mut self.columns);
-        postpone::past_limits(&mut node);
-        sublinks::flatten(&mut node, &mut self.columns);
-        simplify::propagate_constants(&mut node, self.columns.effects, context);
-        let mut node = push::push(node, Vec::new());
-        super::expression_statistics::note_sources(&mut node, &mut self.columns.facts);
-        super::expression_statistics::note_groups(self, &mut node, false);
-        if let Some(mut assumptions) = self.assumptions.take() {
-            assumptions.add_tree(self, &mut node)?;
-            self.assumptions = Some(assumptions);
-        }
-        shared_filters::collect(&mut node, false, &mut self.filtered_tables);
-        postpone::projections(&mut node);
-        outer_joins::lower_semi_joins(&mut node);
-        if !self.columns.effects.is_volatile {
-            duplicates::simplify(self, &mut node, &need.columns, is_set);
-            outer_order::reorder(self, &mut node);
-        }
-        semi_join::drive_by_subqueries(self, &mut node);
+        super::rewrite(self, &mut node, Reader { columns: &need.columns, is_set })?;
         let is_infallible = !self.columns.subqueries.is_empty()
+            && !self.settings.is_reference
             && !self.columns.effects.is_volatile
-            && !tree_may_fail(&mut node);
+            && Failure::of_tree(&mut node) <= Failure::Negligible;
         let outer = std::mem::replace(&mut self.is_infallible, is_infallible);
         let planned = self.plan(node, need);
         self.is_infallible = outer;
@@ -313,8 +283,7 @@ impl<'a> Planner<'a> {
         need: &Need,
     ) -> SqlResult<Physical> {
         // If the input is an inner join, add the filter's conditions to the join's, so that join
-        // planning can use them. Skip this if a condition is volatile, or if
-        // `quorate.reference_plan` asks for an unoptimized plan.
+        // planning can use them. Skip this if a condition is volatile.
         let mut inner = need.clone().with(&conditions);
         let is_invariant = kept_joins::may_keep(self) && self.is_invariant_input(&mut input, need);
         // A join that only outer values switch on or off is the same in all runs.
@@ -324,13 +293,13 @@ impl<'a> Planner<'a> {
             Logical::Join(mut join)
                 if join.kind == crate::plan::JoinKind::Inner
                     && !is_switched
-                    && !self.settings.is_reference
+                    && self.uses(Rule::PushFilters)
                     && !conditions.iter().any(walk::is_volatile) =>
             {
                 join.on.extend(conditions);
                 return joins::plan_join(self, *join, need);
             }
-            window @ Logical::Window { .. } if !self.settings.is_reference => {
+            window @ Logical::Window { .. } if self.uses(Rule::LimitRankedWindows) => {
                 windows::limited_by_rank(window, &conditions)
             }
             other => other,
@@ -491,7 +460,9 @@ impl<'a> Planner<'a> {
         let stays = table.guarded || access.bitmap.is_some() || access.nearest.is_some();
         // A hashed key list takes along the conditions that it may keep from failing.
         let has_list = key_lists::hash_lists(self, &mut access.rest);
-        let moves = |term: &mut Expr| walk::has_subplan(term) || has_list && may_fail(term);
+        let moves = |term: &mut Expr| {
+            walk::has_subplan(term) || has_list && Failure::of(term) > Failure::Never
+        };
         let above: Vec<Expr> = access.rest.extract_if(.., |term| !stays && moves(term)).collect();
         let need = if above.is_empty() { need } else { &need.clone().with(&above) };
         let scan = kept_joins::plan_scan(self, table, access, need)?;
@@ -693,7 +664,7 @@ fn highest_cost(expr: &Expr) -> f64 {
 /// another from an error.
 fn test_cheapest_first(condition: &mut Expr) {
     if let Expr::And(terms) = condition
-        && terms.iter().all(never_fails_outside_subqueries)
+        && terms.iter().all(|term| Failure::of_all_parts(term) <= Failure::Negligible)
     {
         terms.sort_by_cached_key(|term| highest_cost(term) as u64);
     }

@@ -5,10 +5,9 @@
 //! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
 //! that groups, sorts or limits its rows computes its columns in place.
 
-use super::failures::{may_fail, may_fail_in_practice};
+use super::failures::Failure;
 use super::push::substituted;
-use super::speculation::without_assumption;
-use crate::expression::{Expr, SortKey};
+use crate::expression::Expr;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
@@ -28,7 +27,7 @@ pub fn projections(node: &mut Logical) {
             lift.take(input, conditions, Vec::new(), false);
         }
     } else if let Logical::Join(join) = node {
-        let Join { kind, left, right, on } = &mut **join;
+        let Join { kind, left, right, on, .. } = &mut **join;
         if has_fallible_projection(left) {
             let mut lateral = Vec::new();
             tree::used_columns(right, &mut lateral);
@@ -63,30 +62,10 @@ pub fn past_limits(node: &mut Logical) {
                 && keys().all(|key| walk::all_columns(&key.expression, &|used| used != *id))
         };
         let late: Items = items.extract_if(.., is_late).collect();
-        sort_before_subqueries(below, items, sorted);
         if items.is_empty() {
             **input = std::mem::replace(&mut **below, Logical::one_row());
         }
         *node = std::mem::replace(node, Logical::one_row()).projected(late);
-    }
-}
-
-/// If one of the later sort `keys` runs a subquery for each row, sorts the `input` of the projection
-/// `items` by the earlier keys. The subquery then runs only for the first groups of rows.
-fn sort_before_subqueries(input: &mut Logical, items: &mut Items, keys: &[SortKey]) {
-    let has_subquery = |item: &(ColumnId, Expr)| walk::has_correlated_subplan(&item.1);
-    let is_early = |key: &&SortKey| {
-        let is_late = |id| items.iter().any(|item| item.0 == id && has_subquery(item));
-        walk::all_columns(&key.expression, &|id| !is_late(id))
-    };
-    let early: Vec<SortKey> = keys.iter().take_while(is_early).cloned().collect();
-    let is_noticed = |item: &(ColumnId, Expr)| {
-        walk::is_volatile(&item.1) || has_subquery(item) && may_fail_in_practice(&item.1, &|_| true)
-    };
-    if (1..keys.len()).contains(&early.len()) && !items.iter().any(is_noticed) {
-        let plain = items.extract_if(.., |item| !has_subquery(item)).collect();
-        let rows = Box::new(std::mem::replace(input, Logical::one_row()).projected(plain));
-        *input = Logical::Sort { input: rows, keys: early };
     }
 }
 
@@ -135,8 +114,7 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
 fn has_fallible_projection(mut node: &Logical) -> bool {
     let mut found = false;
     while let Logical::Project { input, items } = node {
-        // A speculative plan moves them too, because that allows index joins and better estimates.
-        found = found || without_assumption(|| items.iter().any(|item| may_fail(&item.1)));
+        found = found || items.iter().any(|item| Failure::of(&item.1) > Failure::Never);
         node = input;
     }
     found && is_plain(node)
@@ -209,7 +187,7 @@ impl Lift {
                 // EXISTS or IN below it filters the rows. Moving the expression up would inline it
                 // into the condition, where it could be evaluated for rows that the EXISTS or IN
                 // removes.
-                || is_filtered_by_subquery(input) && may_fail(&value) && is_tested()
+                || is_filtered_by_subquery(input) && Failure::of(&value) > Failure::Never && is_tested()
                 // Also do not move an expression up if it has a subquery and a condition uses it.
                 // The subquery would run twice: in the condition, and in the moved projection.
                 || walk::has_subplan(&value) && is_tested();

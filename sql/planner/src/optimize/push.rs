@@ -1,78 +1,90 @@
 //! Predicate pushdown.
 
-use super::failures::{may_fail_for, may_fail_in_practice, tree_may_fail};
+use super::failures::Failure;
 use super::fold::{boolean, is_null};
 use super::index_conditions::is_known;
 use super::join_order::free_columns;
 use super::selectivity::{Comparison, as_column, comparison};
 use super::sublinks::uses_any_of;
-use super::{booleans, decorrelate, disjunctions, equal_values, outer_joins, using_columns};
+use super::{
+    Rule, Rules, booleans, decorrelate, disjunctions, equal_values, outer_joins, using_columns,
+};
 use crate::expression::{Expr, SubPlanKind};
 use crate::families::Family;
 use crate::logical::{Aggregation, ColumnId, Join, Logical, SetOperation, Table};
 use crate::plan::{JoinKind, SetKind};
+use crate::sort_keys;
 use crate::walk::{self, all_columns};
+
+pub(super) fn push_all(tree: &mut Logical, rules: Rules) {
+    *tree = push(std::mem::replace(tree, Logical::one_row()), Vec::new(), rules);
+}
 
 /// Applies `conditions` to the output of `node`, and moves them and the tree's own conditions as
 /// far down as is possible without changing the result.
-pub fn push(node: Logical, conditions: Vec<Expr>) -> Logical {
+pub fn push(node: Logical, conditions: Vec<Expr>, rules: Rules) -> Logical {
     limits::check();
     match node {
         Logical::Filter { input, conditions: own } => {
             let mut all = own;
             all.extend(conditions);
-            push(*input, all)
+            push(*input, all, rules)
         }
         Logical::Table(table) => push_into_table(table, conditions),
         Logical::Barrier { input } => {
             let (through, above) =
                 split(conditions, |term| !walk::has_subplan(term) && !walk::leaks(term));
-            Logical::Barrier { input: Box::new(push(*input, through)) }.filtered(above)
+            Logical::Barrier { input: Box::new(push(*input, through, rules)) }.filtered(above)
         }
-        Logical::Project { input, items } => push_through_projection(*input, items, conditions),
+        Logical::Project { input, items } => {
+            push_through_projection(*input, items, conditions, rules)
+        }
         Logical::ProjectSet { input, calls } => {
             let (through, above) = split(conditions, |term| {
                 all_columns(term, &|id| calls.iter().all(|call| call.0 != id))
             });
-            Logical::ProjectSet { input: Box::new(push(*input, through)), calls }.filtered(above)
+            Logical::ProjectSet { input: Box::new(push(*input, through, rules)), calls }
+                .filtered(above)
         }
         Logical::Window { input, partition, order, calls } => {
             let (through, above) = split(conditions, |term| uses_only_keys(term, &partition));
-            let input = Box::new(push(*input, through));
+            let input = Box::new(push(*input, through, rules));
             Logical::Window { input, partition, order, calls }.filtered(above)
         }
         Logical::Aggregate(groups) => {
-            let (above, through) = split_at_grouping(&groups, conditions);
-            push_through_aggregation(groups, through).filtered(above)
+            let (above, through) =
+                split_at_grouping(&groups, by_grouping_keys(&groups, conditions));
+            push_through_aggregation(groups, through, rules).filtered(above)
         }
         Logical::Distinct { input, columns } => {
             let (through, above) = split(conditions, |_| true);
-            Logical::Distinct { input: Box::new(push(*input, through)), columns }.filtered(above)
+            Logical::Distinct { input: Box::new(push(*input, through, rules)), columns }
+                .filtered(above)
         }
-        Logical::SetOperation(operation) => push_into_set_operation(operation, conditions),
-        Logical::Join(join) => push_join(*join, conditions),
+        Logical::SetOperation(operation) => push_into_set_operation(operation, conditions, rules),
+        Logical::Join(join) => push_join(*join, conditions, rules),
         Logical::Sort { input, keys } => {
             let (through, above) = split(conditions, |_| true);
-            Logical::Sort { input: Box::new(push(*input, through)), keys }.filtered(above)
+            Logical::Sort { input: Box::new(push(*input, through, rules)), keys }.filtered(above)
         }
         Logical::DistinctOn { input, keys, order } => {
             let (through, above) = split(conditions, |term| uses_only_keys(term, &keys));
-            let input = Box::new(push(*input, through));
+            let input = Box::new(push(*input, through, rules));
             Logical::DistinctOn { input, keys, order }.filtered(above)
         }
         Logical::Limit(mut limit) => {
-            limit.input = push(limit.input, Vec::new());
+            limit.input = push(limit.input, Vec::new(), rules);
             Logical::Limit(limit).filtered(conditions)
         }
         // Push conditions below the locking node, so that, as in PostgreSQL, the rows that an outer
         // condition rejects are not locked.
         Logical::Lock { input, tables } => {
             let (through, above) = split(conditions, |term| !has_subplan_over_rows(term));
-            Logical::Lock { input: Box::new(push(*input, through)), tables }.filtered(above)
+            Logical::Lock { input: Box::new(push(*input, through, rules)), tables }.filtered(above)
         }
         Logical::Recursive(mut recursive) => {
-            recursive.start = push(recursive.start, Vec::new());
-            recursive.step = push(recursive.step, Vec::new());
+            recursive.start = push(recursive.start, Vec::new(), rules);
+            recursive.step = push(recursive.step, Vec::new(), rules);
             Logical::Recursive(recursive).filtered(conditions)
         }
         leaf @ (Logical::Values { .. }
@@ -88,11 +100,44 @@ fn split(conditions: Vec<Expr>, may_pass: impl Fn(&Expr) -> bool) -> (Vec<Expr>,
     conditions.into_iter().partition(|term| !walk::is_volatile(term) && may_pass(term))
 }
 
-/// Whether the condition uses at least one column, and only columns that are among `keys`.
+/// Whether the condition reads columns, but only those among `keys`. Under a nondeterministic
+/// collation, a key is the sort key of a column, and the condition may read only that.
 fn uses_only_keys(term: &Expr, keys: &[Expr]) -> bool {
-    let is_key =
-        |id| keys.iter().any(|key| matches!(key, Expr::Column { index, .. } if *index == id));
-    uses_any(term) && all_columns(term, &is_key)
+    let mut rest = term.clone();
+    walk::replace(&mut rest, &mut |part| {
+        let may_be_key = matches!(part, Expr::Column { .. }) || sort_keys::operand(part).is_some();
+        (may_be_key && keys.iter().any(|key| walk::same(key, part))).then(|| boolean(None))
+    });
+    uses_any(term) && !uses_any(&rest)
+}
+
+/// A grouping by a nondeterministic collation has the sort key of `x` as its key, and returns
+/// `any_value(x)` for `x`. Lists such results, each with its `x`.
+pub(super) fn collated_keys(groups: &Aggregation) -> Vec<(ColumnId, Expr)> {
+    let is_key = |value: &Expr| {
+        let mut keys = groups.keys.iter().filter(|key| sort_keys::operand(&key.1).is_some());
+        keys.any(|(_, key)| walk::same(key, &sort_keys::keyed_like(key, value.clone())))
+    };
+    let calls = groups.aggregates.iter().filter(|(_, call)| {
+        call.function.oid < types::oid::FIRST_USER_OID
+            && call.function.name == "any_value"
+            && call.filter.is_none()
+            && groups.sets.len() == 1
+    });
+    calls.map(|(id, call)| (*id, call.arguments[0].clone())).filter(|one| is_key(&one.1)).collect()
+}
+
+/// Makes the conditions above a grouping read its keys instead of the sort keys of [`collated_keys`].
+fn by_grouping_keys(groups: &Aggregation, mut conditions: Vec<Expr>) -> Vec<Expr> {
+    let shown = collated_keys(groups);
+    let mut as_key = |part: &Expr| {
+        sort_keys::operand(part).filter(|_| !shown.is_empty())?;
+        let below = substituted(part.clone(), &shown);
+        let (index, key) = groups.keys.iter().find(|key| walk::same(&key.1, &below))?;
+        Some(Expr::Column { index: *index, ty: walk::type_of(key) })
+    };
+    conditions.iter_mut().for_each(|term| walk::replace(term, &mut as_key));
+    conditions
 }
 
 /// Moves conditions into the filter of a table scan. A condition with a subquery stays above the
@@ -117,7 +162,7 @@ fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical 
         let is_outer = |id| !(table.first..table.end()).contains(&id);
         !is_protected
             && !walk::is_volatile(term)
-            && (!all_columns(term, &is_outer) || may_fail_in_practice(term, &|_| true))
+            && (!all_columns(term, &is_outer) || Failure::of(term) > Failure::Negligible)
             && (!table.guarded || !walk::leaks(term))
     });
     table.filter.extend(own);
@@ -136,7 +181,7 @@ fn has_costly_subquery(value: &Expr) -> bool {
 
 /// Whether the value has one reference to a column. Substituting such values into each other does not
 /// multiply their size.
-pub(super) fn reads_one_column(value: &Expr) -> bool {
+fn reads_one_column(value: &Expr) -> bool {
     let mut references = 0;
     walk::columns(value, &mut |_| references += 1);
     references == 1
@@ -152,6 +197,7 @@ fn push_through_projection(
     mut input: Logical,
     items: Vec<(ColumnId, Expr)>,
     mut conditions: Vec<Expr>,
+    rules: Rules,
 ) -> Logical {
     let may_inline = |id| {
         let item = items.iter().find(|item| item.0 == id);
@@ -170,7 +216,7 @@ fn push_through_projection(
     let is_guarded = |term: &Expr| {
         is_above_join
             && !all_columns(term, &is_not_null)
-            && may_fail_in_practice(term, &is_not_null)
+            && Failure::by_columns(term, &is_not_null) > Failure::Negligible
     };
     let (through, above) =
         split(conditions, |term| all_columns(term, &may_inline) && !is_guarded(term));
@@ -180,7 +226,7 @@ fn push_through_projection(
     booleans::normalize_terms(&mut through);
     equal_values::by_constants(&mut through);
     super::conditions::simplify(&mut through);
-    Logical::Project { input: Box::new(push(input, through)), items }.filtered(above)
+    Logical::Project { input: Box::new(push(input, through, rules)), items }.filtered(above)
 }
 
 /// Returns the conditions that stay above a grouping, and the others. One that reads an outer value, and
@@ -202,7 +248,7 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
         return (Vec::new(), conditions);
     }
     let mut filtered = Logical::Aggregate(Box::new(groups.clone())).filtered(conditions.clone());
-    if tree_may_fail(&mut filtered) {
+    if Failure::of_tree(&mut filtered) > Failure::Negligible {
         return (Vec::new(), conditions);
     }
     let filters_join = conditions.iter().all(|term| all_columns(term, &is_key))
@@ -228,7 +274,11 @@ fn split_at_grouping(groups: &Aggregation, conditions: Vec<Expr>) -> (Vec<Expr>,
     })
 }
 
-fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<Expr>) -> Logical {
+fn push_through_aggregation(
+    mut aggregation: Box<Aggregation>,
+    conditions: Vec<Expr>,
+    rules: Rules,
+) -> Logical {
     // A condition on a LATERAL value moves only into an input that already depends on one. Any other
     // input is computed once for all runs.
     let mut lateral = Vec::new();
@@ -245,11 +295,15 @@ fn push_through_aggregation(mut aggregation: Box<Aggregation>, conditions: Vec<E
             && all_columns(term, &|id| is_key(id) || !lateral.is_empty() && !is_result(id))
     });
     let through = through.into_iter().map(|term| substituted(term, keys)).collect();
-    aggregation.input = push(aggregation.input, through);
+    aggregation.input = push(aggregation.input, through, rules);
     Logical::Aggregate(aggregation).filtered(above)
 }
 
-fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Expr>) -> Logical {
+fn push_into_set_operation(
+    mut operation: Box<SetOperation>,
+    conditions: Vec<Expr>,
+    rules: Rules,
+) -> Logical {
     let kind = operation.kind;
     let (through, above) = split(conditions, |term| {
         (!walk::has_subplan(term) || kind == SetKind::Union && !has_subplan_over_rows(term))
@@ -261,7 +315,7 @@ fn push_into_set_operation(mut operation: Box<SetOperation>, conditions: Vec<Exp
     }
     for (input, columns) in std::mem::take(&mut operation.inputs) {
         let own = through.iter().map(|term| renamed(term.clone(), &operation.columns, &columns));
-        operation.inputs.push((push(input, own.collect()), columns));
+        operation.inputs.push((push(input, own.collect(), rules), columns));
     }
     Logical::SetOperation(operation).filtered(above)
 }
@@ -289,7 +343,7 @@ fn may_fail_without_index(term: &Expr, table: &Table) -> bool {
             && !index.is_inverted()
             && index.columns.iter().all(|own| matches!(own.key, catalog::IndexKey::Column(_)))
     };
-    may_fail_for(term, &|id| (table.first..table.end()).contains(&id))
+    Failure::by_columns(term, &|id| (table.first..table.end()).contains(&id)) > Failure::Never
         && table.relation.indexes.iter().all(is_plain)
 }
 
@@ -351,9 +405,12 @@ fn only(term: &Expr, side: &Logical, other: &Logical) -> bool {
     mine && !foreign && !walk::is_volatile(term)
 }
 
-fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
-    outer_joins::reduce_by_filter(&mut join, &conditions);
-    let Join { kind, mut left, mut right, on } = join;
+fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
+    let reduces = rules.has(Rule::ReduceOuterJoins);
+    if reduces {
+        outer_joins::reduce_by_filter(&mut join, &conditions);
+    }
+    let Join { kind, mut left, mut right, on, keeps_order } = join;
     let (mut to_left, mut to_right, mut stay, mut above) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     if kind == JoinKind::Inner {
@@ -389,17 +446,9 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     }
     for term in conditions {
         match kind {
-            JoinKind::Inner => {
-                if only(&term, &left, &right) {
-                    to_left.push(term);
-                } else if only(&term, &right, &left) {
-                    to_right.push(term);
-                } else if walk::is_volatile(&term) {
-                    above.push(term);
-                } else {
-                    stay.push(term);
-                }
-            }
+            JoinKind::Inner if only(&term, &left, &right) => to_left.push(term),
+            JoinKind::Inner if only(&term, &right, &left) => to_right.push(term),
+            JoinKind::Inner if !walk::is_volatile(&term) => stay.push(term),
             // Keep a condition with a correlated subquery above the join. The subquery costs more
             // per row than the join does, so the join should remove rows first.
             JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti
@@ -417,9 +466,6 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
         }
     }
     if kind == JoinKind::Inner && stay.len() > 1 {
-        if super::conditions::has_two_orders(&stay) {
-            above.push(super::fold::boolean(Some(false)));
-        }
         equal_values::within_sides(&mut stay, &|term| {
             only(term, &left, &right) || only(term, &right, &left)
         });
@@ -428,32 +474,32 @@ fn push_join(mut join: Join, conditions: Vec<Expr>) -> Logical {
     }
     if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
         above.extend(stay.extract_if(.., |term| is_gate(term)));
-        if kind == JoinKind::Inner || !outer_joins::any_may_fail(&stay) {
+        if reduces && (kind == JoinKind::Inner || !outer_joins::any_may_fail(&stay)) {
             outer_joins::reduce_by_join(&mut left, &stay);
             outer_joins::reduce_by_join(&mut right, &stay);
         }
         let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
         equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
     }
-    if matches!(kind, JoinKind::Left | JoinKind::Right) {
+    if reduces && matches!(kind, JoinKind::Left | JoinKind::Right) {
         let (preserved, nullable) =
             if kind == JoinKind::Left { (&mut left, &mut right) } else { (&mut right, &mut left) };
         outer_joins::reduce_by_join(preserved, &above);
         outer_joins::reduce_by_join(nullable, &stay);
     }
-    let left = push(left, to_left);
+    let left = push(left, to_left, rules);
     if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti) {
         let known = |id| equal_values::within(&left, id);
         equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
     }
-    let right = push(right, to_right);
-    with_gates_above(Join { kind, left, right, on: stay }, above)
+    let right = push(right, to_right, rules);
+    with_gates_above(Join { kind, left, right, on: stay, keeps_order }, above, rules)
 }
 
 /// Filters a join by the conditions `above`, and by the gates of the sides that it cannot do without.
-fn with_gates_above(mut join: Join, mut above: Vec<Expr>) -> Logical {
+fn with_gates_above(mut join: Join, mut above: Vec<Expr>, rules: Rules) -> Logical {
     if join.kind == JoinKind::Inner {
-        join.left = with_lateral_gates(join.left, &mut join.right);
+        join.left = with_lateral_gates(join.left, &mut join.right, rules);
     }
     if !matches!(join.kind, JoinKind::Right | JoinKind::Full) {
         take_gates(&mut join.left, &is_gate, &mut above);
@@ -471,19 +517,19 @@ fn is_gate(term: &Expr) -> bool {
 
 /// Moves the conditions of a LATERAL subquery that read only the left row to the `left` side of its
 /// inner join.
-fn with_lateral_gates(left: Logical, right: &mut Logical) -> Logical {
+fn with_lateral_gates(left: Logical, right: &mut Logical, rules: Rules) -> Logical {
     let is_left_test = |term: &Expr| {
         uses_any(term)
             && all_columns(term, &|id| left.makes(id))
             && !walk::has_effects(term)
-            && !may_fail_in_practice(term, &|_| true)
+            && Failure::of(term) <= Failure::Negligible
     };
     let mut tests = Vec::new();
     // Without its gates, the subquery may run even if no left row passes them.
-    if !tree_may_fail(right) {
+    if Failure::of_tree(right) <= Failure::Negligible {
         take_gates(right, &is_left_test, &mut tests);
     }
-    if tests.is_empty() { left } else { push(left, tests) }
+    if tests.is_empty() { left } else { push(left, tests, rules) }
 }
 
 /// Removes the conditions without which the node has no rows, and which `is_gate` finds to have one

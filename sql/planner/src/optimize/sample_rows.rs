@@ -90,19 +90,34 @@ impl Estimator<'_> {
             return *hits;
         }
         let columns = (known.len() < CONDITIONS_MAX).then(|| self.sample_columns(condition))??;
-        let holds = |row: usize| {
+        let values = self.evaluate_for_rows(condition, &columns);
+        let hits =
+            values.map(|all| all.iter().filter(|one| matches!(one, Datum::Bool(true))).count());
+        known.push((condition.clone(), hits));
+        hits
+    }
+
+    /// The value of `expr` in each sample row, or `None` if conditions on it are not sampled.
+    pub(super) fn sample_values(&self, expr: &Expr) -> Option<Vec<Datum>> {
+        let is_sampled = is_cheap(expr) && !self.samples.may_leak(expr);
+        self.evaluate_for_rows(expr, &is_sampled.then(|| self.sample_columns(expr))??)
+    }
+
+    fn evaluate_for_rows(
+        &self,
+        expr: &Expr,
+        columns: &[(ColumnId, Vec<Datum>)],
+    ) -> Option<Vec<Datum>> {
+        let value = |row: usize| {
             let column = |id: ColumnId| {
                 let place = columns.iter().position(|column| column.0 == id)?;
                 let stride = STRIDES[place % STRIDES.len()];
                 Some(columns[place].1[(row * stride + place) % ROWS].clone())
             };
             let context = self.catalog.evaluation();
-            let evaluator = Evaluator { parameters: self.parameters, column: &column, context };
-            Some(usize::from(matches!(evaluator.value(condition)?, Datum::Bool(true))))
+            Evaluator { parameters: self.parameters, column: &column, context }.value(expr)
         };
-        let hits = (0..ROWS).map(holds).sum();
-        known.push((condition.clone(), hits));
-        hits
+        (0..ROWS).map(value).collect()
     }
 
     /// The values of each column of the condition. `None` if one has no statistics, or if the tables

@@ -143,7 +143,7 @@ pub(super) fn parameterized_by_search(
             table.filter.extend(pushed);
             Logical::Table(table)
         }
-        other => push(other, pushed),
+        other => push(other, pushed, planner.settings.rules),
     };
     let others = on.iter().filter(|term| !terms.iter().any(|used| std::ptr::eq(*used, *term)));
     Some(ParameterizedSide { right, parameters, on: others.cloned().collect() })

@@ -160,7 +160,7 @@ impl Estimator<'_> {
 
     /// The column that an operand of a comparison is, or is the sort key of. In the second case, this
     /// also converts the column's statistics for [`Estimator::comparable_with`].
-    fn compared_column(&self, operand: &Expr) -> Option<ColumnId> {
+    pub(super) fn compared_column(&self, operand: &Expr) -> Option<ColumnId> {
         let id = as_column(sort_keys::without_key(operand))?;
         if let Some((_, format)) = sort_keys::parts(&functions::collations::KEY, operand) {
             let convert = || self.column(id, |column| of_sort_keys(column, &format))?;
@@ -170,7 +170,7 @@ impl Estimator<'_> {
     }
 
     /// The statistics of a column, or of its sort keys if `value` is one.
-    fn comparable_with<'s>(
+    pub(super) fn comparable_with<'s>(
         &'s self,
         id: ColumnId,
         column: &'s ColumnStatistics,
@@ -703,7 +703,7 @@ fn bound_of(estimator: &Estimator<'_>, term: &Expr) -> Option<(ColumnId, bool)> 
 }
 
 /// Maps a number, time or date to a scalar for interpolation. Dates and timestamps share one scale.
-fn ordinal(value: &Datum) -> Option<f64> {
+pub(super) fn ordinal(value: &Datum) -> Option<f64> {
     Some(match value {
         Datum::Int2(value) => f64::from(*value),
         Datum::Int4(value) => f64::from(*value),

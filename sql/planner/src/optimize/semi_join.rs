@@ -11,11 +11,13 @@ use super::join_methods::{plan_pair, side_need};
 use super::join_order::{free_columns, joined_rows, lookup_cost, search_cost, size};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::first_rows_cost;
+use super::row_order::restoring_keys;
 use super::selectivity::{as_column, comparison};
 use crate::expression::Expr;
 use crate::families::Family;
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
+use crate::walk;
 
 /// The minimum cost assumed for a full scan. A table that is used as a queue may have been analyzed
 /// while it was empty, and a scan also reads the tombstones of its deleted rows.
@@ -73,11 +75,21 @@ pub fn drive_by_subqueries(planner: &Planner<'_>, node: &mut Logical) {
     let per_row = cost_by_keys(planner, &join.left, &join.on);
     let (Some(mut keys), Some(per_row), true) = (keys, per_row, free.is_empty()) else { return };
     if size(planner, &join.right).0 * per_row < size(planner, &join.left).1 {
+        let order = restoring_keys(&join.left).filter(|keys| {
+            join.keeps_order && !keys.iter().any(|key| walk::is_volatile(&key.expression))
+        });
+        if join.keeps_order && order.is_none() {
+            return;
+        }
         keys.sort_unstable();
         keys.dedup();
         let input = Box::new(std::mem::replace(&mut join.right, Logical::one_row()));
         join.right = Logical::Distinct { input, columns: keys };
-        join.kind = JoinKind::Inner;
+        (join.kind, join.keeps_order) = (JoinKind::Inner, false);
+        if let Some(keys) = order {
+            let input = Box::new(std::mem::replace(node, Logical::one_row()));
+            *node = Logical::Sort { input, keys };
+        }
     }
 }
 

@@ -4,11 +4,10 @@
 use functions::{EvalContext, FunctionRef, Volatility};
 use types::{Datum, SqlType, oid};
 
-use super::failures::{
-    is_recoverable, may_fail_as_key, may_fail_in_practice, subquery_may_fail, tree_may_fail,
-};
-use super::fold::{boolean, equality, fold};
+use super::failures::{Failure, is_recoverable};
+use super::fold::{equality, fold};
 use super::outer_joins::rejects_nulls;
+use super::physical::Planner;
 use super::push::substituted;
 use super::sublinks::{uses_any_of, uses_outer};
 use super::{booleans, conditions, disjunctions, extremes, known_subqueries};
@@ -24,12 +23,13 @@ const SPLIT_ITEMS_MAX: usize = 8;
 const OMITTED_COLUMNS_MAX: usize = 1_000;
 
 /// Folds the expressions of a tree and of its subqueries.
-pub fn fold_tree(node: &mut Logical, columns: &mut Columns, context: &dyn EvalContext) {
+pub(super) fn fold_tree(planner: &mut Planner<'_>, node: &mut Logical) {
+    let context = planner.catalog.evaluation();
     node.expressions_mut(&mut |expr| {
         fold(expr, context);
-        if !columns.subqueries.is_empty()
+        if !planner.columns.subqueries.is_empty()
             && walk::has_subplan(expr)
-            && fold_subqueries(expr, columns, context)
+            && fold_subqueries(planner, expr)
         {
             fold(expr, context);
         }
@@ -42,15 +42,9 @@ pub fn fold_tree(node: &mut Logical, columns: &mut Columns, context: &dyn EvalCo
         booleans::normalize_terms(&mut table.filter);
     }
     for input in node.inputs_mut() {
-        fold_tree(input, columns, context);
+        fold_tree(planner, input);
     }
-    if let Logical::Filter { input, conditions: terms } = node
-        && !columns.effects.is_volatile
-        && conditions::contradicts_join(terms, input)
-    {
-        *terms = vec![boolean(Some(false))];
-    }
-    omit_empty_side(node, columns);
+    omit_empty_side(node, &planner.columns);
 }
 
 /// Replaces an outer join in which no rows can match with its preserved side, and NULLs.
@@ -77,20 +71,24 @@ fn omit_empty_side(node: &mut Logical, columns: &Columns) {
     }
 }
 
-/// Returns whether a subquery was replaced with another expression.
-fn fold_subqueries(expr: &mut Expr, columns: &mut Columns, context: &dyn EvalContext) -> bool {
+/// Returns whether a subquery was replaced with its value.
+fn fold_subqueries(planner: &mut Planner<'_>, expr: &mut Expr) -> bool {
     let mut has_changed = false;
-    walk::children_mut(expr, &mut |child| has_changed |= fold_subqueries(child, columns, context));
+    walk::children_mut(expr, &mut |child| has_changed |= fold_subqueries(planner, child));
     if let Expr::SubPlan(plan) = expr
         && let Operator::CteScan { id } = plan.plan.operator
-        && let Some(mut subquery) = columns.subqueries[id].take()
+        && let Some(mut subquery) = planner.columns.subqueries[id].take()
     {
-        fold_tree(&mut subquery.input, columns, context);
-        plan.may_fail = subquery_may_fail(plan, &mut subquery.input);
-        let simpler = known_subqueries::simplify(plan, &mut subquery, columns);
-        columns.subqueries[id] = Some(subquery);
-        if let Some(simpler) = simpler {
-            (*expr, has_changed) = (simpler, true);
+        let input = &mut subquery.input;
+        fold_tree(planner, input);
+        plan.may_fail = Failure::of_subquery(plan, input) > Failure::Negligible;
+        if !planner.settings_may_change || planner.is_deterministic_tree(input) {
+            known_subqueries::drop_unread_parameters(plan, input);
+        }
+        let value = known_subqueries::known_value(plan, input, planner.columns.effects);
+        planner.columns.subqueries[id] = Some(subquery);
+        if let Some(value) = value {
+            (*expr, has_changed) = (value, true);
         }
     }
     has_changed
@@ -136,12 +134,13 @@ fn split_not_in(term: &mut Expr) -> bool {
 type Fixed = Vec<(ColumnId, Option<Datum>)>;
 
 /// Replaces the columns that are constants with their values, and removes the sorting and grouping
-/// by columns that have one value. Returns the node's columns that have one value.
-pub fn propagate_constants(
-    node: &mut Logical,
-    effects: Effects,
-    context: &dyn EvalContext,
-) -> Fixed {
+/// by columns that have one value.
+pub(super) fn propagate(planner: &Planner<'_>, node: &mut Logical) {
+    propagate_constants(node, planner.columns.effects, planner.catalog.evaluation());
+}
+
+/// Returns the node's columns that have one value.
+fn propagate_constants(node: &mut Logical, effects: Effects, context: &dyn EvalContext) -> Fixed {
     if let Logical::Join(join) = node {
         return propagate_through_join(join, effects, context);
     }
@@ -230,12 +229,12 @@ pub fn propagate_constants(
 }
 
 fn propagate_through_join(join: &mut Join, effects: Effects, context: &dyn EvalContext) -> Fixed {
-    let Join { kind, left, right, on } = join;
+    let Join { kind, left, right, on, .. } = join;
     let of_left = propagate_constants(left, effects, context);
     // Without its references, a LATERAL side runs once, and possibly before the left side has a row.
     if of_left.iter().any(|column| column.1.is_some())
         && !tree::is_volatile(right)
-        && !tree_may_fail(right)
+        && Failure::of_tree(right) <= Failure::Negligible
     {
         fill_tree(right, &of_left, context);
     }
@@ -292,13 +291,13 @@ fn fill_condition(term: &mut Expr, fixed: &Fixed, context: &dyn EvalContext) -> 
     let is_null =
         |id| fixed.iter().any(|column| matches!(column, (own, Some(Datum::Null)) if *own == id));
     // Arithmetic may overflow for the sake of a hash key, which a NULL does not give.
-    let may_fail = |term: &Expr| {
-        may_fail_as_key(term, &is_variable)
+    let fails = |term: &Expr| {
+        Failure::by_columns(term, &is_variable) > Failure::Overflow
             || uses_any_of(term, &is_null)
                 && !rejects_nulls(term, &is_null)
-                && may_fail_in_practice(term, &is_variable)
+                && Failure::by_columns(term, &is_variable) > Failure::Negligible
     };
-    !fixed.is_empty() && !may_fail(term) && fill(term, fixed, context)
+    !fixed.is_empty() && !fails(term) && fill(term, fixed, context)
 }
 
 /// Replaces the constant columns in `expr` with their values. Returns whether there was one.
@@ -364,7 +363,7 @@ fn keep_computing(values: Vec<Expr>, input: &mut Logical) {
     *input = std::mem::replace(input, Logical::one_row()).filtered(tests);
 }
 
-pub(super) fn first_row(input: &mut Logical) -> Logical {
+fn first_row(input: &mut Logical) -> Logical {
     let input = std::mem::replace(input, Logical::one_row());
     let limit = Some(Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) });
     Logical::Limit(Box::new(Limit { input, limit, offset: None, with_ties: None }))

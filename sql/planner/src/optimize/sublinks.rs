@@ -5,84 +5,82 @@
 
 use types::{Datum, SqlType};
 
-use super::failures::{may_fail, may_fail_as_key, may_fail_for, tree_may_fail};
+use super::failures::Failure;
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
+use super::physical::Planner;
+use super::row_order::{RowOrder, rewrite_nodes};
 use super::selectivity::{Comparison, as_column, comparison};
-use super::{decorrelate, outer_joins, postpone};
+use super::{Rule, decorrelate, outer_joins, postpone};
 use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
 use crate::{tree, walk};
 
-/// Turns subqueries into joins, bottom-up: EXISTS and IN in filters, and correlated aggregates in
-/// filters and select lists.
-pub fn flatten(node: &mut Logical, columns: &mut Columns) {
-    // Each subquery that becomes a join adds a level to the tree. With too many subqueries, convert
-    // none, so that the tree does not get too high.
-    if columns.subqueries.len() > crate::bind::MAXIMUM_HEIGHT {
-        return;
+/// Turns the EXISTS and IN subqueries of filters into joins.
+pub(super) fn to_joins(planner: &mut Planner<'_>, node: &mut Logical, is_order_visible: bool) {
+    if may_add_joins(&planner.columns) {
+        rewrite_nodes(node, is_order_visible, &mut |node, is_order_visible| {
+            filter_to_joins(planner, node, is_order_visible);
+        });
     }
-    for input in node.inputs_mut() {
-        flatten(input, columns);
+}
+
+/// Rewrites the subqueries within a subquery that becomes the input of a join.
+pub(super) fn rewrite_nested(
+    planner: &mut Planner<'_>,
+    node: &mut Logical,
+    is_order_visible: bool,
+) {
+    if planner.uses(Rule::SubqueriesToJoins) {
+        to_joins(planner, node, is_order_visible);
     }
-    // If the conditions of an inner join contain a subquery, move them to a filter above the join.
-    // The code below converts the subqueries of filters.
+    if planner.uses(Rule::DecorrelateAggregates) {
+        decorrelate::to_joins(planner, node, is_order_visible);
+    }
+}
+
+/// Each subquery that becomes a join adds a level to the tree, which must not get too high.
+pub(super) fn may_add_joins(columns: &Columns) -> bool {
+    (1..=crate::bind::MAXIMUM_HEIGHT).contains(&columns.subqueries.len())
+}
+
+fn filter_to_joins(planner: &mut Planner<'_>, node: &mut Logical, is_order_visible: bool) {
     if let Logical::Join(join) = node
         && join.kind == JoinKind::Inner
-        && join.on.iter().any(is_sublink)
+        && join.on.iter().any(|term| sublink(term).is_some())
     {
         let conditions = std::mem::take(&mut join.on);
         *node = std::mem::replace(node, Logical::one_row()).filtered(conditions);
     }
-    match node {
-        Logical::Filter { input, conditions } => {
-            let mut current = std::mem::replace(&mut **input, Logical::one_row());
-            let mut kept = Vec::new();
-            let repeated = repeated(conditions.iter());
-            for mut term in std::mem::take(conditions) {
-                let negated = matches!(term, Expr::Not(_));
-                let plan = match &term {
-                    Expr::SubPlan(plan) => Some(plan),
-                    Expr::Not(inner) => match &**inner {
-                        Expr::SubPlan(plan) => Some(plan),
-                        _ => None,
-                    },
-                    _ => None,
-                };
-                let join = plan
-                    .filter(|_| !repeated)
-                    .and_then(|plan| as_join(plan, negated, &current, columns));
-                if let Some((kind, right, on)) = join {
-                    current = by_row_keys(Join { kind, left: current, right, on });
-                    continue;
-                }
-                if !repeated {
-                    decorrelate::within(&mut term, &mut current, columns);
-                }
-                kept.push(term);
-            }
-            *node = current.filtered(kept);
-        }
-        Logical::Project { input, items }
-            if !repeated(items.iter().map(|item| &item.1)) && !tree::is_ordered(input) =>
-        {
-            for item in items {
-                decorrelate::within(&mut item.1, input, columns);
-            }
-        }
-        _ => {}
+    let Logical::Filter { input, conditions } = node else { return };
+    if repeated(conditions.iter()) {
+        return;
     }
+    let keeps_order = is_order_visible && RowOrder::of(input) == RowOrder::Written;
+    let (mut current, mut kept) = (std::mem::replace(&mut **input, Logical::one_row()), Vec::new());
+    for term in std::mem::take(conditions) {
+        // A join that keeps its order may read only a part of the subquery.
+        let plan = sublink(&term).filter(|plan| !(keeps_order && plan.is_volatile));
+        let negated = matches!(term, Expr::Not(_));
+        match plan.and_then(|plan| as_join(planner, plan, negated, &current)) {
+            Some((kind, right, on)) => {
+                current = by_row_keys(Join { kind, left: current, right, on, keeps_order });
+            }
+            None => kept.push(term),
+        }
+    }
+    *node = current.filtered(kept);
 }
 
-fn is_sublink(term: &Expr) -> bool {
+fn sublink(term: &Expr) -> Option<&SubPlan> {
     let test = if let Expr::Not(inner) = term { &**inner } else { term };
-    matches!(test, Expr::SubPlan(_))
+    if let Expr::SubPlan(plan) = test { Some(plan) } else { None }
 }
 
 /// Whether the same subquery occurs more than once in the expressions, as happens when it is an
 /// operand of BETWEEN. It cannot become a join then, because its column ids would be duplicated.
-fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
+pub(super) fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
     let mut found = Vec::new();
     for expr in expressions {
         tree::subquery_ids(expr, &mut found);
@@ -94,14 +92,13 @@ fn repeated<'e>(expressions: impl Iterator<Item = &'e Expr>) -> bool {
 }
 
 fn as_join(
+    planner: &mut Planner<'_>,
     plan: &SubPlan,
     negated: bool,
     outer: &Logical,
-    columns: &mut Columns,
 ) -> Option<(JoinKind, Logical, Vec<Expr>)> {
-    let Operator::CteScan { id } = plan.plan.operator else {
-        return None;
-    };
+    let columns = &planner.columns;
+    let Operator::CteScan { id } = plan.plan.operator else { return None };
     let mut on = Vec::new();
     match &plan.kind {
         SubPlanKind::Exists => {}
@@ -149,21 +146,29 @@ fn as_join(
     // Whether the conditions that link the subquery to the outer row must be evaluated before its
     // other expressions. Those expressions then cannot raise an error for a row that does not match
     // the outer row. IN needs this order, and so does an EXISTS with LIMIT or DISTINCT.
-    let is_grouped_view = is_exists && filters_groups(&input) && !tree_may_fail(&mut input);
+    let is_grouped_view =
+        is_exists && filters_groups(&input) && Failure::of_tree(&mut input) <= Failure::Negligible;
     let is_protected = !is_exists || !is_plain(&input) && !is_grouped_view;
     if correlated {
         if is_exists {
             input = any_rows(input);
         }
-        if !is_plain(&input) && !is_grouped_view || tree::is_volatile(&mut input) {
+        // PostgreSQL runs all but a plain EXISTS for each row, with the settings of that moment.
+        if !is_plain(&input) && !is_grouped_view
+            || tree::is_volatile(&mut input)
+            || (!is_exists || is_grouped_view) && !planner.is_deterministic_tree(&mut input)
+        {
             return None;
         }
         substitute(&mut input, plan);
-        outer_joins::reduce(&mut input);
+        if planner.uses(Rule::ReduceOuterJoins) {
+            outer_joins::reduce(&mut input);
+        }
         let is_outer = |id: ColumnId| outer.makes(id);
         if is_exists {
             extract(&mut input, &|term| uses_any_of(term, &is_outer), &mut on);
-            let fails = |term: &Expr| may_fail_as_key(term, &|id| !is_outer(id));
+            let fails =
+                |term: &Expr| Failure::by_columns(term, &|id| !is_outer(id)) > Failure::Overflow;
             if is_protected && on.iter().any(fails) {
                 return None;
             }
@@ -182,8 +187,7 @@ fn as_join(
         }
         substitute(&mut input, plan);
     }
-    // The subquery is now an input of a join, so the subqueries nested in it can become joins too.
-    flatten(&mut input, columns);
+    rewrite_nested(planner, &mut input, false);
     if correlated && is_protected && may_fail_within(&mut input) {
         return None;
     }
@@ -228,15 +232,16 @@ fn correlated_in(
 ) -> Vec<Expr> {
     let projections = postpone::detach(input);
     tests.iter_mut().for_each(|test| postpone::inline(test, &projections));
-    let fails = |term: &Expr| may_fail_for(term, &|id| !is_outer(id));
+    let fails = |term: &Expr| Failure::by_columns(term, &|id| !is_outer(id)) > Failure::Never;
     let mut terms = Vec::new();
     extract(input, &|term| uses_any_of(term, is_outer) || is_fallible_filter(term), &mut terms);
     let (mut fallible, correlation): (Vec<Expr>, Vec<Expr>) = terms.into_iter().partition(fails);
     // Move the comparisons that may raise an error to `fallible`. Keep those that can fail only by
     // integer overflow in `on`, so that they stay usable as hash keys. Without these keys, the
     // join's cost would be quadratic in the number of rows that match the same outer values.
-    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) =
-        tests.into_iter().partition(|test| may_fail_as_key(test, &|id| !is_outer(id)));
+    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests
+        .into_iter()
+        .partition(|test| Failure::by_columns(test, &|id| !is_outer(id)) > Failure::Overflow);
     fallible.extend(fallible_tests);
     if !correlation.is_empty() && !fallible.is_empty() {
         let ty = SqlType::new(types::oid::BOOL);
@@ -253,7 +258,7 @@ fn correlated_in(
 /// safe, because a join within the subquery may need that equality as its join key.
 pub fn is_fallible_filter(term: &Expr) -> bool {
     let is_variable = |operand: &Expr| uses_any_of(operand, &|_| true);
-    may_fail(term)
+    Failure::of(term) > Failure::Never
         && !matches!(comparison(term), Some((left, Comparison::Equal, right))
             if is_variable(left) && is_variable(right))
 }
@@ -261,7 +266,7 @@ pub fn is_fallible_filter(term: &Expr) -> bool {
 /// Whether turning the subquery into a join could raise a new error. A join computes all rows of
 /// the subquery, not only those that match one outer row.
 pub fn may_fail_within(node: &mut Logical) -> bool {
-    has_new_failures(node, &may_fail)
+    has_new_failures(node, &|expr| Failure::of(expr) > Failure::Never)
 }
 
 /// As [`may_fail_within`], for the expressions that `fails` accepts.
@@ -384,12 +389,7 @@ fn by_row_keys(join: Join) -> Logical {
     {
         let left = Logical::Distinct { input: Box::new(join.right), columns: vec![key] };
         let right = join.left.filtered(join.on);
-        return Logical::Join(Box::new(Join {
-            kind: JoinKind::Inner,
-            left,
-            right,
-            on: Vec::new(),
-        }));
+        return Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new())));
     }
     Logical::Join(Box::new(join))
 }

@@ -210,7 +210,7 @@ async fn plan_cache_uses_generic_plan_unless_custom_plans_are_better() {
         ("auto", "select * from task where id = $1", "8|0"),
         ("auto", "select * from task where owner = $1", "8|0"),
         ("auto", "insert into task values ($1) on conflict do nothing", "8|0"),
-        ("auto", "select * from task where id between $1 and $1 + 3", "3|5"),
+        ("auto", "select * from task where id between $1 and $1 + 3", "0|8"),
         ("auto", "select * from task where $1 is null or id = $1", "0|8"),
         ("force_generic_plan", "select * from task where $1 is null or id = $1", "8|0"),
         ("force_custom_plan", "select * from task where id = $1", "0|8"),

@@ -586,20 +586,16 @@ async fn aggregate_that_only_having_reads_is_not_joined() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subquery_does_not_repeat_scans_beyond_the_values_of_a_column() {
+async fn computed_column_of_a_view_does_not_prevent_an_index_join() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
-    client.batch_execute(&SETUP.join(";")).await.expect("the setup");
-    let times =
-        "create table e as select id, timestamp '2020-01-01' + id * interval '1s' ts from a";
-    client.batch_execute(times).await.expect("the setup");
-    for query in [
-        "select (select b.id from b where b.v > 500 - a.id limit 1) from a",
-        "select (select y.id from e y where y.ts > x.ts + interval '1 day' limit 1) from e x",
-    ] {
-        let plan = rows(&client, &format!("explain analyze {query}")).await.join("\n");
-        assert!(plan.contains("Total Rows Read: 3000\n"), "{plan}");
-    }
+    let setup = "create table t (id int primary key, n int);
+        insert into t select g, g from generate_series(1, 10000) g; analyze t";
+    client.batch_execute(setup).await.expect("the setup");
+    let query =
+        "explain select * from t a left join (select id, n + 1 from t) b on b.id = a.n limit 1";
+    let plan = rows(&client, query).await.join("\n");
+    assert!(plan.contains("Index Cond: (id = a.n)"), "{plan}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -312,6 +312,100 @@ fn custom_plans_are_reused_only_for_values_that_they_suit() {
     }
 }
 
+const SALES: &str = "create table sale (id int primary key, day int, amount int, customer int, body jsonb, state text);
+    insert into sale select n, n / 4, n * 7919 % 4000, c, jsonb_build_object('c', c),
+            case n % 1000 when 0 then 'open' else 'paid' end
+        from generate_series(1, 4000) n, lateral (select 1 + n % 2 * (n % 1000)) s (c);
+    create index on sale (day);
+    create index on sale (amount);
+    create index on sale (customer);
+    create index on sale ((body ->> 'c'));
+    create index on sale (day) where state = 'open';
+    analyze";
+
+fn rows_read(app: &mut Wire, message: Vec<u8>) -> u64 {
+    let total = |app: &mut Wire| -> u64 {
+        let sql = "select (select sum(seq_tup_read) from pg_stat_user_tables)
+            + (select sum(idx_tup_read) from pg_stat_user_indexes)";
+        values(&app.run(sql))[0].parse().expect("a count")
+    };
+    let before = total(app);
+    assert_eq!(errors(&app.exchange(&[message])), "");
+    total(app) - before
+}
+
+#[test]
+fn earlier_values_do_not_decide_the_plan_of_later_ones() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(SALES);
+    for (rest, usual, other) in [
+        ("day >= $1 and day < $2 order by amount limit 5", "#0 #1", "0 9999"),
+        ("customer = any ($1) order by id limit 5", "{#2,#4}", "{1,4}"),
+        ("customer in ($1, $2) order by id limit 5", "#2 #4", "4 1"),
+        ("(customer = $1 or day = $2) order by id limit 5", "#2 #", "1 7"),
+        ("customer = abs($1::int) order by id limit 5", "#2", "-1"),
+        ("body ->> 'c' = $1 order by id limit 5", "#2", "1"),
+        ("day between $1 and $2 and state = $3", "#0 #1 paid", "0 9999 open"),
+    ] {
+        let sql = format!("select * from sale where {rest}");
+        let messages = |values: &str| {
+            let values: Vec<&str> = values.split(' ').collect();
+            let with_literal =
+                |sql: String, (n, value)| sql.replace(&format!("${n}"), &format!("'{value}'"));
+            let simple = (1..).zip(&values).fold(sql.clone(), with_literal);
+            [frontend::query(&simple), unnamed(&sql, &values)]
+        };
+        for message in (1..=12).flat_map(|n| messages(&usual.replace('#', &n.to_string()))) {
+            assert_eq!(errors(&app.exchange(&[message])), "", "{rest}");
+        }
+        for message in [messages(other), messages(other)].concat() {
+            let read = rows_read(&mut app, message);
+            assert!(read <= 100, "{rest}: {read}");
+        }
+    }
+}
+
+#[test]
+fn values_that_leave_the_best_plan_unchanged_are_not_planned() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(SALES);
+    for sql in [
+        "select id from sale where day > $1 order by day limit 5",
+        "select amount * $1 from sale where day between $1 and $1 + 2",
+        "select case when customer = $1 then 1 end from sale where day between $1 and $1 + 2",
+        "select id from sale order by id limit 5 offset $1",
+        "select id from sale where body ->> 'c' = $1",
+    ] {
+        assert_settles(&server, sql, |n| {
+            assert_eq!(errors(&app.exchange(&[unnamed(sql, &[&(100 + n).to_string()])])), "");
+        });
+    }
+}
+
+#[test]
+fn explain_shows_the_shared_plan_that_would_run() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(SALES);
+    app.run("set plan_cache_mode = force_generic_plan");
+    let query =
+        |customer| format!("select * from sale where customer = {customer} order by id limit 5");
+    let plan = |app: &mut Wire, explain: &str| {
+        values(&app.run(&format!("{explain} {}; select 1", query(1)))).concat()
+    };
+    assert!(plan(&mut app, "explain").contains("Filter: (customer = 1)"));
+    (2..8).for_each(|customer| drop(app.run(&query(customer))));
+    assert_eq!(rows_read(&mut app, frontend::query(&query(1))), 2000);
+    for explain in ["explain", "/* a */ explain analyze", "explain (analyze on, costs off)"] {
+        let shown = plan(&mut app, explain);
+        assert!(shown.contains("Index Cond: (customer = $1)"), "{shown}");
+    }
+    app.run("reset plan_cache_mode");
+    assert!(plan(&mut app, "explain").contains("Filter: (customer = 1)"));
+}
+
 #[test]
 fn function_reuses_custom_plans() {
     let server = start();

@@ -3,17 +3,12 @@
 //! Each operand that reads only one side is computed once for each row of that side. Testing a pair
 //! then only compares these values. Where they do not decide, the join evaluates its condition.
 
-mod candidates;
-
 use functions::Volatility;
 use planner::expression::Expr;
 use planner::optimize::failures::may_compute_early;
 use planner::walk;
-use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
-use self::candidates::{Search, mark_searched};
-use super::sorted_operand::SortedOperand;
 use crate::context::Context;
 use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{Scope, evaluate, is_true};
@@ -21,16 +16,6 @@ use crate::inspect::is_pure;
 use crate::memory::{Reservation, datum_bytes};
 use crate::node::is_data_error;
 use crate::operators::memo::may_keep;
-
-/// The right rows are sorted for this search of all of them, if there are at least `SORTED_FROM_ROWS`.
-const SORTED_AT_SEARCH: Threshold = Threshold::new(32, 1..=2);
-const SORTED_FROM_ROWS: Threshold = Threshold::new(256, 1..=4);
-/// The candidates are listed if they are at most one in this many rows. More are quicker to scan.
-pub(super) const ROWS_PER_CANDIDATE: usize = 16;
-/// A search for one match lists candidates only if none of this many first rows is a match.
-const SCANNED_FIRST_ROWS: Threshold = Threshold::new(128, 1..=2);
-/// At most this many operands are sorted.
-const SORTED_OPERANDS_MAX: usize = 8;
 
 /// The value of an operand, or `None` if computing it raised an error.
 type Value = Option<Datum>;
@@ -50,11 +35,6 @@ pub(super) struct PairFilter {
     /// The operands of the first `rows` right rows, row after row.
     right_values: Vec<Value>,
     rows: usize,
-    searches: usize,
-    /// For each right operand, the right rows in its order. Empty until they are sorted.
-    sorted: Vec<Option<SortedOperand>>,
-    /// If set, only these right rows can match the left row.
-    candidates: Option<Vec<usize>>,
     reservation: Reservation,
 }
 
@@ -128,9 +108,6 @@ impl PairFilter {
             subqueries_hold: false,
             right_values: Vec::new(),
             rows: 0,
-            searches: 0,
-            sorted: Vec::new(),
-            candidates: None,
             reservation: Reservation::new(context.memory()),
         })
     }
@@ -138,7 +115,6 @@ impl PairFilter {
     /// Begins the search for a left row. Returns `false` if no right row can match it.
     pub fn start(&mut self, left: &[Datum], context: &Context) -> SqlResult<bool> {
         self.left_values.clear();
-        self.candidates = None;
         compute(&self.operands.left, left, &context.scope(), &mut self.left_values)?;
         self.left_verdict = all_hold(&self.left_terms, &self.left_values, &[]);
         self.subqueries_hold = self.subquery_terms.is_empty();
@@ -166,45 +142,10 @@ impl PairFilter {
         Ok(true)
     }
 
-    /// Narrows the search for the left row by its comparisons. All right rows must have been added.
-    /// `needs_one` says that the search ends at its first match.
-    pub fn narrow(&mut self, needs_one: bool, context: &Context) {
-        self.searches += 1;
-        if self.searches == SORTED_AT_SEARCH.get() && self.rows >= SORTED_FROM_ROWS.get() {
-            self.sort(context);
-        }
-        let mut first_rows = 0..self.rows.min(SCANNED_FIRST_ROWS.get());
-        let is_scanned = self.sorted.is_empty()
-            || needs_one && first_rows.any(|at| self.test(at) == Verdict::Holds);
-        if !is_scanned {
-            let search = Search { left: &self.left_values, sorted: &self.sorted };
-            self.candidates = search.candidates(&self.terms, self.rows);
-        }
-    }
-
-    pub fn is_narrowed(&self) -> bool {
-        self.candidates.is_some()
-    }
-
     #[inline]
     fn test(&self, row: usize) -> Verdict {
         let width = self.operands.right.len();
         all_hold(&self.terms, &self.left_values, &self.right_values[row * width..][..width])
-    }
-
-    fn sort(&mut self, context: &Context) {
-        let width = self.operands.right.len();
-        let mut is_searched = vec![false; width];
-        mark_searched(&self.terms, &mut is_searched);
-        for operand in (0..width).filter(|at| is_searched[*at]).take(SORTED_OPERANDS_MAX) {
-            self.reservation.grow(self.rows * size_of::<(Datum, usize)>());
-            if !may_keep(&self.reservation, context) {
-                return;
-            }
-            let values = self.right_values.iter().skip(operand).step_by(width);
-            self.sorted.resize_with(width, || None);
-            self.sorted[operand] = SortedOperand::new(values.map(Option::as_ref));
-        }
     }
 
     /// Finds the first right row from position `from` on that may match the left row.
@@ -213,12 +154,7 @@ impl PairFilter {
             let verdict = self.test(at);
             (verdict != Verdict::Fails).then(|| (at, verdict.min(self.left_verdict)))
         };
-        match &self.candidates {
-            Some(rows) => {
-                rows[rows.partition_point(|at| *at < from)..].iter().copied().find_map(test)
-            }
-            None => (from..self.rows).find_map(test),
-        }
+        (from..self.rows).find_map(test)
     }
 
     /// Whether the terms with subqueries hold. Call it once all other terms hold for a pair.

@@ -9,7 +9,7 @@ use planner::plan::{JoinKind, NestedLoop, Operator};
 use protocol::threshold::Threshold;
 use types::{Row, SqlResult};
 
-use super::pair_filter::{PairFilter, ROWS_PER_CANDIDATE, Verdict};
+use super::pair_filter::{PairFilter, Verdict};
 use super::wanted::WantedPairs;
 use super::{Truth, pair_filter, test_pair};
 use crate::context::Context;
@@ -23,6 +23,8 @@ const FILTERED_FROM_PAIRS: Threshold = Threshold::new(64, 1..=4);
 const PAIRS_PER_COST: f64 = 4.0;
 /// Matches are remembered once a search has passed this many right rows.
 const MEMOIZED_FROM_POSITION: Threshold = Threshold::new(8, 1..=2);
+/// Testing this many right rows costs as much as returning one match.
+const ROWS_PER_MATCH: usize = 16;
 
 #[derive(Default)]
 pub(super) struct StoredSearch {
@@ -120,10 +122,7 @@ impl StoredSearch {
             && !self.memo.as_ref().is_some_and(Memo::is_recording)
             && let Some(rows) = right.node.stored_rows()
             // A search among all right rows costs more than a few matches do.
-            && match &self.replayed {
-                Some(matches) => matches.len() * ROWS_PER_CANDIDATE > rows.len(),
-                None => !self.filter.as_ref().is_some_and(PairFilter::is_narrowed),
-            }
+            && self.replayed.as_ref().is_none_or(|known| known.len() * ROWS_PER_MATCH > rows.len())
         {
             let Some(next) = wanted.find(left, rows, last + 1, context)? else {
                 return Ok(Found::End);
@@ -206,12 +205,6 @@ impl StoredSearch {
             && !filter.add_rows(rows, context)?
         {
             self.filter = None;
-        }
-        if let Some(filter) = &mut self.filter
-            && self.is_complete
-            && self.position == 0
-        {
-            filter.narrow(matches!(join.kind, JoinKind::Semi | JoinKind::Anti), context);
         }
         while self.position < rows.len() {
             let (at, verdict) = match &self.filter {

@@ -51,7 +51,6 @@ impl WantedPairs {
         if self.has_candidates.is_none() {
             context.check_interrupts()?;
             self.has_candidates = Some(filter.start(left, context)?);
-            filter.narrow(false, context);
         }
         let found = (self.has_candidates == Some(true)).then(|| filter.find(from));
         Ok(found.flatten().map(|(at, _)| at))

@@ -488,7 +488,6 @@ pub fn statement(root: Plan, kind: StatementKind) -> Arc<Statement> {
         routines: Vec::new(),
         is_trivial: false,
         is_self_contained: false,
-        speculative: None,
         needs_values: false,
         assumptions: None,
         effects: Default::default(),

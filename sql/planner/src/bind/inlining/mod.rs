@@ -26,6 +26,7 @@ use super::state::{Parameters, TextOrigin, Variables};
 use super::{Binder, Variable};
 use crate::CatalogView;
 use crate::expression::Expr;
+use crate::optimize::Rule;
 use crate::walk::{self, type_of};
 
 /// The definition of `function`, unless its attributes or the session rule out inlining.
@@ -39,8 +40,10 @@ fn inlinable<'c>(catalog: &'c dyn CatalogView, function: &FunctionDef) -> Option
         && !routine.security_definer
         && routine.settings.is_empty()
         && routine.result != oid::VOID;
-    (is_plain && catalog.may_inline(routine) && !catalog.cost_settings().is_reference)
-        .then_some(routine)
+    (is_plain
+        && catalog.may_inline(routine)
+        && catalog.cost_settings().rules.has(Rule::InlineFunctions))
+    .then_some(routine)
 }
 
 /// Whether the arguments have exactly these types, and none is an anonymous record.

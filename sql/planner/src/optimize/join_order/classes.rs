@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use crate::expression::{Call, Expr};
 use crate::families::Family;
 use crate::logical::{ColumnId, Logical};
-use crate::optimize::failures::may_fail_in_practice;
+use crate::optimize::failures::Failure;
 use crate::optimize::physical::Planner;
 use crate::optimize::selectivity::{Comparison, as_column, comparison};
 use crate::walk;
@@ -112,7 +112,7 @@ impl Classes {
         if walk::all_columns(value, &|_| false)
             || walk::is_volatile(value)
             || walk::has_subplan(value)
-            || may_fail_in_practice(value, &|_| true)
+            || Failure::of(value) > Failure::Negligible
             || columns.iter().any(|id| source.makes(*id) || planner.columns.facts[*id].ty.oid != ty)
             || self.values.iter().any(|known| walk::same(known, value))
         {

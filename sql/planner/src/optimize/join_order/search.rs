@@ -10,7 +10,7 @@ use super::{Leaf, PAIR_COST, Term};
 /// The largest number of inputs for which all left-deep orders are tried.
 const MAXIMUM_SEARCH: usize = 12;
 /// The largest number of inputs for which bushy orders are tried.
-pub const MAXIMUM_BUSHY: usize = 7;
+const MAXIMUM_BUSHY: usize = 7;
 /// A bushy order must be cheaper than the best left-deep one by this factor.
 const BUSHY_GAIN: f64 = 2.0;
 /// A cautious order is sought for joins that cost this many times as much as their inputs. It may cost
@@ -258,21 +258,15 @@ impl Search {
             leaf.lookups.iter().filter_map(|lookup| lookup.cost(set, leaf.all_rows, correlation));
         let keyed = leaf.keyed.iter().filter(|(others, _)| others & !set == 0).map(|one| one.1);
         let look_up = 0.5 + rows * per_row.chain(keyed).fold(f64::INFINITY, f64::min);
-        let kept = self.kept((set, own), |term| match leaf.is_nullable || leaf.keeps.is_some() {
+        let kept = self.kept((set, own), |term| match leaf.keeps.is_some() {
             true => term.owner == Some(place),
             false => term.owner.is_none() && term.set & own != 0 && term.set & set != 0,
         });
         let matches = (rows * leaf.rows * kept.by_all * correlation).max(1.0);
         let joined = match leaf.keeps {
             Some(share) => (rows * share).max(1.0),
-            None if leaf.is_nullable => matches.max(rows),
             None => matches,
         };
-        let mut out = joined;
-        if leaf.is_nullable {
-            let above = self.kept((set, own), |term| term.owner.is_none() && term.set & own != 0);
-            out = (joined * above.by_all).max(1.0);
-        }
         let step = match leaf.lateral_runs {
             Some(runs) => {
                 rows.min(runs) * leaf.cost + rows * leaf.rows * (1.0 - kept.by_all) * PAIR_COST
@@ -283,10 +277,9 @@ impl Search {
             }
         };
         let step = step + rows * leaf.rows * kept.by_subqueries * SUBQUERY_COST;
-        let tested = if leaf.is_nullable { set } else { set | own };
-        let output = joined * ROW_COST * self.weight(tested, costing);
+        let output = joined * ROW_COST * self.weight(set | own, costing);
         let cost = cost + step * self.weight(set, costing) + output;
-        Some(Entry { rows: out, cost, last: own as usize })
+        Some(Entry { rows: joined, cost, last: own as usize })
     }
 
     /// Estimates the inner join of two sets of inputs.
