@@ -4,6 +4,8 @@
 //! The reference plan runs a query as it is written, so a difference is a bug in a rewrite, an
 //! access path or a join method. An error that only the normal plan raises is a difference too. The
 //! test runs in rounds, and each round's tables and queries depend only on its seed.
+//!
+//! Each query also runs with a random set of the optimizer's rules off, because no rule may rely on another.
 
 mod queries;
 mod rules;
@@ -36,6 +38,8 @@ const QUERIES_PER_SETTINGS: u32 = 15;
 /// same plans.
 const METHODS: [&str; 4] =
     ["enable_seqscan", "enable_hashjoin", "enable_hashagg", "enable_material"];
+/// The chances that a rule is turned off; each query draws one.
+const DISABLED_SHARES: [f64; 3] = [0.1, 0.2, 0.5];
 /// The generated timestamps include one in New York's daylight saving gap.
 const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Tokyo"];
 /// The highest acceptable percentage of queries that fail under the reference plan. Such a query
@@ -114,6 +118,8 @@ pub fn run(options: &Options) -> Result<(), String> {
             normal: Side::open(&other.as_ref().unwrap_or(&server).address, SCHEMA)?,
             reference: Side::open(&server.address, SCHEMA)?,
             unprinted_setup: Vec::new(),
+            rule_names: Vec::new(),
+            switches: StdRng::seed_from_u64(!options.seed.wrapping_add(number)),
         };
         let result = round.run(&mut counts);
         result.map_err(|error| format!("{error}\n    replay: {}", round.replay()))?;
@@ -146,6 +152,10 @@ struct Round<'a> {
     reference: Side,
     /// The statements that made the tables; they are printed before the round's first finding.
     unprinted_setup: Vec<String>,
+    /// The values of `quorate.disabled_rules`.
+    rule_names: Vec<String>,
+    /// Chooses the rules to turn off, without changing the round's queries.
+    switches: StdRng,
 }
 
 impl Round<'_> {
@@ -161,7 +171,7 @@ impl Round<'_> {
                 settings = METHODS.map(set).join(" ");
                 require(&mut self.normal, &settings)?;
             }
-            self.check(&generator.query(), &settings, counts);
+            self.check(&generator.query(), &settings, counts)?;
         }
         self.check_rules(&mut random, counts)
     }
@@ -173,6 +183,10 @@ impl Round<'_> {
         require(&mut self.reference, &session)?;
         self.unprinted_setup.push(session);
         self.take_steps(&schema.steps)?;
+        let all = "select set_config('quorate.disabled_rules', 'all', true)";
+        let names = send(&mut self.normal, all)?.rows.into_iter().flatten().flatten().next();
+        let names = names.ok_or("the server lists no rules")?;
+        self.rule_names = String::from_utf8_lossy(&names).split(", ").map(str::to_owned).collect();
         // Run SHOW first, to check that the server has this setting. On a server without reference
         // plans, SET alone would succeed and create a custom parameter.
         require(&mut self.reference, "show quorate.reference_plan")?;
@@ -198,10 +212,29 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn check(&mut self, query: &Query, settings: &str, counts: &mut Counts) {
+    fn check(&mut self, query: &Query, settings: &str, counts: &mut Counts) -> Result<(), String> {
         let expected = rows(send(&mut self.reference, &query.reference_sql()), query.is_ordered);
         let actual = rows(send(&mut self.normal, &query.sql), query.is_ordered);
         self.record(&query.sql, settings, (&expected, &actual), counts);
+        let guarded = Query { sql: query.reference_sql(), ..*query };
+        self.check_with_fewer_rules(&guarded, settings, &expected, counts)
+    }
+
+    fn check_with_fewer_rules(
+        &mut self,
+        query: &Query,
+        settings: &str,
+        expected: &Rows,
+        counts: &mut Counts,
+    ) -> Result<(), String> {
+        let share = tables::pick(&mut self.switches, &DISABLED_SHARES);
+        let mut disabled = self.rule_names.clone();
+        disabled.retain(|_| self.switches.random_bool(share));
+        let switch = format!("set quorate.disabled_rules = '{}';", disabled.join(", "));
+        require(&mut self.normal, &switch)?;
+        let actual = rows(send(&mut self.normal, &query.sql), query.is_ordered);
+        self.record(&query.sql, &format!("{settings} {switch}"), (expected, &actual), counts);
+        require(&mut self.normal, "reset quorate.disabled_rules")
     }
 
     fn record(

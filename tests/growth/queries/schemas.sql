@@ -239,3 +239,11 @@ SELECT * FROM (SELECT id, name FROM users FOR UPDATE) u WHERE id = $(int8:42);
 SELECT id, (SELECT name FROM users u WHERE u.id = p.author_id) FROM posts p;
 -- window over many small partitions [grows]
 SELECT id, count(*) OVER (PARTITION BY id / 2) FROM posts;
+-- newest posts of a wide period, after other values
+SELECT id, title FROM posts
+WHERE created_at >= $(:2019-01-01|2020-01-01 03:00|2020-01-01 05:00) AND created_at < $(:2030-01-01|2020-01-01 03:05|2020-01-01 05:05)
+ORDER BY id DESC LIMIT 10;
+-- newest posts of many authors, after other values
+SELECT id, title FROM posts WHERE author_id BETWEEN $(int8:1|40|50) AND $(int8:100000|41|51) ORDER BY created_at DESC LIMIT 10;
+-- newest posts in a common state, after other values
+SELECT id, title FROM posts WHERE status = ANY ($(:{published,review}|{review})) ORDER BY id DESC LIMIT 10;

@@ -45,10 +45,32 @@ pub struct Query {
     pub prepared: String,
     pub types: Vec<u32>,
     pub values: Vec<String>,
+    /// The SQL as its file has it.
+    source: String,
 }
 
 impl Query {
     pub fn new(name: &str, sql: &str) -> Query {
+        Query::with_values(name, sql, |_, values| values[0].to_owned())
+    }
+
+    /// The query with other values, which differ from one `round` to the next. They are those that the
+    /// file lists, or else nearby integers. A number of rows stays, because it is part of a plan's key.
+    pub fn varied(&self, round: usize) -> Query {
+        Query::with_values(&self.name, &self.source, |before, values| {
+            let before = before.trim_end().to_lowercase();
+            let counts_rows =
+                ["limit", "offset", "first", "next"].iter().any(|word| before.ends_with(word));
+            match (&values[1..], values[0].parse::<usize>()) {
+                ([], Ok(number)) if !counts_rows => (number + 1 + round % 2).to_string(),
+                ([], _) => values[0].to_owned(),
+                (others, _) => others[round % others.len()].to_owned(),
+            }
+        })
+    }
+
+    /// `choose` gets the SQL before a parameter and its listed values, and returns the value to use.
+    fn with_values(name: &str, sql: &str, choose: impl Fn(&str, &[&str]) -> String) -> Query {
         let mut parts = sql.trim().trim_end_matches(';').split("$(");
         let start = parts.next().unwrap_or_default();
         let (mut simple, mut prepared) = (start.to_owned(), start.to_owned());
@@ -57,7 +79,8 @@ impl Query {
             let (parameter, rest) = part.split_once(')').expect("a parameter ends with `)`");
             let (ty, value) = parameter.split_once(':').expect("a parameter is `$(type:value)`");
             types.push(TYPES.iter().find(|known| known.0 == ty).expect("a type in TYPES").1);
-            values.push(value.to_owned());
+            let value = choose(&simple, &value.split('|').collect::<Vec<_>>());
+            values.push(value.clone());
             simple += &match ty {
                 "bool" | "int2" | "int4" | "int8" => format!("{value}{rest}"),
                 "" => format!("'{value}'{rest}"),
@@ -75,6 +98,7 @@ impl Query {
             prepared,
             types,
             values,
+            source: sql.to_owned(),
         }
     }
 

@@ -12,15 +12,15 @@ use rand::{Rng, SeedableRng};
 use super::super::random::grammar::Grammar;
 use super::tables::{Step, pick, pick_type};
 use super::types::{self, Type};
-use super::{Counts, Round, require, rows, send};
+use super::{Counts, Query, Round, require, rows, send};
 
 pub const GRAMMAR: &str = "tests/differential/plans.grammar";
 /// The maximum number of queries that a test round generates for one planner rule. The round moves
 /// on to the next rule as soon as the planner has applied the current rule to a query.
 const MAXIMUM_QUERIES_PER_RULE: u32 = 5;
-/// The number of times that a prepared statement is executed. This is enough for the planner to
-/// switch from custom plans to a generic plan.
-const EXECUTIONS: u32 = 7;
+/// The number of times that a prepared statement is executed. From the third execution on, it
+/// reuses a plan.
+const EXECUTIONS: u32 = 4;
 
 impl Round<'_> {
     pub(super) fn check_rules(
@@ -94,6 +94,8 @@ impl Round<'_> {
             }
         }
         self.record(&sql, &settings, (&expected, &actual), counts);
+        let query = Query { sql: plain.clone(), is_ordered };
+        self.check_with_fewer_rules(&query, &settings, &expected, counts)?;
         let plan = rows(send(&mut self.normal, &format!("explain (costs off) {plain}")), true);
         let lines = plan.iter().flatten().flatten().flatten();
         let plan: Vec<_> = lines.map(|line| String::from_utf8_lossy(line)).collect();

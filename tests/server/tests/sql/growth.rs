@@ -50,6 +50,9 @@ fn application_queries_read_no_more_rows_as_tables_grow() {
             // statement, if it has such a form.
             let skipped = if place == "gateway" { query.forms().len() - 1 } else { 0 };
             for &form in &query.forms()[skipped..] {
+                if place == "node" {
+                    session.warm_up(query, form, SIZES[1]);
+                }
                 let [(small, _), (large, plan)] =
                     SIZES.map(|rows| session.rows_read(query, form, rows));
                 if grows([small, large]) {

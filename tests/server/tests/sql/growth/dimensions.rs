@@ -16,7 +16,7 @@ const METRICS: [(&str, f64); 3] = [
 ];
 const ROWS_READ: (&str, f64) = ("rows read", 50.0);
 const RUNS: u32 = 4;
-/// A prepared statement tries five custom plans before it settles on a plan.
+/// A prepared statement is planned for its first executions, and then reuses a plan.
 const PREPARED_WARM_UP_RUNS: u32 = 6;
 /// Background work can only raise a count, so a count that is too high is taken again.
 const ATTEMPTS: usize = 3;

@@ -12,6 +12,8 @@ const CURSOR_COUNT: &str = "SELECT sum(seq_tup_read + coalesce(idx_tup_fetch, 0)
 /// Counts the rows and index entries that PostgreSQL has read in the current transaction.
 const POSTGRES_COUNT: &str = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))
     FROM pg_class WHERE relnamespace = current_schema()::regnamespace";
+/// Enough runs for a simple query to get a shared plan, and then to use it several times.
+const WARM_UP_RUNS: usize = 8;
 
 pub struct Session(Wire);
 
@@ -37,6 +39,21 @@ impl Session {
         for statement in &workload.setup {
             self.run(statement);
         }
+    }
+
+    /// Runs the query with other values, so that the plans which all sessions share are made for those.
+    pub fn warm_up(&mut self, query: &Query, form: Form, rows: u64) {
+        let others = [0, 1].map(|round| query.varied(round));
+        if others[0].values == query.values {
+            return;
+        }
+        self.with_statement(query, form, rows, |session| {
+            session.in_transaction(query, |session| {
+                for other in others.iter().cycle().take(WARM_UP_RUNS) {
+                    session.execute(other, form);
+                }
+            });
+        });
     }
 
     /// The number of rows and index entries that Quorate reads for the query, and the query's plan.
