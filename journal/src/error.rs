@@ -4,10 +4,18 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// This node has applied other entries than its journal has.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("storage and the log of journal {journal} disagree: {problem}")]
+pub struct Mismatch {
+    pub journal: u32,
+    pub problem: String,
+}
+
 /// Why a node's journals could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The file has a wrong name, a wrong magic number or the identity of another WAL.
+    /// The file has a wrong name or the identity of another WAL.
     #[error("{file} is not a segment of this log: {found}")]
     Foreign { file: PathBuf, found: String },
     /// The file was written by a newer binary.
@@ -16,11 +24,10 @@ pub enum OpenError {
     )]
     Newer { file: PathBuf, version: u32, supported: u32 },
     /// Bytes that were durable are damaged or missing. Recovery never repairs them by guessing.
-    #[error(
-        "the log is corrupt in {file} at byte {offset}: {problem}; restore the directory from a backup or rebuild \
-                 this node from another replica"
-    )]
+    #[error("the log is corrupt in {file} at byte {offset}: {problem}")]
     Corrupt { file: PathBuf, offset: u64, problem: String },
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
     /// The disk has no space for the first segment.
     #[error("no space left for a log segment in {directory}")]
     Full { directory: PathBuf },
@@ -65,6 +72,8 @@ pub enum LogFailure {
     /// A journal's Raft group stopped on corrupt data or a violated invariant.
     #[error("journal {journal} stopped: {reason}")]
     Consensus { journal: u32, reason: String },
+    #[error(transparent)]
+    Mismatch(Mismatch),
     /// A thread or task of the journals has panicked.
     #[error("{part} has panicked")]
     Panicked { part: &'static str },

@@ -269,7 +269,12 @@ impl Node {
     /// Passes consecutive committed entries to the sink. After `false`, the stream must start again
     /// from [`Node::delivered`].
     pub fn deliver_streamed(&self, journal: JournalId, entries: Entries) -> bool {
-        self.running.get(&journal).is_some_and(|group| group.feed.push_streamed(entries))
+        let Some(group) = self.running.get(&journal) else { return false };
+        let mut streamed = entries.iter();
+        let checked =
+            streamed.try_for_each(|(at, entry)| group.stored.check_entry(*at, entry, None));
+        checked.map_err(|found| self.log.stop_for(found)).is_ok()
+            && group.feed.push_streamed(entries)
     }
 
     /// See [`protocol::journal::JournalSink::back_pressure`].

@@ -11,11 +11,13 @@
 //! | `heartbeats` | tolerates round trips longer than the heartbeat interval |
 //! | `commit_updates` | avoids separate commit index messages to followers that have no readers |
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
+//! | `elections` | keeps a node that has lost entries from electing a shorter log |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
 //! | `lost_voters` | restores a quorum after half of the voters are lost |
 
 mod commit_updates;
 pub mod early_commit;
+pub(crate) mod elections;
 pub(crate) mod fast_failover;
 pub(crate) mod feed;
 mod heartbeats;

@@ -18,28 +18,35 @@
 //! - [`following`] serves a node that is outside a group and receives its entries by stream.
 //! - [`membership`] changes voters and learners, and [`recovery`] rewrites the log after a quorum
 //!   is lost.
+//! - `agreement` checks the log against storage, and [`reset`] replaces a WAL that no peer can repair.
 //!
 //! Upholds: D1 (an append is acknowledged after fsync on a quorum), D2 (an entry is one checksummed
 //! record, so it is atomic), F1 (only the leader of the current term appends). `README.md` lists
 //! the effect of each failure.
 
+mod agreement;
+#[cfg(test)]
+mod damage_tests;
 pub mod error;
 pub mod following;
 pub mod group;
 mod handle;
 pub mod log;
 pub mod membership;
+mod mutation;
 pub mod node;
 #[cfg(test)]
 mod node_tests;
 mod reader;
 pub mod recovery;
+pub mod reset;
 pub mod timing;
 mod transfer;
 #[cfg(test)]
 mod wire_tests;
 
-pub use error::{LogFailure, OpenError};
+pub use agreement::StoredCommits;
+pub use error::{LogFailure, Mismatch, OpenError};
 pub use group::fast_failover::Candidacy;
 pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
@@ -47,6 +54,7 @@ pub use group::network::{
 pub use group::wire::{JournalService, WireTransport};
 pub use log::{DiskLatency, LogProgress};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
+pub use mutation::Mutation;
 pub use node::{JournalConfig, Node, WalBudget};
 pub use reader::{Entries, ReadError, RemoteJournals};
 pub use transfer::{LeaderState, TransferGuard};

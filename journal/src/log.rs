@@ -30,21 +30,26 @@
 //! Example: appends 1 to 3 form one batch, and power fails during its fsync. Sectors reach the disk
 //! in any order, so it may hold the header of 1, all of 2 and half of 3. Recovery finds record 1
 //! damaged and scans on. Record 2 is valid, but its header says that its batch starts at record 1.
-//! So this is a torn tail, none of the three was acknowledged, and all are truncated. Had 2
-//! belonged to a later batch, 1 would have been durable: that is corruption, and the WAL refuses to
-//! open. Writing resumes in a new segment, so the remains of a torn tail can never be mistaken for
-//! records.
+//! So this looks like a torn tail, and all three are truncated. Had 2 belonged to a later batch, or
+//! had the recorded `end` of the WAL been later, 1 would have been durable. That is damage, and
+//! `repair` decides what follows. Writing resumes in a new segment, so the remains of a torn tail can
+//! never be mistaken for records.
 //!
 //! The WAL does not interpret terms and indexes, and it neither compresses nor archives.
 
+pub(crate) mod end;
 pub(crate) mod format;
 mod housekeeper;
+pub(crate) mod inventory;
+mod missing;
 mod progress;
-mod recovery;
+pub(crate) mod recovery;
+pub(crate) mod repair;
 mod retention;
+pub(crate) mod salvage;
 pub(crate) mod segment;
 pub mod space;
-mod state;
+pub(crate) mod state;
 mod task;
 mod writer;
 mod writer_metrics;
@@ -59,7 +64,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -67,20 +72,24 @@ use protocol::journal::JournalEntry;
 use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
+pub use self::end::end_file;
 pub use self::progress::LogProgress;
+pub use self::recovery::last_batch_offset;
+pub use self::repair::Peers;
 pub use self::state::{Completion, EntryId, LogEntry, StoredVote};
 pub use self::task::DiskLatency;
 
+use self::end::{EndFile, EndRecord};
 use self::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, checksum};
 use self::progress::WriterProgress;
 use self::recovery::Recovered;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
 use self::task::WriterSignal;
 use self::writer::{Writer, WrittenSegment};
-use crate::error::{LogFailure, OpenError};
+use crate::error::{LogFailure, Mismatch, OpenError};
 
 /// The location and sizes of a WAL.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct LogConfig {
     pub directory: PathBuf,
     /// Identifies this WAL. A segment with another identity is rejected.
@@ -89,6 +98,11 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// The memory for caching written entries.
     pub cache_bytes: u64,
+    /// The node whose votes the WAL holds.
+    pub node: u64,
+    /// The number of groups for which the end file needs room.
+    pub groups: usize,
+    pub peers: Peers,
 }
 
 /// The upper limit on the space that each segment keeps free for votes, purge positions and
@@ -123,6 +137,8 @@ pub(crate) struct Shared {
     /// True in simulations. The writer then runs as a tokio task, and also prepares and removes
     /// segments between batches, in place of the housekeeper thread.
     pub runs_as_task: bool,
+    /// Whether another node may share a journal with this one.
+    pub has_peers: AtomicBool,
     /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
     /// Wakes the housekeeper, the thread that prepares and removes segment files.
@@ -210,15 +226,8 @@ impl Log {
             .segment_bytes
             .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
             .next_multiple_of(DATA_ALIGNMENT);
-        let directory = config.directory.clone();
-        files
-            .create_directory(&directory)
-            .map_err(OpenError::files(&directory, "create the directory"))?;
-        let recovered = recovery::recover(&*files, &directory, config.identity)?;
-        if recovered.torn {
-            tracing::info!("truncated a torn write at the end of the WAL");
-        }
-        Self::begin(files, config, recovered, latency)
+        let (recovered, record) = repair::recover_or_repair(&*files, &config)?;
+        Self::begin(files, config, recovered, record, latency)
     }
 
     /// Makes the last recovered records durable, and starts a new segment after them.
@@ -226,6 +235,7 @@ impl Log {
         files: Arc<dyn Files>,
         config: LogConfig,
         recovered: Recovered,
+        mut record: EndRecord,
         latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let directory = &config.directory;
@@ -243,6 +253,13 @@ impl Log {
                 .map_err(OpenError::files(&last.path, "shorten"))?;
             (sequence, previous_end) = (last.sequence, last.end);
         }
+        let end_file = EndFile::create(&*files, &config, &record)
+            .map_err(OpenError::files(end_file(directory), "write"))?;
+        let groups = recovered.groups.iter();
+        record.end.last =
+            groups.filter_map(|(group, found)| Some((*group, found.last()?))).collect();
+        record.end.has_losses = record.missing.values().any(|missing| missing.is_damage);
+        record.end.begin_segment(sequence + 1);
         let path = segment::spare_path(directory, 1);
         let metadata: BTreeMap<u32, state::GroupMetadata> = recovered
             .groups
@@ -257,9 +274,10 @@ impl Log {
             .map_err(OpenError::files(&path, "prepare"))?;
         let header =
             SegmentHeader { identity: config.identity, sequence: sequence + 1, previous_end };
-        let path = segment::activate(&*files, directory, &spare, header)
+        let path = segment::activate(&*files, &config, &spare, header, &record.end)
             .map_err(OpenError::files(&path, "start"))?;
         let (shared, written) = Self::shared(files, config, recovered, latency.is_some());
+        shared.state.lock().missing.clone_from(&record.missing);
         let mut writer = Writer {
             shared: shared.clone(),
             file: spare.file.clone(),
@@ -271,6 +289,10 @@ impl Log {
             metadata,
             batch: Default::default(),
             metrics: Default::default(),
+            record,
+            end_file,
+            must_sync_end: false,
+            header_copy: 0,
         };
         writer.adopt_first(spare.file, path.clone(), header.sequence);
         writer.write_checkpoint_now().map_err(|failure| match failure {
@@ -311,6 +333,7 @@ impl Log {
         });
         let state = State {
             groups: groups.collect(),
+            missing: BTreeMap::new(),
             segments,
             queue: VecDeque::new(),
             committed: HashMap::new(),
@@ -324,6 +347,7 @@ impl Log {
             cache: state::Cache::default(),
         };
         let shared = Shared {
+            has_peers: AtomicBool::new(config.peers != Peers::None),
             config,
             files,
             state: Mutex::new(state),
@@ -537,6 +561,12 @@ impl Log {
             self.shared.poison(failure);
             self.shared.wake_writer();
         }
+    }
+
+    /// Stops the WAL because storage has applied other entries. Returns the error for openraft.
+    pub(crate) fn stop_for(&self, mismatch: Mismatch) -> io::Error {
+        self.stop(LogFailure::Mismatch(mismatch.clone()));
+        io::Error::other(mismatch)
     }
 
     /// Makes a panic of the calling thread or task stop the WAL, and so end the process. Otherwise

@@ -290,6 +290,13 @@ impl Node {
         purged.max(last).map(|id| id.index).max(snapshot.map(|id| id.index))
     }
 
+    /// If the local log lacks entries that this node may have acknowledged, the highest index that
+    /// they can have.
+    pub fn missing_index(&self, journal: JournalId) -> Option<u64> {
+        let missing = self.log.missing(journal.0)?;
+        missing.lost.into_iter().chain(missing.in_doubt).map(|id| id.index).max()
+    }
+
     /// The journal's leader, voters and learners, and their lag. A node that follows the journal by
     /// stream is not among them.
     pub fn status(&self, journal: JournalId) -> Result<GroupStatus, MembershipError> {

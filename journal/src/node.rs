@@ -6,31 +6,35 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::{Config, EntryPayload, Raft, RaftLogReader, SnapshotPolicy};
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{Journal, JournalSink, Position};
 use runtime::files::Files;
 use tokio::sync::watch;
 
+use crate::agreement::{StoredCommits, StoredPrefix};
 use crate::error::{LogFailure, OpenError};
 use crate::following::View;
 use crate::group::early_commit::{self, EarlyCommit};
+use crate::group::elections::{Elections, may_lead};
 use crate::group::fast_failover::{self, Candidacy};
 use crate::group::feed::Feed;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
-use crate::group::state_machine::{StateMachine, StateMachineShared};
+use crate::group::state_machine::{MachineState, StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
-use crate::log::{DiskLatency, Log, LogConfig, LogProgress};
+use crate::log::{DiskLatency, Log, LogConfig, LogProgress, Peers};
 use crate::reader::RemoteJournals;
+use crate::recovery::{Extent, extent};
 use crate::transfer::Transfers;
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
@@ -58,12 +62,18 @@ pub struct JournalConfig {
     /// Identifies the cluster and node that own the WAL. A segment with another identity is
     /// rejected.
     pub identity: u64,
-    /// This node's Raft id. A node that has lost its WAL must rejoin with a new id, because it has
-    /// forgotten its votes.
+    /// This node's Raft id. A node that has lost both its WAL and its end file must rejoin with a
+    /// new id, because it has forgotten its votes.
     pub node: u64,
     /// The initial voters of a new journal. A node that is not listed waits to be added. Ignored
     /// for journals that exist.
     pub voters: Vec<u64>,
+    /// The other nodes that can be voters, as far as this node knows without its log.
+    pub peers: Vec<u64>,
+    /// Whether the peers can send a damaged WAL's entries again. Otherwise it does not open.
+    pub may_repair: bool,
+    /// The journals stop if their commits differ from these.
+    pub stored: StoredCommits,
     pub segment_bytes: u64,
     /// The size of the in-memory cache of recent entries, which all journals share.
     pub cache_bytes: u64,
@@ -102,6 +112,9 @@ impl JournalConfig {
             identity: 0,
             node: 1,
             voters: vec![1],
+            peers: Vec::new(),
+            may_repair: false,
+            stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
             cache_bytes: 16 << 20,
             appends_max: 8192,
@@ -115,6 +128,17 @@ impl JournalConfig {
             simulated_latency: None,
         }
     }
+
+    pub(crate) fn log_config(&self, groups: usize) -> LogConfig {
+        let JournalConfig { identity, node, segment_bytes, cache_bytes, .. } = *self;
+        let peers = match (self.peers.is_empty(), self.may_repair) {
+            (true, _) => Peers::None,
+            (false, false) => Peers::CannotRepair,
+            (false, true) => Peers::CanRepair,
+        };
+        let directory = self.directory.clone();
+        LogConfig { directory, identity, segment_bytes, cache_bytes, node, groups, peers }
+    }
 }
 
 pub(crate) struct RunningGroup {
@@ -125,7 +149,8 @@ pub(crate) struct RunningGroup {
     /// What the members have announced; `None` if this process was never outside the group.
     pub view: Mutex<Option<View>>,
     handle: Arc<JournalHandle>,
-    may_campaign: Arc<AtomicBool>,
+    elections: Arc<Elections>,
+    pub stored: StoredPrefix,
 }
 
 /// The journals of a node.
@@ -151,12 +176,7 @@ impl Node {
         sink: Arc<dyn JournalSink>,
         transport: Option<Arc<dyn Transport>>,
     ) -> Result<Node, OpenError> {
-        let log_config = LogConfig {
-            directory: config.directory.clone(),
-            identity: config.identity,
-            segment_bytes: config.segment_bytes,
-            cache_bytes: config.cache_bytes,
-        };
+        let log_config = config.log_config(journals.len());
         let log = match config.simulated_latency.clone() {
             Some(latency) => Log::open_with(files, log_config, Some(latency))?,
             None => {
@@ -205,25 +225,9 @@ impl Node {
     ) -> Result<(), OpenError> {
         let consensus = |reason: String| OpenError::Consensus { journal: journal.0, reason };
         let storage = GroupLog { log: self.log.clone(), group: journal.0 };
-        let mut machine =
-            StateMachine::open(journal, storage.clone(), sink, persisted, config.trim_stride)
-                .map_err(|error| consensus(error.to_string()))?;
-        if persisted < machine.trimmed() {
-            let (asked, trimmed) = (persisted.0, machine.trimmed().0);
-            return Err(OpenError::Trimmed { journal: journal.0, asked, trimmed });
-        }
-        machine.replay().await.map_err(|error| consensus(error.to_string()))?;
+        let stored = config.stored.of(journal, persisted);
+        let machine = open_state_machine(config, &storage, stored, sink).await?;
         let (shared, feed) = (machine.shared.clone(), machine.feed.clone());
-        let is_new =
-            self.log.bounds(journal.0) == (None, None) && self.log.vote(journal.0).is_none();
-        if is_new && config.voters.contains(&config.node) {
-            // Write the group's first log entry, which lists its voters, before openraft starts.
-            // openraft's `initialize` would append that entry and campaign at once. A single node
-            // would then become leader before the write completes, and log a warning about the late
-            // completion.
-            let voters: BTreeSet<u64> = config.voters.iter().copied().collect();
-            storage.bootstrap(voters).await.map_err(|error| consensus(error.to_string()))?;
-        }
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
         let lost_voters = LostVoters::default();
@@ -233,10 +237,11 @@ impl Node {
             lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
         };
-        let raft = Raft::new(config.node, Arc::new(raft_config), network, storage, machine)
+        let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
             .await
             .map_err(|error| consensus(error.to_string()))?;
         self.receiver.groups.lock().insert(journal, raft.clone());
+        let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
         runtime::spawn(follow_membership(
             raft.clone(),
             journal,
@@ -246,13 +251,12 @@ impl Node {
             self.changes.clone(),
         ));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
-        let may_campaign = Arc::new(AtomicBool::new(true));
         runtime::spawn(fast_failover::watch(
             raft.clone(),
             transport.clone(),
             heartbeat,
             config.candidacy,
-            may_campaign.clone(),
+            elections.clone(),
         ));
         if let Some(enabled) = &config.has_remote_readers {
             runtime::spawn(early_commit::announce_syncs(
@@ -274,7 +278,8 @@ impl Node {
             feed,
             view: Mutex::default(),
             handle: Arc::new(handle),
-            may_campaign,
+            elections,
+            stored,
         };
         self.running.insert(journal, running);
         Ok(())
@@ -339,8 +344,7 @@ impl Node {
     /// Sets whether this node starts elections. Either way it votes and accepts a leader transfer.
     pub fn set_may_campaign(&self, journal: JournalId, may_campaign: bool) {
         if let Some(running) = self.running.get(&journal) {
-            running.may_campaign.store(may_campaign, Ordering::Relaxed);
-            running.raft.runtime_config().elect(may_campaign);
+            running.elections.set_willing(may_campaign);
         }
     }
 
@@ -392,6 +396,57 @@ impl Node {
     }
 }
 
+/// Replays a journal's committed entries and checks them against storage. Creates a new journal.
+async fn open_state_machine(
+    config: &JournalConfig,
+    storage: &GroupLog,
+    stored: StoredPrefix,
+    sink: Arc<dyn JournalSink>,
+) -> Result<StateMachine, OpenError> {
+    let (log, journal) = (&storage.log, storage.group);
+    let failed = |error: std::io::Error| match error.downcast() {
+        Ok(mismatch) => OpenError::Mismatch(mismatch),
+        Err(error) => OpenError::Consensus { journal, reason: error.to_string() },
+    };
+    let mut machine =
+        StateMachine::open(storage.clone(), sink, stored, config.trim_stride).map_err(failed)?;
+    if stored.position < machine.trimmed() {
+        let (asked, trimmed) = (stored.position.0, machine.trimmed().0);
+        return Err(OpenError::Trimmed { journal, asked, trimmed });
+    }
+    machine.replay().await.map_err(failed)?;
+    if log.missing(journal).is_some() {
+        return Ok(machine);
+    }
+    let is_new = log.bounds(journal) == (None, None) && log.vote(journal).is_none();
+    if is_new && config.voters.contains(&config.node) {
+        stored.check_end(&Extent::default())?;
+        // Write the group's first log entry, which lists its voters, before openraft starts.
+        // openraft's `initialize` would append that entry and campaign at once. A single node
+        // would then become leader before the write completes, and log a warning about the late
+        // completion.
+        storage.bootstrap(config.voters.iter().copied().collect()).await.map_err(failed)?;
+    }
+    let state = machine.state();
+    if latest_voters(storage, state).await.map_err(failed)? == BTreeSet::from([config.node]) {
+        stored.check_end(&extent(log, journal, state).map_err(failed)?)?;
+    }
+    Ok(machine)
+}
+
+/// The voters of the last configuration in the log, whose entries up to `state` are applied.
+async fn latest_voters(storage: &GroupLog, state: &MachineState) -> std::io::Result<BTreeSet<u64>> {
+    let (mut storage, mut voters) = (storage.clone(), state.membership.voter_ids().collect());
+    let later = storage.entries_stream(state.applied.map_or(0, |id| id.index + 1)..).await;
+    let mut later = std::pin::pin!(later);
+    while let Some(entry) = later.try_next().await? {
+        if let EntryPayload::Membership(membership) = entry.payload {
+            voters = membership.voter_ids().collect();
+        }
+    }
+    Ok(voters)
+}
+
 fn raft_config(config: &JournalConfig) -> Config {
     Config {
         cluster_name: "quorate".into(),
@@ -409,6 +464,8 @@ fn raft_config(config: &JournalConfig) -> Config {
         // entries. The log is then purged right up to the snapshot.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
+        // A follower that has lost entries gets them again. `group::elections` makes that safe.
+        allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
@@ -449,8 +506,9 @@ async fn follow_membership(
             (members, alone, metrics.current_leader.is_none())
         };
         raft.runtime_config().tick(members > 1);
+        log.shared.has_peers.fetch_or(members > 1, Ordering::Relaxed);
         changes.send_replace(());
-        if alone && leaderless && !asked {
+        if alone && leaderless && !asked && may_lead(&log, journal) {
             asked = true;
             if raft.trigger().elect(false).await.is_err() {
                 break;

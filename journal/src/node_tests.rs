@@ -14,12 +14,12 @@ use runtime::files::{Files, SimulatedFiles};
 use crate::{InProcessTransport, JournalConfig, Node, OpenError};
 
 const LIMIT: Duration = Duration::from_secs(20);
-const FIRST: JournalId = JournalId(0);
+pub const FIRST: JournalId = JournalId(0);
 
 type Delivered = Vec<(JournalId, Position, Arc<JournalEntry>)>;
 
 #[derive(Default)]
-struct Sink {
+pub struct Sink {
     delivered: Mutex<Delivered>,
     is_full: tokio::sync::watch::Sender<bool>,
 }
@@ -40,7 +40,7 @@ impl JournalSink for Sink {
 }
 
 impl Sink {
-    fn of(&self, journal: JournalId) -> Vec<(u64, u64)> {
+    pub fn of(&self, journal: JournalId) -> Vec<(u64, u64)> {
         let delivered = self.delivered.lock();
         let of_journal = delivered.iter().filter(|(of, ..)| *of == journal);
         of_journal
@@ -52,11 +52,11 @@ impl Sink {
     }
 }
 
-fn ceiling(number: u64) -> Arc<JournalEntry> {
+pub fn ceiling(number: u64) -> Arc<JournalEntry> {
     Arc::new(JournalEntry::Ceiling(Timestamp(number)))
 }
 
-fn config(node: u64) -> JournalConfig {
+pub fn config(node: u64) -> JournalConfig {
     JournalConfig {
         node,
         segment_bytes: 64 << 10,
@@ -68,7 +68,7 @@ fn config(node: u64) -> JournalConfig {
     }
 }
 
-async fn open(
+pub async fn open(
     files: &SimulatedFiles,
     config: JournalConfig,
     journals: &[(u32, u64)],
@@ -79,15 +79,15 @@ async fn open(
     Ok((node, sink))
 }
 
-fn journal(node: &Node, id: JournalId) -> Arc<dyn Journal> {
+pub fn journal(node: &Node, id: JournalId) -> Arc<dyn Journal> {
     node.journal(id).expect("it was opened")
 }
 
-async fn within<T>(future: impl Future<Output = T>) -> T {
+pub async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, future).await.expect("done in time")
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
+pub async fn until(what: &str, condition: impl Fn() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -20,7 +20,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
@@ -33,9 +32,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{LogFailure, OpenError};
 use crate::group::state_machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
-use crate::log::format::{DATA_START, HeaderError, SegmentHeader};
-use crate::log::segment::parse_segment_name;
-use crate::log::{Completion, EntryId, Log, LogConfig, LogEntry, StoredVote};
+use crate::log::inventory::Inventory;
+use crate::log::{Completion, EntryId, Log, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
 
 /// A summary of one journal's log on one node.
@@ -110,7 +108,7 @@ fn stored_snapshot(log: &Log, group: u32) -> io::Result<MachineState> {
 }
 
 /// Reads the log from `base`, the state at a committed entry, to its end.
-fn extent(log: &Log, group: u32, base: &MachineState) -> io::Result<Extent> {
+pub(crate) fn extent(log: &Log, group: u32, base: &MachineState) -> io::Result<Extent> {
     const READ_BYTES: u64 = 4 << 20;
     let (end, last_committed) = (base.position, base.last_commit);
     let mut extent = Extent { end, last_committed, uncommitted: Vec::new() };
@@ -174,7 +172,7 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
 
 /// Returns the entry without its commits above the timestamp `cut`. An entry that loses all its
 /// commits is replaced by a `Ceiling` entry, so that the positions of later entries do not change.
-fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
+pub(crate) fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
     let mut entry = from_log_entry(stored).map_err(io::Error::other)?;
     if let EntryPayload::Normal(proposal) = &entry.payload
         && let JournalEntry::Transactions(all) = &*proposal.entry
@@ -210,18 +208,10 @@ impl Node {
     }
 }
 
-/// Finds a file that has a segment's name but no segment header. Opening the WAL reports such a
-/// file as foreign.
-pub fn overwritten_segment(files: &dyn Files, directory: &Path) -> Option<PathBuf> {
-    let names = files.list(directory).ok()?;
-    let segments = names.iter().filter(|name| parse_segment_name(name).is_some());
-    segments.map(|name| directory.join(name)).find(|path| {
-        let mut bytes = vec![0; DATA_START as usize];
-        let read = files.open(path).and_then(|file| file.read_at(&mut bytes, 0));
-        read.is_ok_and(|count| {
-            matches!(SegmentHeader::decode(&bytes[..count]), Err(HeaderError::NotASegment))
-        })
-    })
+/// Whether nothing is left of a WAL: neither a segment nor the record of its end.
+pub fn is_absent(files: &dyn Files, config: &JournalConfig) -> bool {
+    Inventory::read(files, &config.log_config(0))
+        .is_ok_and(|found| found.segments.is_empty() && found.ends.file.is_none())
 }
 
 /// A WAL that is opened without starting its Raft groups. All methods block.
@@ -230,13 +220,7 @@ pub struct StoppedLog(Log);
 impl StoppedLog {
     /// Runs crash recovery, which verifies all checksums.
     pub fn open(files: Arc<dyn Files>, config: &JournalConfig) -> Result<StoppedLog, OpenError> {
-        let config = LogConfig {
-            directory: config.directory.clone(),
-            identity: config.identity,
-            segment_bytes: config.segment_bytes,
-            cache_bytes: config.cache_bytes,
-        };
-        Log::open(files, config).map(StoppedLog)
+        Log::open(files, config.log_config(0)).map(StoppedLog)
     }
 
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
@@ -309,7 +293,7 @@ impl Drop for StoppedLog {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use protocol::TransactionId;
     use protocol::transaction::DecidedTransaction;
     use runtime::files::SystemFiles;
@@ -318,7 +302,7 @@ mod tests {
 
     const JOURNAL: JournalId = JournalId(0);
 
-    fn commits(taus: &[u64]) -> JournalEntry {
+    pub fn commits(taus: &[u64]) -> JournalEntry {
         let commit = |tau: &u64| DecidedTransaction {
             id: TransactionId(Default::default()),
             tau_start: Timestamp::ZERO,
@@ -339,8 +323,10 @@ mod tests {
     #[test]
     fn quorum_recovery_drops_commits_above_the_cutoff_from_the_log() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let config =
-            JournalConfig { segment_bytes: 1 << 20, ..JournalConfig::single(directory.path()) };
+        let config = JournalConfig {
+            segment_bytes: 1 << 20,
+            ..JournalConfig::single(directory.path().join("log"))
+        };
         let open = || StoppedLog::open(Arc::new(SystemFiles), &config).expect("it opens");
         let ceiling = |tau| JournalEntry::Ceiling(Timestamp(tau));
         let numbered = |entries: [JournalEntry; 4]| -> Vec<LogEntry> {

@@ -10,7 +10,7 @@
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
 //! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped; only from cluster version 3 on |
-//! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal; only after a journal stream |
+//! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal; from cluster version 5 on, or after a journal stream |
 //! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
 //! | `Meta` | `early deltas` | the timestamp of a commit whose deltas are applied in part; only from cluster version 5 on |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |

@@ -75,7 +75,7 @@ struct Writer {
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
     slots: Arc<Slots>,
     pending_page: Option<PendingPage>,
-    /// `None` until the node has followed a journal by stream.
+    /// `None` until cluster version 5, or until the node has followed a journal by stream.
     heads: Option<Heads>,
 }
 
@@ -246,7 +246,7 @@ impl Storage {
     }
 
     /// [`Storage::applied`], and the last applied commit of each journal. The commits are recorded
-    /// only from the time when the node first followed a journal by stream, and are `None` before.
+    /// only from cluster version 5 or the first journal stream on, and are `None` before.
     pub fn applied_with_heads(&self) -> (Applied, Option<BTreeMap<JournalId, Timestamp>>) {
         let writer = self.writer.lock();
         (writer.applied.clone(), writer.heads.clone())
@@ -560,7 +560,11 @@ impl Storage {
         if !delivery.transactions.is_empty() {
             self.upgrade(writer)?;
         }
-        if writer.heads.is_none() && self.watches.filtered_up_to().is_some() {
+        let is_required = |version: &ActiveVersion| version.has(Feature::WalRepair);
+        if writer.heads.is_none()
+            && (self.version.get().is_some_and(is_required)
+                || self.watches.filtered_up_to().is_some())
+        {
             writer.heads = Some(Heads::new());
         }
         let mut builder = self.builder(writer);

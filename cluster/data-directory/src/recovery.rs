@@ -15,6 +15,7 @@
 
 pub mod detach;
 pub mod preview;
+pub mod reset_wal;
 mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,13 +139,18 @@ async fn call<T: serde::de::DeserializeOwned>(
     serde_json::from_slice(&body).map_err(|error| format!("node {node}: {error}"))
 }
 
+/// What identifies the WAL of a node whose journals are stopped.
+pub(crate) fn journal_config(directory: &Path, identity: &Identity) -> JournalConfig {
+    JournalConfig {
+        identity: identity.cluster_id.as_u64_pair().0,
+        node: identity.node_id.into(),
+        ..JournalConfig::single(directory.join("journal"))
+    }
+}
+
 /// Opens the WAL of a node whose journals are stopped.
 pub fn open_log(directory: &Path, identity: &Identity) -> Result<StoppedLog, journal::OpenError> {
-    let config = JournalConfig {
-        identity: identity.cluster_id.as_u64_pair().0,
-        ..JournalConfig::single(directory.join("journal"))
-    };
-    StoppedLog::open(Arc::new(SystemFiles), &config)
+    StoppedLog::open(Arc::new(SystemFiles), &journal_config(directory, identity))
 }
 
 fn log_failed(error: impl std::fmt::Display) -> Exit {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use exit::{Code, Exit, from_io};
-use journal::recovery::overwritten_segment;
+use journal::recovery::is_absent;
 use membership::replacement::ask_for_release;
 use membership::{NodeError, NodeRecord, NodeState, Platform};
 use protocol::Feature;
@@ -254,27 +254,18 @@ pub fn cached_nodes(platform: &Arc<dyn Platform>) -> Vec<NodeRecord> {
     membership::view::load_cache(&**platform)
 }
 
-/// Fails if an established member of a multi-node cluster has no Raft log. Such a node has
-/// forgotten its votes and must not vote again.
+/// Fails if an established member of a multi-node cluster has neither a WAL nor its end file. Such
+/// a node has forgotten its votes and must not vote again.
 pub fn check_log_exists(directory: &DataDirectory, nodes: &[NodeRecord]) -> Result<(), NodeError> {
     let (folder, own) = (directory.file("journal"), directory.identity.node_id);
-    let is_missing = match std::fs::read_dir(&folder) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
+    let is_missing =
+        is_absent(&SystemFiles, &recovery::journal_config(&directory.path, &directory.identity));
     let has_run = nodes.iter().any(|one| one.node == own && one.state.is_established());
     let has_peers = nodes.iter().any(|one| one.node != own && one.state != NodeState::Gone);
     if is_missing && has_run && has_peers {
         return Err(NodeError::Corrupt(format!("the log in {} is missing", folder.display())));
     }
     Ok(())
-}
-
-/// Whether `exit` means that the node failed to start because files in its data directory are
-/// corrupt.
-pub fn is_damage(directory: &DataDirectory, exit: &Exit) -> bool {
-    let is_overwritten = || overwritten_segment(&SystemFiles, &directory.file("journal")).is_some();
-    exit.code == Code::Corrupt || (exit.code == Code::DataDirectory && is_overwritten())
 }
 
 #[cfg(test)]

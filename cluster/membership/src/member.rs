@@ -356,10 +356,14 @@ impl Member {
             shard = self.adjudicators.failed() => {
                 NodeError::Failed(format!("the adjudicator of shard {} has panicked", shard.0))
             }
-            failed = log.wait_for(Option::is_some) => NodeError::Failed(match failed.as_deref() {
-                Ok(Some(reason)) => format!("the journal failed: {reason}"),
-                _ => "the journal has stopped".to_owned(),
-            }),
+            failed = log.wait_for(Option::is_some) => match failed.as_deref() {
+                Ok(Some(journal::LogFailure::Mismatch(found))) => {
+                    let platform = &*self.context.platform;
+                    startup::open_failed(&found.clone().into(), self.membership(), platform)
+                }
+                Ok(Some(reason)) => NodeError::Failed(format!("the journal failed: {reason}")),
+                _ => NodeError::Failed("the journal has stopped".to_owned()),
+            },
         }
     }
 

@@ -18,7 +18,7 @@ use futures::future::{BoxFuture, join_all};
 use journal::Node as Journals;
 use protocol::journal::Position;
 use protocol::key::ShardMap;
-use protocol::{JournalId, ServiceId};
+use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Route, Service};
 
@@ -65,23 +65,37 @@ pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
     join_all(asked).await.into_iter().flatten().flatten().collect()
 }
 
-/// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers,
-/// which means that the data directory is an old copy or has lost writes.
+/// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers.
+/// If only one of the two is old, that is damage. Otherwise the whole data directory is an old copy.
 pub fn check(
     (own, role): (u32, Role),
     acknowledged: &[Acknowledged],
     journals: &Journals,
     stored: &BTreeMap<JournalId, Position>,
 ) -> Result<(), NodeError> {
-    let is_forgotten = |one: &&Acknowledged| {
-        let last_index = journals.last_index(one.journal);
+    let damaged = |part: &str, journal: &JournalId| {
+        Err(NodeError::Corrupt(format!(
+            "{part} is older than what node {own} acknowledged for journal {journal}"
+        )))
+    };
+    let (mut old_copy, mut old_storage) = (None, None);
+    for Acknowledged { journal, log_index, in_storage } in acknowledged {
+        let Some(stored) = stored.get(journal) else { continue };
+        // Entries that the log knows to be missing are sent again by the leader.
+        let last_index = journals.last_index(*journal).max(journals.missing_index(*journal));
         // A node that never votes and has no log can catch up by stream, or resync.
         let must_match = role.votes() || last_index.is_some();
-        one.log_index > last_index
-            || must_match && stored.get(&one.journal).is_some_and(|stored| one.in_storage > *stored)
-    };
-    let Some(Acknowledged { journal, .. }) = acknowledged.iter().find(is_forgotten) else {
-        return Ok(());
+        let is_behind_storage =
+            || journals.summary(*journal, Timestamp::MAX).is_ok_and(|log| log.extent.end < *stored);
+        match (*log_index > last_index, must_match && in_storage > stored) {
+            (false, false) => {}
+            (false, true) => old_storage = Some(journal),
+            (true, false) if is_behind_storage() => return damaged("the log", journal),
+            (true, _) => old_copy = Some(journal),
+        }
+    }
+    let Some(journal) = old_copy else {
+        return old_storage.map_or(Ok(()), |journal| damaged("storage", journal));
     };
     let message = format!(
         "this data directory is older than what node {own} acknowledged for journal {journal}: it \

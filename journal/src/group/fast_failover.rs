@@ -12,12 +12,12 @@
 //! altogether is still detected by the timeout.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 
+use super::elections::Elections;
 use super::network::Transport;
 use super::types::Vote;
 use crate::node::RaftGroup;
@@ -54,7 +54,7 @@ pub(crate) async fn watch(
     transport: Arc<dyn Transport>,
     heartbeat: Duration,
     candidacy: Candidacy,
-    may_campaign: Arc<AtomicBool>,
+    elections: Arc<Elections>,
 ) {
     let mut changes = raft.server_metrics();
     loop {
@@ -81,7 +81,7 @@ pub(crate) async fn watch(
         // Before starting an election, wait half a heartbeat interval for the other voters to
         // notice that the leader is down. Also wait one interval for each voter that may go first.
         tokio::time::sleep(heartbeat / 2 + heartbeat * before).await;
-        if following(&raft, candidacy) == followed && may_campaign.load(Ordering::Relaxed) {
+        if following(&raft, candidacy) == followed && elections.may_campaign() {
             let _ = raft.trigger().elect(true).await;
             // Wait before campaigning again, because a new election would discard the votes that
             // are still in flight.

@@ -28,6 +28,7 @@ use transport::{StreamReceiver, StreamSender};
 
 use super::commit_updates::CoalescedAppends;
 use super::early_commit::{EarlyCommit, Synced};
+use super::elections::{may_lead, may_vote_for};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
 use super::state_machine::StateMachine;
@@ -143,6 +144,17 @@ impl Receiver {
                 self.reserve_wal_space(&mut request).await?;
                 let response = raft.append_entries(request).await;
                 response.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
+            }
+            GroupRequest::Vote(request) | GroupRequest::PreVote(request)
+                if !may_vote_for(&self.log, journal, request.last_log_id.as_ref()) =>
+            {
+                // A pre-vote changes nothing, and returns this node's vote and last entry.
+                let own =
+                    raft.pre_vote(request).await.map_err(|error| failed(error.to_string()))?;
+                Ok(GroupResponse::Vote(VoteResponse::new(own.vote, own.last_log_id, false)))
+            }
+            GroupRequest::Transfer(_) if !may_lead(&self.log, journal) => {
+                Err(failed("this node's log lacks entries".to_owned()))
             }
             GroupRequest::Vote(request) => {
                 let response = raft.vote(request).await;

@@ -25,14 +25,15 @@ use futures::{FutureExt, Stream, StreamExt, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use protocol::journal::{JournalEntry, JournalSink, Leadership, Position};
-use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use super::feed::{Committed, Feed};
 use super::storage::GroupLog;
 use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
+use crate::agreement::StoredPrefix;
 use crate::reader::PositionIndex;
 
 /// The maximum number of trim points, the saved states up to which the log can be trimmed. When
@@ -58,7 +59,7 @@ pub struct MachineState {
 }
 
 impl MachineState {
-    fn encode(&self) -> Result<Vec<u8>, io::Error> {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, io::Error> {
         postcard::to_extend(self, vec![SNAPSHOT_VERSION]).map_err(io::Error::other)
     }
 
@@ -256,6 +257,7 @@ impl TrimPoints {
 pub(crate) struct StateMachine {
     log: GroupLog,
     pub feed: Arc<Feed>,
+    stored: StoredPrefix,
     /// The journal's state at the start of a new Raft term. It is set when the term's first entry
     /// is applied, and kept here until it is published in `shared.leadership`.
     term_start: Option<Leadership>,
@@ -265,18 +267,20 @@ pub(crate) struct StateMachine {
 
 impl StateMachine {
     /// Restores the state machine from the durable Raft snapshot. `sink`, the receiver of committed
-    /// entries, already has the entries up to position `persisted`.
+    /// entries, already has what `stored` describes.
     pub fn open(
-        journal: JournalId,
         log: GroupLog,
         sink: Arc<dyn JournalSink>,
-        persisted: Position,
+        stored: StoredPrefix,
         trim_stride: u64,
     ) -> Result<StateMachine, io::Error> {
         let state = match log.log.snapshot(log.group) {
             Some(bytes) => MachineState::decode(&bytes)?,
             None => MachineState::default(),
         };
+        stored
+            .check_commit(state.position, state.last_commit)
+            .map_err(|found| log.log.stop_for(found))?;
         let mut trim_points = TrimPoints { stride: trim_stride.max(1), ..TrimPoints::default() };
         trim_points.trim = state.position;
         if state.applied.is_some() {
@@ -288,8 +292,8 @@ impl StateMachine {
             leadership: watch::Sender::new(None),
             applied: Notify::new(),
         };
-        let feed = Feed::new(journal, log.clone(), sink, persisted);
-        Ok(StateMachine { log, feed, term_start: None, state, shared: Arc::new(shared) })
+        let feed = Feed::new(stored.journal, log.clone(), sink, stored.position);
+        Ok(StateMachine { log, feed, stored, term_start: None, state, shared: Arc::new(shared) })
     }
 
     /// Applies the entries that were committed before a restart. openraft could replay them itself,
@@ -351,6 +355,10 @@ impl StateMachine {
         }
     }
 
+    pub fn state(&self) -> &MachineState {
+        &self.state
+    }
+
     /// The position of the durable snapshot. Entries up to it cannot be delivered again. Valid only
     /// before [`StateMachine::replay`].
     pub fn trimmed(&self) -> Position {
@@ -382,6 +390,10 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 let (entry, responder) = ready?;
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.encoded.len();
+                    let position = Position(self.state.position.0 + 1);
+                    self.stored
+                        .check_entry(position, &proposal.entry, Some(self.state.last_commit))
+                        .map_err(|found| self.log.log.stop_for(found))?;
                 }
                 deliveries.extend(self.apply_entry(entry.log_id, &entry.payload));
                 let segment = self.log.log.segment_of(self.log.group, entry.log_id.index);
@@ -434,6 +446,9 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
     ) -> Result<(), io::Error> {
         let _guard = self.log.log.stop_on_panic(STATE_MACHINE);
         let mut state = MachineState::decode(&snapshot)?;
+        self.stored
+            .check_commit(state.position, state.last_commit)
+            .map_err(|found| self.log.log.stop_for(found))?;
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();
         self.shared.save(&self.log, &state).await?;

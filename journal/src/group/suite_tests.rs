@@ -34,9 +34,9 @@ impl StoreBuilder<JournalTypes, GroupLog, StateMachine> for Builder {
     async fn build(&self) -> Result<((), GroupLog, StateMachine), StorageError<JournalTypes>> {
         let group = self.next.fetch_add(1, Ordering::Relaxed);
         let log = GroupLog { log: self.log.clone(), group };
-        let machine =
-            StateMachine::open(JournalId(group), log.clone(), Arc::new(NullSink), Position(0), 1)
-                .expect("a new group opens");
+        let stored = crate::StoredCommits::default().of(JournalId(group), Position(0));
+        let machine = StateMachine::open(log.clone(), Arc::new(NullSink), stored, 1)
+            .expect("a new group opens");
         Ok(((), log, machine))
     }
 }
@@ -47,6 +47,7 @@ fn open_log() -> Log {
         identity: 1,
         segment_bytes: 64 << 10,
         cache_bytes: 1000,
+        ..LogConfig::default()
     };
     Log::open(Arc::new(SimulatedFiles::new()), config).expect("opens")
 }

@@ -1,11 +1,13 @@
 //! The on-disk format of the WAL.
 //!
 //! ```text
-//! segment file   | header (4096 bytes, of which 64 are used) | record | record | ... | never written or stale |
+//! segment file   | header (4096 bytes) | record | record | ... | never written or stale |
 //! record         | header (40 bytes) | payload | zeros up to a multiple of 8 |
 //! record header  | crc of the rest of the header | payload length | crc of the payload | start of the batch |
 //!                | group | kind and 3 zeros | term | index |
 //! ```
+//!
+//! The header has 64 bytes that never change, and two copies of the [end](super::end) of the WAL.
 //!
 //! All numbers are little-endian. Both checksums are CRC-32C, seeded with the segment's sequence
 //! number, so stale records in a recycled file are invalid.
@@ -134,7 +136,7 @@ pub struct SegmentHeader {
     /// The identity of the WAL that the segment belongs to.
     pub identity: u64,
     pub sequence: u64,
-    /// The offset at which the previous segment's records end.
+    /// The offset at which the previous segment's records end; zero if the WAL begins here.
     pub previous_end: u64,
 }
 
@@ -167,12 +169,13 @@ impl SegmentHeader {
             return Err(HeaderError::NotASegment);
         }
         let version = read_u32(bytes, 8);
-        if version > VERSION {
-            return Err(HeaderError::Newer { version });
-        }
+        // Every version keeps the checksum here, so a damaged version is not taken for a newer one.
         let crc = read_u32(bytes, SEGMENT_HEADER_BYTES - 4);
         if version == 0 || crc != crc32c::crc32c(&bytes[..SEGMENT_HEADER_BYTES - 4]) {
             return Err(HeaderError::Damaged);
+        }
+        if version > VERSION {
+            return Err(HeaderError::Newer { version });
         }
         Ok(SegmentHeader {
             identity: read_u64(bytes, 16),
@@ -222,6 +225,9 @@ mod tests {
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header));
         let mut newer = bytes.clone();
         newer[8] = 9;
+        assert_eq!(SegmentHeader::decode(&newer), Err(HeaderError::Damaged));
+        let crc = crc32c::crc32c(&newer[..60]);
+        newer[60..64].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(SegmentHeader::decode(&newer), Err(HeaderError::Newer { version: 9 }));
         let mut damaged = bytes.clone();
         damaged[33] ^= 1;

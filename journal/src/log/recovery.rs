@@ -2,8 +2,8 @@
 //!
 //! - Every segment but the last must contain valid records up to exactly the offset given in the
 //!   next segment's header.
-//! - The last segment ends at its first invalid record. The rest is a torn tail, left by the batch
-//!   in flight at the crash, and is truncated.
+//! - The last segment ends at its first invalid record. [`super::repair`] decides whether the rest is
+//!   a torn tail, left by the batch in flight at the crash.
 //! - If a record of a later batch follows the invalid one (see [`super::format`]), the damaged
 //!   bytes had been durable. Recovery then fails instead of dropping acknowledged entries.
 //!
@@ -17,13 +17,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use runtime::fault_injection::{Mark, reached};
-use runtime::files::{File, Files};
+use runtime::files::File;
 
+use super::end::{Address, End};
 use super::format::{
-    DATA_START, HeaderError, KEEP_NONE, RECORD_HEADER_BYTES, RecordHeader, RecordKind,
-    SegmentHeader, VERSION, checksum, record_bytes,
+    DATA_START, KEEP_NONE, RECORD_HEADER_BYTES, RecordHeader, RecordKind, checksum, record_bytes,
 };
-use super::segment::{is_spare_name, parse_segment_name, segment_path};
+use super::inventory::Inventory;
+use super::segment::{parse_segment_name, read_around_errors, segment_path};
 use super::state::{EntryId, GroupMetadata, Slot, StoredVote};
 use crate::error::OpenError;
 
@@ -46,6 +47,8 @@ pub(crate) struct RecoveredGroup {
     /// The Raft log index of the first entry in `slots`.
     pub first: u64,
     pub slots: VecDeque<Slot>,
+    /// The address of the last record that truncates the log.
+    pub truncated_at: Option<Address>,
 }
 
 #[derive(Default)]
@@ -59,87 +62,64 @@ pub(crate) struct Recovered {
     pub last_batch: Vec<u8>,
 }
 
-/// Reads and verifies all segments. Its only change to the disk is to remove spare segments.
-pub(crate) fn recover(
-    files: &dyn Files,
-    directory: &Path,
-    identity: u64,
-) -> Result<Recovered, OpenError> {
-    let names = files.list(directory).map_err(OpenError::files(directory, "list"))?;
-    let mut sequences = Vec::new();
-    for name in &names {
-        if let Some(sequence) = parse_segment_name(name) {
-            sequences.push(sequence);
-        } else if is_spare_name(name) {
-            let path = directory.join(name);
-            files.remove(&path).map_err(OpenError::files(&path, "remove"))?;
-        } else {
-            return Err(OpenError::Foreign {
-                file: directory.join(name),
-                found: "unexpected file name".into(),
-            });
-        }
+impl RecoveredGroup {
+    pub fn last(&self) -> Option<EntryId> {
+        let last = self.slots.back().map(|slot| EntryId {
+            term: slot.term,
+            index: self.first + self.slots.len() as u64 - 1,
+        });
+        last.or(self.metadata.purged)
     }
-    sequences.sort_unstable();
-    let mut headers = Vec::new();
-    for (position, sequence) in sequences.iter().enumerate() {
-        let path = segment_path(directory, *sequence);
-        let expected = sequences[0] + position as u64;
-        if *sequence != expected {
-            return Err(OpenError::Corrupt {
-                file: segment_path(directory, expected),
-                offset: 0,
-                problem: "the segment is missing".into(),
-            });
-        }
-        let file = files.open(&path).map_err(OpenError::files(&path, "open"))?;
-        let header = read_header(&*file, &path, identity, *sequence)?;
-        headers.push((path, file, header));
-    }
-    let mut recovered = Recovered::default();
-    let ends: Vec<Option<u64>> = headers
-        .iter()
-        .skip(1)
-        .map(|(_, _, header)| Some(header.previous_end))
-        .chain([None])
-        .collect();
-    for ((path, file, header), end) in headers.into_iter().zip(ends) {
-        read_segment(&mut recovered, path, file, header.sequence, end)?;
-    }
-    finish(&mut recovered)?;
-    Ok(recovered)
 }
 
-fn read_header(
-    file: &dyn File,
-    path: &Path,
-    identity: u64,
-    sequence: u64,
-) -> Result<SegmentHeader, OpenError> {
-    let mut bytes = vec![0; DATA_START as usize];
-    let count = file.read_at(&mut bytes, 0).map_err(OpenError::files(path, "read"))?;
-    let foreign = |found: String| OpenError::Foreign { file: path.to_owned(), found };
-    let header = SegmentHeader::decode(&bytes[..count]).map_err(|problem| match problem {
-        HeaderError::NotASegment => foreign("it does not start like a log segment".into()),
-        HeaderError::Newer { version } => {
-            OpenError::Newer { file: path.to_owned(), version, supported: VERSION }
+impl Recovered {
+    /// The end of the valid records.
+    pub fn end(&self) -> Address {
+        let last = self.segments.last();
+        last.map(|last| Address { segment: last.sequence, offset: last.end }).unwrap_or_default()
+    }
+}
+
+/// Reads and verifies all segments. Changes nothing.
+pub(crate) fn recover(inventory: &Inventory) -> Result<Recovered, OpenError> {
+    let corrupt = |sequence, problem: &str| {
+        let file = segment_path(&inventory.directory, sequence);
+        Err(OpenError::Corrupt { file, offset: 0, problem: problem.to_owned() })
+    };
+    let first = inventory.segments.first().map_or(0, |first| first.sequence);
+    let mut recovered = Recovered::default();
+    for (sequence, found) in (first..).zip(&inventory.segments) {
+        if found.sequence != sequence {
+            return corrupt(sequence, "the segment is missing");
         }
-        HeaderError::Damaged => OpenError::Corrupt {
-            file: path.to_owned(),
-            offset: 0,
-            problem: "the segment's header is damaged".into(),
-        },
-    })?;
-    if header.identity != identity {
-        return Err(foreign(format!(
-            "it belongs to log {:016x}, this is {identity:016x}",
-            header.identity
-        )));
+        let Some(file) = found.header.and(found.file.clone()) else {
+            return corrupt(sequence, "the segment's header is damaged or unreadable");
+        };
+        read_segment(
+            &mut recovered,
+            found.path.clone(),
+            file,
+            sequence,
+            inventory.end_of(sequence),
+        )?;
     }
-    if header.sequence != sequence {
-        return Err(foreign(format!("it is segment {} under another name", header.sequence)));
+    if recovered.end().segment < inventory.ends.durable().segment {
+        return corrupt(inventory.ends.durable().segment, "the segment is missing");
     }
-    Ok(header)
+    finish(&mut recovered)?;
+    // A group has no gap if all its entries were in the missing first segments.
+    let is_read = |end: &&End| end.written.segment >= first && end.written <= recovered.end();
+    if let Some(end) = inventory.ends.confirmed().filter(is_read) {
+        let has = |(group, last): (&u32, &EntryId)| {
+            recovered.groups.get(group).is_some_and(|found| {
+                found.last() >= Some(*last) || found.truncated_at >= Some(end.written)
+            })
+        };
+        if !end.last.iter().all(has) {
+            return corrupt(first.saturating_sub(1), "the segment is missing");
+        }
+    }
+    Ok(recovered)
 }
 
 fn read_segment(
@@ -149,12 +129,13 @@ fn read_segment(
     sequence: u64,
     expected_end: Option<u64>,
 ) -> Result<(), OpenError> {
-    let size = file.size().map_err(OpenError::files(&path, "measure"))?;
-    let mut bytes = vec![0; size as usize];
-    let count = file.read_at(&mut bytes, 0).map_err(OpenError::files(&path, "read"))?;
-    bytes.truncate(count);
+    let (mut bytes, unreadable) = read_around_errors(&*file, expected_end.unwrap_or(u64::MAX))
+        .map_err(OpenError::files(&path, "read"))?;
     let corrupt =
         |offset: u64, problem: String| OpenError::Corrupt { file: path.clone(), offset, problem };
+    if let Some(offset) = unreadable {
+        return Err(corrupt(offset, "the block is unreadable".into()));
+    }
     let mut segment = RecoveredSegment {
         sequence,
         path: path.clone(),
@@ -165,10 +146,9 @@ fn read_segment(
     };
     let (mut offset, mut batch_start) = (DATA_START, DATA_START);
     while expected_end != Some(offset) {
-        let Some((header, payload)) = record_at(sequence, &bytes, offset) else { break };
-        if u64::from(header.batch_start) > offset {
-            return Err(corrupt(offset, "a record starts before its batch".into()));
-        }
+        let Some((header, payload)) = record_at(sequence, &bytes, offset, batch_start) else {
+            break;
+        };
         batch_start = u64::from(header.batch_start);
         replay(recovered, &mut segment, offset, header, payload)
             .map_err(|problem| corrupt(offset, problem))?;
@@ -202,12 +182,32 @@ fn read_segment(
     Ok(())
 }
 
-/// The valid record at `offset`, if there is one.
-fn record_at(sequence: u64, bytes: &[u8], offset: u64) -> Option<(RecordHeader, &[u8])> {
+/// The valid record at `offset`, if there is one. A record that neither starts a batch nor continues
+/// the one at `batch_start` is in a misplaced block.
+pub(super) fn record_at(
+    sequence: u64,
+    bytes: &[u8],
+    offset: u64,
+    batch_start: u64,
+) -> Option<(RecordHeader, &[u8])> {
     let rest = bytes.get(offset as usize..)?;
-    let header = RecordHeader::decode(sequence, rest)?;
+    let header = RecordHeader::decode(sequence, rest)
+        .filter(|header| [offset, batch_start].contains(&header.batch_start.into()))?;
     let payload = rest.get(RECORD_HEADER_BYTES..)?.get(..header.payload_bytes as usize)?;
     (checksum(sequence, payload) == header.payload_crc).then_some((header, payload))
+}
+
+/// Where the last batch starts in the contents of a segment. For tests that damage it.
+pub fn last_batch_offset(path: &Path, bytes: &[u8]) -> Option<u64> {
+    let sequence = parse_segment_name(path.file_name()?.to_str()?)?;
+    let (mut offset, mut batch_start) = (DATA_START, None);
+    while let Some((header, payload)) =
+        record_at(sequence, bytes, offset, batch_start.unwrap_or(offset))
+    {
+        batch_start = Some(header.batch_start.into());
+        offset += record_bytes(payload.len());
+    }
+    batch_start
 }
 
 /// Searches for a valid record that belongs to a later write batch than the damaged record at
@@ -242,6 +242,7 @@ fn replay(
         return Ok(());
     }
     let group = recovered.groups.entry(header.group).or_default();
+    let at = Address { segment: segment.sequence, offset };
     match header.kind {
         RecordKind::Entry => {
             let next = group.first + group.slots.len() as u64;
@@ -260,14 +261,7 @@ fn replay(
             if group.slots.is_empty() {
                 group.first = id.index;
             }
-            group.slots.push_back(Slot {
-                term: id.term,
-                serial: 0,
-                segment: segment.sequence,
-                offset: offset as u32,
-                payload_bytes: header.payload_bytes,
-                cached: None,
-            });
+            group.slots.push_back(Slot::stored(at, header));
             let highest = segment.highest.entry(header.group).or_insert(0);
             *highest = (*highest).max(id.index);
         }
@@ -275,6 +269,7 @@ fn replay(
             let keep = if id.index == KEEP_NONE { 0 } else { id.index + 1 };
             let count = keep.saturating_sub(group.first).min(group.slots.len() as u64);
             group.slots.truncate(count as usize);
+            group.truncated_at = Some(at);
         }
         RecordKind::Vote => {
             let vote = StoredVote::decode(id.term, payload);
@@ -314,12 +309,7 @@ fn finish(recovered: &mut Recovered) -> Result<(), OpenError> {
             });
         }
         // After a truncation, the recorded commit index may be past the last entry.
-        let last = group.slots.back().map(|slot| EntryId {
-            term: slot.term,
-            index: group.first + group.slots.len() as u64 - 1,
-        });
-        let last = last.or(group.metadata.purged);
-        group.metadata.committed = group.metadata.committed.min(last);
+        group.metadata.committed = group.metadata.committed.min(group.last());
     }
     Ok(())
 }

@@ -16,7 +16,9 @@ use std::sync::Arc;
 use protocol::threshold::Threshold;
 use runtime::files::{File, Files};
 
+use super::end::{End, HEADER_COPIES};
 use super::format::SegmentHeader;
+use super::{DATA_ALIGNMENT, LogConfig};
 
 /// The size of each write when zero-filling a segment.
 const ZEROS_BYTES: usize = 1 << 20;
@@ -128,14 +130,54 @@ pub(crate) fn prepare_first(
 /// return.
 pub(crate) fn activate(
     files: &dyn Files,
-    directory: &Path,
+    config: &LogConfig,
     spare: &Spare,
     header: SegmentHeader,
+    end: &End,
 ) -> io::Result<PathBuf> {
-    spare.file.write_at(&header.encode(), 0)?;
+    let (directory, mut bytes, copy) =
+        (&config.directory, header.encode(), end.header_copy(config));
+    for at in HEADER_COPIES {
+        bytes[at..at + copy.len()].copy_from_slice(&copy);
+    }
+    spare.file.write_at(&bytes, 0)?;
     spare.file.sync_all()?;
     let path = segment_path(directory, header.sequence);
     files.rename(&spare.path, &path)?;
     files.sync_directory(directory)?;
     Ok(path)
+}
+
+/// Whether a file is missing, or the disk or the file system cannot return its contents.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    const EBADMSG: i32 = 74;
+    const EUCLEAN: i32 = 117;
+    error.kind() == io::ErrorKind::NotFound
+        || matches!(error.raw_os_error(), Some(EIO | EBADMSG | EUCLEAN))
+}
+
+/// Reads a file up to `limit`, with zeros for unreadable blocks. Also returns the offset of the first
+/// such block.
+pub(crate) fn read_around_errors(
+    file: &dyn File,
+    limit: u64,
+) -> io::Result<(Vec<u8>, Option<u64>)> {
+    let (mut bytes, mut unreadable) = (vec![0; file.size()?.min(limit) as usize], None);
+    match file.read_at(&mut bytes, 0) {
+        Err(error) if is_damage(&error) => {}
+        read => return read.map(|_| (bytes, None)),
+    }
+    for (number, block) in bytes.chunks_mut(DATA_ALIGNMENT as usize).enumerate() {
+        let offset = number as u64 * DATA_ALIGNMENT;
+        match file.read_at(block, offset) {
+            Ok(_) => {}
+            Err(error) if is_damage(&error) => {
+                block.fill(0);
+                unreadable.get_or_insert(offset);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((bytes, unreadable))
 }

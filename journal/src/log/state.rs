@@ -8,19 +8,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::journal::JournalEntry;
 use runtime::files::File;
+use serde::{Deserialize, Serialize};
 
+use super::end::Address;
+use super::format::RecordHeader;
+use super::missing::Missing;
 use super::segment::{Fill, Spare};
 use crate::error::LogFailure;
 
 /// An entry's identity within its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct EntryId {
     pub term: u64,
     pub index: u64,
 }
 
 /// A group's vote as it is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredVote {
     pub term: u64,
     pub node: u64,
@@ -76,6 +80,15 @@ pub(crate) struct Slot {
     pub cached: Option<Arc<Cached>>,
 }
 
+impl Slot {
+    /// The location of an entry that recovery has found.
+    pub fn stored(at: Address, header: RecordHeader) -> Slot {
+        let RecordHeader { term, payload_bytes, .. } = header;
+        let (segment, offset) = (at.segment, at.offset as u32);
+        Slot { term, serial: 0, segment, offset, payload_bytes, cached: None }
+    }
+}
+
 pub(crate) struct Cached {
     pub payload: Bytes,
     pub decoded: Option<Arc<JournalEntry>>,
@@ -95,6 +108,13 @@ impl Group {
 
     pub fn slot_mut(&mut self, index: u64) -> Option<&mut Slot> {
         self.slots.get_mut(index.checked_sub(self.first)? as usize)
+    }
+
+    /// The last entry that is durable.
+    pub fn last_written(&self) -> Option<EntryId> {
+        let at = self.slots.iter().rposition(|slot| slot.segment != 0);
+        let id = |at: usize| EntryId { term: self.slots[at].term, index: self.first + at as u64 };
+        at.map(id).or(self.metadata.purged)
     }
 
     pub fn last(&self) -> Option<EntryId> {
@@ -148,6 +168,8 @@ pub(crate) struct Space {
 
 pub(crate) struct State {
     pub groups: BTreeMap<u32, Group>,
+    /// The groups that lack entries which this node may have acknowledged.
+    pub missing: BTreeMap<u32, Missing>,
     pub segments: BTreeMap<u64, LiveSegment>,
     pub queue: VecDeque<Request>,
     /// The commit indexes that have changed since the last batch, by group. The writer includes

@@ -18,6 +18,7 @@ pub(super) fn config() -> LogConfig {
         identity: 7,
         segment_bytes: SEGMENT_BYTES_MIN,
         cache_bytes: 2000,
+        ..LogConfig::default()
     }
 }
 
@@ -301,11 +302,15 @@ fn recovery_rejects_newer_and_foreign_segments() {
     open(&files).expect("opens").close();
     let path = segment_files(&files).remove(0);
     let file = files.open(&path).expect("there");
-    file.write_at(&[99], 8).expect("written");
+    let mut header = SegmentHeader { identity: 7, sequence: 1, previous_end: 0 }.encode();
+    header[8] = 99;
+    let crc = crc32c::crc32c(&header[..60]);
+    header[60..64].copy_from_slice(&crc.to_le_bytes());
+    file.write_at(&header, 0).expect("written");
     let newer = open(&files).err();
     assert!(matches!(newer, Some(OpenError::Newer { version: 99, .. })), "{newer:?}");
     file.write_at(b"#!/bin/sh", 0).expect("written");
-    assert!(matches!(open(&files), Err(OpenError::Foreign { .. })));
+    assert!(matches!(open(&files), Err(OpenError::Corrupt { .. })));
     let other = SimulatedFiles::new();
     open(&other).expect("opens").close();
     let config = LogConfig { identity: 8, ..config() };

@@ -5,6 +5,7 @@
 //! serves the appends of all groups, and no request waits for a timer.
 //!
 //! - A batch is written only after the previous one is durable. Recovery depends on this.
+//! - The [end](super::end) of each batch is recorded before its completions run.
 //! - A failed fsync is never retried. It poisons the WAL before any completion reports it.
 //! - A new segment starts with a checkpoint of every group's metadata. An older segment is removed
 //!   only after a later checkpoint is durable and all its entries are purged.
@@ -25,6 +26,7 @@ use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::files::File;
 
 use super::Shared;
+use super::end::{Address, EndFile, EndRecord, HEADER_COPIES};
 use super::format::{
     DATA_START, KEEP_NONE, RecordHeader, RecordKind, SegmentHeader, checksum, record_bytes,
 };
@@ -44,6 +46,9 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 /// The number of zeros that follow a small batch which reaches blocks that were never written.
 const ZEROS_AHEAD_BYTES: u64 = 256 << 10;
+/// A node without peers updates the segment's header once in this many batches. That saves a block
+/// in most syncs, and no other node could settle a doubt about the last batch.
+const LONE_BATCHES: u64 = 16;
 /// The interval between retries on a full disk.
 const FULL_DISK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -72,15 +77,28 @@ pub(crate) struct Writer {
     /// while it writes a batch.
     pub batch: Batch,
     pub metrics: WriterMetrics,
+    /// The end of the WAL, with the entries and votes of the batch that is being built.
+    pub record: EndRecord,
+    pub end_file: EndFile,
+    /// Whether the end file must be synced before the current batch is acknowledged.
+    pub must_sync_end: bool,
+    /// The copy of the end in the segment's header that was written last.
+    pub header_copy: usize,
 }
 
 /// A record to be written.
-struct Record {
-    group: u32,
-    kind: RecordKind,
-    id: EntryId,
+pub(super) struct Record {
+    pub group: u32,
+    pub kind: RecordKind,
+    pub id: EntryId,
     payload: Bytes,
     serial: u64,
+}
+
+impl Record {
+    pub fn entry(group: u32, entry: LogEntry, serial: u64) -> Record {
+        Record { group, kind: RecordKind::Entry, id: entry.id, payload: entry.payload, serial }
+    }
 }
 
 /// The records of one WAL request, and its completion callback. The records may span batches and
@@ -104,12 +122,8 @@ impl Iterator for Records {
             Records::Entries { group, entries } => {
                 let (entry, serial) = entries.next()?;
                 let reserved_bytes =
-                    entry.reservation.map_or(0, |reservation| reservation.hand_to_writer());
-                let (id, payload) = (entry.id, entry.payload);
-                Some((
-                    Record { group: *group, kind: RecordKind::Entry, id, payload, serial },
-                    reserved_bytes,
-                ))
+                    entry.reservation.as_ref().map_or(0, |reserved| reserved.hand_to_writer());
+                Some((Record::entry(*group, entry, serial), reserved_bytes))
             }
             Records::One(record) => Some((record.take()?, 0)),
         }
@@ -125,7 +139,7 @@ pub(crate) struct Batch {
     /// not copied into it.
     pieces: Vec<Piece>,
     placed: Vec<Placed>,
-    bytes: u64,
+    pub bytes: u64,
     records: u64,
 }
 
@@ -144,7 +158,7 @@ impl Batch {
         (self.bytes, self.records) = (0, 0);
     }
 
-    fn add(&mut self, sequence: u64, batch_start: u64, record: &Record) {
+    pub(super) fn add(&mut self, sequence: u64, batch_start: u64, record: &Record) {
         let offset = batch_start + self.bytes;
         let header = RecordHeader {
             payload_bytes: record.payload.len() as u32,
@@ -189,7 +203,7 @@ impl Batch {
         }
     }
 
-    fn slices(&self) -> Vec<IoSlice<'_>> {
+    pub fn slices(&self) -> Vec<IoSlice<'_>> {
         let slice = |piece: &'_ Piece| match piece {
             Piece::Arena(start, end) => (*start, *end),
             Piece::Payload(_) => (0, 0),
@@ -212,8 +226,12 @@ impl Writer {
     pub fn run(mut self) {
         while let Some((work, commit_indexes)) = self.take_requests() {
             if !self.write_or_stop(work, commit_indexes) {
-                break;
+                return;
             }
+        }
+        self.must_sync_end = true;
+        if let Err(failure) = self.record_durable_end() {
+            tracing::warn!(%failure, "could not record the end of the WAL");
         }
     }
 
@@ -323,7 +341,9 @@ impl Writer {
     /// its group's highest index in the current segment. A vote, purge, commit index or snapshot
     /// record updates its group's metadata.
     fn track_record(&mut self, record: &Record) {
+        let last = &mut self.record.end.last;
         if record.kind == RecordKind::Entry {
+            last.insert(record.group, record.id);
             if let Some(segment) = self.segments.last_mut() {
                 let highest = segment.highest.entry(record.group).or_insert(0);
                 *highest = (*highest).max(record.id.index);
@@ -333,11 +353,27 @@ impl Writer {
         let metadata = self.metadata.entry(record.group).or_default();
         match record.kind {
             RecordKind::Entry => {}
-            RecordKind::Vote => metadata.vote = StoredVote::decode(record.id.term, &record.payload),
-            RecordKind::Purged => metadata.purged = Some(record.id),
+            RecordKind::Vote => {
+                let vote = StoredVote::decode(record.id.term, &record.payload);
+                let choice = |vote: StoredVote| (vote.term, vote.node);
+                self.must_sync_end |= metadata.vote.map(choice) != vote.map(choice);
+                self.record.votes.extend(vote.map(|vote| (record.group, vote)));
+                metadata.vote = vote;
+            }
+            RecordKind::Purged => {
+                metadata.purged = Some(record.id);
+                if last.get(&record.group).is_none_or(|last| last.index <= record.id.index) {
+                    last.insert(record.group, record.id);
+                }
+            }
+            RecordKind::Truncate => {
+                let keep = Some(record.id).filter(|keep| keep.index != KEEP_NONE);
+                let kept = last.remove(&record.group).min(keep.max(metadata.purged));
+                last.extend(kept.map(|kept| (record.group, kept)));
+            }
             RecordKind::Committed => metadata.committed = Some(record.id),
             RecordKind::Snapshot => metadata.snapshot = Some(record.payload.clone()),
-            RecordKind::Truncate | RecordKind::Checkpoint => {}
+            RecordKind::Checkpoint => {}
         }
     }
 
@@ -354,9 +390,11 @@ impl Writer {
             let zeros = self.zeros_after(batch);
             self.write_slices(batch, zeros)?;
             self.unwritten = self.unwritten.max(self.end + batch.bytes + zeros);
+            self.record_batch_in_flight(batch)?;
             let started = Instant::now();
             self.file.sync_data().map_err(|error| self.failure("sync", error))?;
             self.metrics.record_sync(started.elapsed(), batch.bytes, batch.records);
+            self.record_durable_end()?;
         }
         self.shared.progress.batches.fetch_add(1, Ordering::Relaxed);
         self.end += batch.bytes;
@@ -393,8 +431,46 @@ impl Writer {
         if !zeros.is_empty() {
             slices.push(IoSlice::new(&zeros));
         }
+        self.with_space(|| self.file.write_vectored_at(&slices, self.end))
+    }
+
+    /// Describes the batch that has just been written in the segment's header, before their sync.
+    fn record_batch_in_flight(&mut self, batch: &Batch) -> Result<(), LogFailure> {
+        let durable = Address { segment: self.sequence(), offset: self.end };
+        self.record.end.durable = durable;
+        self.record.end.written = Address { offset: self.end + batch.bytes, ..durable };
+        let batches = self.shared.progress.batches.load(Ordering::Relaxed);
+        if !self.shared.has_peers.load(Ordering::Relaxed) && !batches.is_multiple_of(LONE_BATCHES) {
+            return Ok(());
+        }
+        self.header_copy ^= 1;
+        let copy = self.record.end.header_copy(&self.shared.config);
+        self.with_space(|| self.file.write_at(&copy, HEADER_COPIES[self.header_copy] as u64))
+    }
+
+    /// Records in the end file that all written records are durable.
+    fn record_durable_end(&mut self) -> Result<(), LogFailure> {
+        let EndRecord { end, missing, .. } = &mut self.record;
+        end.durable = end.written;
+        if !missing.is_empty() {
+            let current = &mut self.shared.state.lock().missing;
+            current.retain(|group, one| one.after(end.last.get(group).copied()).is_some());
+            self.must_sync_end |= current != missing;
+            missing.clone_from(current);
+            end.has_losses = missing.values().any(|one| one.is_damage);
+        }
+        let must_sync = std::mem::take(&mut self.must_sync_end);
+        self.with_space(|| self.end_file.write(&self.shared.config, &self.record, must_sync))?;
+        if must_sync {
+            self.end_file.sync().map_err(|error| self.failure("sync the end file of", error))?;
+        }
+        Ok(())
+    }
+
+    /// Repeats `write` while the disk is full.
+    fn with_space(&self, write: impl Fn() -> io::Result<()>) -> Result<(), LogFailure> {
         loop {
-            match self.file.write_vectored_at(&slices, self.end) {
+            match write() {
                 Ok(()) => return Ok(()),
                 // Some file systems run out of space even for preallocated blocks. Nothing of this
                 // batch was acknowledged, so it is safe to write the same bytes again.
@@ -419,7 +495,7 @@ impl Writer {
     /// in this way, because space for log entries is reserved in advance. The exception is a set of
     /// entries that needs more than the largest possible reservation.
     fn rotate(&mut self, record_bytes: u64) -> Result<(), LogFailure> {
-        let checkpoint = self.checkpoint_records();
+        let checkpoint = checkpoint_records(&self.metadata);
         let checkpoint_bytes: u64 =
             checkpoint.iter().map(|record| super::format::record_bytes(record.payload.len())).sum();
         let needed = DATA_START + checkpoint_bytes + record_bytes;
@@ -430,8 +506,10 @@ impl Writer {
             sequence: self.sequence() + 1,
             previous_end: self.end,
         };
-        let path = activate(&*self.shared.files, &self.shared.config.directory, &spare, header)
-            .map_err(|error| self.failure("start the segment after", error))?;
+        self.record.end.begin_segment(header.sequence);
+        let path =
+            activate(&*self.shared.files, &self.shared.config, &spare, header, &self.record.end)
+                .map_err(|error| self.failure("start the segment after", error))?;
         self.adopt(spare, path, header.sequence);
         self.write_checkpoint(checkpoint)
     }
@@ -453,7 +531,7 @@ impl Writer {
     /// Writes every group's metadata at the start of the current segment, so that older segments
     /// can be removed.
     pub fn write_checkpoint_now(&mut self) -> Result<(), LogFailure> {
-        let checkpoint = self.checkpoint_records();
+        let checkpoint = checkpoint_records(&self.metadata);
         self.write_checkpoint(checkpoint)
     }
 
@@ -463,43 +541,13 @@ impl Writer {
         for record in &checkpoint {
             batch.add(self.sequence(), self.end, record);
         }
+        self.must_sync_end = true;
         self.write_batch(&batch, 0, &mut Vec::new())?;
         if let Some(segment) = self.segments.last_mut() {
             segment.has_checkpoint = true;
         }
         self.collect_obsolete();
         Ok(())
-    }
-
-    fn checkpoint_records(&self) -> Vec<Record> {
-        let mut records = Vec::new();
-        let mut groups: Vec<_> = self.metadata.iter().collect();
-        groups.sort_by_key(|(group, _)| **group);
-        for (group, metadata) in groups {
-            let record = |kind, id, payload| Record { group: *group, kind, id, payload, serial: 0 };
-            if let Some(vote) = metadata.vote {
-                let id = EntryId { term: vote.term, index: 0 };
-                records.push(record(RecordKind::Vote, id, vote.encode()));
-            }
-            if let Some(snapshot) = &metadata.snapshot {
-                records.push(record(RecordKind::Snapshot, EntryId::default(), snapshot.clone()));
-            }
-            if let Some(purged) = metadata.purged {
-                records.push(record(RecordKind::Purged, purged, Bytes::new()));
-            }
-            if let Some(committed) = metadata.committed {
-                records.push(record(RecordKind::Committed, committed, Bytes::new()));
-            }
-        }
-        let id = EntryId::default();
-        records.push(Record {
-            group: 0,
-            kind: RecordKind::Checkpoint,
-            id,
-            payload: Bytes::new(),
-            serial: 0,
-        });
-        records
     }
 
     fn take_spare(&self, needed: u64) -> Result<Spare, LogFailure> {
@@ -594,6 +642,36 @@ impl Writer {
         }
         self.shared.housekeeping.notify_all();
     }
+}
+
+/// The records that repeat the metadata of `groups` at the start of a segment.
+pub(super) fn checkpoint_records(groups: &BTreeMap<u32, GroupMetadata>) -> Vec<Record> {
+    let mut records = Vec::new();
+    for (group, metadata) in groups {
+        let record = |kind, id, payload| Record { group: *group, kind, id, payload, serial: 0 };
+        if let Some(vote) = metadata.vote {
+            let id = EntryId { term: vote.term, index: 0 };
+            records.push(record(RecordKind::Vote, id, vote.encode()));
+        }
+        if let Some(snapshot) = &metadata.snapshot {
+            records.push(record(RecordKind::Snapshot, EntryId::default(), snapshot.clone()));
+        }
+        if let Some(purged) = metadata.purged {
+            records.push(record(RecordKind::Purged, purged, Bytes::new()));
+        }
+        if let Some(committed) = metadata.committed {
+            records.push(record(RecordKind::Committed, committed, Bytes::new()));
+        }
+    }
+    let id = EntryId::default();
+    records.push(Record {
+        group: 0,
+        kind: RecordKind::Checkpoint,
+        id,
+        payload: Bytes::new(),
+        serial: 0,
+    });
+    records
 }
 
 /// Records that the writer has exited, and wakes everything that waits for it.

@@ -124,6 +124,7 @@ features! {
         TextClassesOnCitext: "Operator classes for `text`, such as those of pg_trgm, accept `citext`.",
         DsqlFunctions: "Stored definitions that call Aurora DSQL's `sys` functions.",
         ConcurrentDdl: "A rename leaves its dependents unchanged, and concurrent changes of one table are merged.",
+        WalRepair: "A node with a damaged WAL keeps its id, and storage records the last commit of each journal.",
     }
 }
 

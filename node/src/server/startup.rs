@@ -216,7 +216,7 @@ async fn open_member(
         Ok(opened) => return Ok(opened),
         Err(error) => data_directory::attribute_to_corruption(error.into(), &directory.path),
     };
-    if !rejoin::is_damage(directory, &exit) {
+    if exit.code != exit::Code::Corrupt {
         return Err(exit);
     }
     let candidate = rejoin::Candidate { options, directory, network: &network, nodes };

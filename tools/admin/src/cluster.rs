@@ -19,6 +19,7 @@ use crate::backup::{self, BackupOptions};
 use crate::copies::{ConfirmMoveOptions, DetachOptions};
 use crate::recover::RecoverOptions;
 use crate::replication::{ReplicationCommand, RpoLimit};
+use crate::reset_wal::ResetWalOptions;
 use crate::{http_client, status};
 
 /// How long a command is retried while the node is unavailable.
@@ -70,12 +71,15 @@ pub enum NodeChange {
     /// Declare that a stopped node's data directory was moved, not copied, so that it keeps its
     /// place in its cluster.
     ConfirmMove(ConfirmMoveOptions),
+    /// Replace the damaged WAL of a stopped node, and continue from its storage as a new database.
+    ResetWal(ResetWalOptions),
 }
 
 impl NodeChange {
     pub async fn run(self) -> Result<(), Exit> {
         let (command, target) = match self {
             NodeChange::ConfirmMove(options) => return options.run(),
+            NodeChange::ResetWal(options) => return options.run().await,
             NodeChange::Drain { node, target } => (Command::Drain { node }, target),
             NodeChange::Undrain { node, target } => (Command::Undrain { node }, target),
             NodeChange::Decommission { nodes, force, target } => {

@@ -42,7 +42,7 @@ pub struct ConfirmMoveOptions {
     data_dir: PathBuf,
 }
 
-fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
+pub(crate) fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
     let missing = || {
         let message = format!("{} is not a Quorate data directory", path.display());
         Exit::new(Code::DataDirectory, message)
@@ -56,7 +56,7 @@ fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
 }
 
 /// The ids of the other nodes of the directory's cluster.
-fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
+pub(crate) fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
     #[derive(Deserialize)]
     struct Cached {
         node: u32,
@@ -75,11 +75,20 @@ fn peers(path: &Path, identity: &Identity) -> Result<BTreeSet<u32>, Exit> {
     Ok(cached.into_iter().flatten().filter(is_peer).map(|one| one.node).collect())
 }
 
-fn lacks_rows(path: &Path) -> Exit {
+pub(crate) fn lacks_rows(path: &Path) -> Exit {
     Exit::failure(format!(
         "{} does not hold all rows of its cluster; copy a node that does, such as a reader, or use quorate restore or quorate clone",
         path.display()
     ))
+}
+
+/// Opens the storage of a stopped node, which must hold all slots.
+pub(crate) fn open_all_rows(path: &Path) -> Result<Arc<Storage>, Exit> {
+    let failed = |error| Exit::failure(format!("could not open storage: {error}"));
+    let disk = Arc::new(open_engine(&path.join("storage"))?);
+    let engine = PagedEngine::open(disk, &PageOptions::default()).map_err(failed)?;
+    let storage = Storage::open(Arc::new(engine), StorageOptions::default()).map_err(failed)?;
+    if storage.holds_all_slots() { Ok(storage) } else { Err(lacks_rows(path)) }
 }
 
 impl DetachOptions {
@@ -125,13 +134,7 @@ impl DetachOptions {
         identity: &Identity,
         peers: BTreeSet<u32>,
     ) -> Result<Option<DetachRecovery>, Exit> {
-        let disk = Arc::new(open_engine(&self.data_dir.join("storage"))?);
-        let storage = PagedEngine::open(disk, &PageOptions::default())
-            .and_then(|engine| Storage::open(Arc::new(engine), StorageOptions::default()))
-            .map_err(|error| Exit::failure(format!("could not open storage: {error}")))?;
-        if !storage.holds_all_slots() {
-            return Err(lacks_rows(&self.data_dir));
-        }
+        let storage = open_all_rows(&self.data_dir)?;
         DetachRecovery::prepare(&self.data_dir, identity, &storage, peers, self.keep_later_commits)
     }
 }

@@ -3,7 +3,7 @@
 //! | module | command |
 //! | --- | --- |
 //! | [`status`], [`safe_to_stop`] | `quorate status`, `url`, `node ls`, `node status`, `node safe-to-stop` |
-//! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover` and [`replication`] |
+//! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover`, `reset_wal` and [`replication`] |
 //! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
 //! | [`check`] | `quorate check` |
 //! | [`compact`] | `quorate node compact` |
@@ -24,6 +24,7 @@ pub mod http_client;
 pub mod local_node;
 mod recover;
 pub mod replication;
+mod reset_wal;
 pub mod restore;
 pub mod rollout;
 pub mod safe_to_stop;

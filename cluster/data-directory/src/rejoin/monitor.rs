@@ -45,11 +45,12 @@ impl Monitor<'_> {
     /// node's data and rejoin the cluster under a new id.
     pub async fn after_failure(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         let Monitor { member, directory, .. } = *self;
-        let has_raft_stopped = matches!(
-            *member.journals().failure().borrow(),
-            Some(journal::LogFailure::Consensus { .. })
-        );
-        let mut damage = recorded_corruption(directory);
+        let failure = member.journals().failure().borrow().clone();
+        let has_raft_stopped = matches!(failure, Some(journal::LogFailure::Consensus { .. }));
+        let damage = match failure {
+            Some(journal::LogFailure::Mismatch(mismatch)) => Some(mismatch.to_string()),
+            _ => recorded_corruption(directory),
+        };
         if !matches!(exit.code, Code::Failure | Code::Corrupt)
             || !member.membership().is_multi_node()
             || member.is_removed()
@@ -67,7 +68,9 @@ impl Monitor<'_> {
         let has_stopped =
             tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
         if damage.is_none() && has_stopped {
-            damage = log_corruption(&directory.path, &directory.identity).await;
+            // The next start repairs the WAL, or else asks to rejoin.
+            let damage = log_corruption(&directory.path, &directory.identity).await;
+            return damage.map_or(exit, |damage| Exit::new(Code::Restart, damage));
         }
         let Some(damage) = damage else { return exit };
         let restart = self.candidate().replace(Exit::new(Code::Corrupt, damage), stop).await;

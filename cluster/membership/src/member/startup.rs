@@ -14,7 +14,8 @@ use adjudicator::rpc::{RpcRemoteShards, ShardService};
 use bytes::Bytes;
 use crossbar::Crossbar;
 use journal::{
-    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, WireTransport,
+    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, StoredCommits,
+    WireTransport,
 };
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
@@ -51,7 +52,7 @@ use crate::stale_data_check::{self, StaleDataService};
 use crate::trimming::{GapGuard, StorageEvents, TrimService, Trimmer};
 use crate::view::{self, AddressService};
 use crate::witness::WitnessSink;
-use crate::{FailureSignal, Identity, Membership, NodeError, Role, streams};
+use crate::{FailureSignal, Identity, Membership, NodeError, Platform, Role, streams};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: usize = 4;
@@ -62,6 +63,7 @@ pub(super) struct Startup {
     storage: Arc<Storage>,
     /// The position that storage has applied in each journal.
     positions: BTreeMap<JournalId, Position>,
+    stored_commits: StoredCommits,
     membership: Arc<Membership>,
     clock: Arc<dyn Clock>,
     clock_sync: Option<Arc<ClockSync>>,
@@ -83,7 +85,10 @@ impl Startup {
         let share = identity.role.rows(identity.share);
         let options = StorageOptions { share, ..config.storage.clone() };
         let storage = open_storage(platform, Folder::Storage, options).await?;
-        let applied = storage.applied();
+        let (applied, heads) = storage.applied_with_heads();
+        // A witness does not apply most commits, so its heads are not those of the journals.
+        let heads = heads.filter(|_| identity.role != Role::Witness).unwrap_or_default();
+        let stored_commits = StoredCommits { watermark: applied.watermark, heads };
         let position =
             |journal| (journal, applied.positions.get(&journal).copied().unwrap_or_default());
         let positions =
@@ -127,6 +132,7 @@ impl Startup {
             config,
             storage,
             positions,
+            stored_commits,
             membership,
             clock,
             clock_sync,
@@ -163,7 +169,11 @@ impl Startup {
                 let resync = self.into_resync(JournalId(journal), Position(trimmed));
                 return Ok(Opened::Behind(Box::new(resync)));
             }
-            opened => opened.map_err(|error| open_failed(&error))?,
+            Err(error) => {
+                crossbar.stop();
+                return Err(open_failed(&error, &self.membership, &*self.config.platform));
+            }
+            Ok(journals) => journals,
         };
         let node = (self.membership.node_id(), self.config.identity.role);
         if let Err(error) = stale_data_check::check(node, &acknowledged, &journals, &self.positions)
@@ -210,7 +220,16 @@ impl Startup {
     ) -> Result<Journals, OpenError> {
         let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
         let (files, directory) = platform.journal_files();
+        let nodes = self.membership.nodes();
+        let peers = nodes.iter().filter(|one| one.node != identity.node_id && one.role.votes());
+        let peers: Vec<u64> = peers.map(|one| one.node.into()).collect();
+        // No leader can repair the only voter, and a cluster of two nodes has only one.
+        let may_vote_alone = identity.role.votes()
+            && (peers.len() < 2 || self.membership.settings().journal_replicas < 2);
         let config = hooks.journal_config(JournalConfig {
+            peers,
+            may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
+            stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),
             ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
@@ -364,10 +383,24 @@ impl Startup {
     }
 }
 
-fn open_failed(error: &OpenError) -> NodeError {
+pub(super) fn open_failed(
+    error: &OpenError,
+    membership: &Membership,
+    platform: &dyn Platform,
+) -> NodeError {
     let kind = match error {
         OpenError::Foreign { .. } | OpenError::Newer { .. } => NodeError::DataDirectory,
-        OpenError::Corrupt { .. } | OpenError::Trimmed { .. } => NodeError::Corrupt,
+        OpenError::Corrupt { .. } | OpenError::Mismatch(_) if membership.peers().is_empty() => {
+            let (_, wal) = platform.journal_files();
+            return NodeError::Corrupt(format!(
+                "{error}; restore a backup, or continue without the lost commits: quorate node \
+                 reset-wal --data-dir {}",
+                wal.parent().unwrap_or(&wal).display()
+            ));
+        }
+        OpenError::Corrupt { .. } | OpenError::Mismatch(_) | OpenError::Trimmed { .. } => {
+            NodeError::Corrupt
+        }
         OpenError::Full { .. } => NodeError::DiskFull,
         _ => NodeError::Failed,
     };

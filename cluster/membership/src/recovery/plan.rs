@@ -43,7 +43,7 @@ pub struct Survey {
 pub struct AppliedEntries {
     /// The last entry that was applied whole.
     pub position: Position,
-    /// `None` unless the survivor has followed a journal by stream.
+    /// `None` below cluster version 5, unless the survivor has followed a journal by stream.
     pub last_commit: Option<Timestamp>,
 }
 

@@ -176,6 +176,7 @@ fn open(files: &SimulatedFiles) -> Result<Log, journal::OpenError> {
         identity: 7,
         segment_bytes: 1 << 16,
         cache_bytes: 1 << 20,
+        ..LogConfig::default()
     };
     Log::open(Arc::new(files.clone()), config)
 }
@@ -184,10 +185,10 @@ fn payload(index: u64) -> Bytes {
     Bytes::from(format!("entry {index} ").repeat(1 + index as usize * 7 % 40))
 }
 
-/// A damaged WAL either fails to open or returns a prefix of the entries that were written.
+/// A damaged WAL either fails to open or returns all the entries that were written.
 #[test]
-fn damaged_wal_is_rejected_or_yields_a_prefix() {
-    campaign("damaged_wal_is_rejected_or_yields_a_prefix", 200, |random| {
+fn damaged_wal_is_rejected_or_complete() {
+    campaign("damaged_wal_is_rejected_or_complete", 200, |random| {
         let files = SimulatedFiles::new();
         let log = open(&files).expect("a new log");
         // Each Raft group has its own indexes, and appends in order.
@@ -219,6 +220,7 @@ fn damaged_wal_is_rejected_or_yields_a_prefix() {
         let Ok(log) = open(&files) else { return };
         for group in 0..3 {
             let found = log.read(group, 0, u64::MAX, u64::MAX).expect("readable");
+            assert_eq!(found.len() as u64, ENTRIES / 3);
             for (place, entry) in found.iter().enumerate() {
                 assert_eq!(entry.id, EntryId { term: 1, index: place as u64 });
                 assert_eq!(entry.payload, payload(entry.id.index));

@@ -1,0 +1,292 @@
+//! Damages synced bytes of the WAL: on a single node, on a majority, and against storage.
+//!
+//! Checks: D1
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::journal::{JournalError, Position};
+use protocol::{JournalId, Timestamp};
+use runtime::files::{Files, SimulatedFiles};
+
+use crate::node_tests::{FIRST, Sink, ceiling, config, journal, open, until, within};
+use crate::recovery::tests::commits;
+use crate::reset::Reset;
+use crate::{InProcessTransport, JournalConfig, LogFailure, Node, OpenError, StoredCommits};
+
+const END_FILE: &str = "/log.end";
+/// The entries of these tests carry timestamps above this one, by which they are found in the files.
+const BASE: u64 = 0x0123_4567_0000;
+
+fn segments(files: &SimulatedFiles) -> Vec<(PathBuf, Vec<u8>)> {
+    let names = files.list(Path::new("/log")).expect("listed").into_iter();
+    let read = |path: PathBuf| {
+        let file = files.open(&path).expect("opened");
+        let mut bytes = vec![0; file.size().expect("measured") as usize];
+        file.read_at(&mut bytes, 0).expect("read");
+        (path, bytes)
+    };
+    names.map(|name| read(Path::new("/log").join(name))).collect()
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Flip,
+    ZeroRest,
+    Cut,
+    ZeroHeader,
+    Remove,
+}
+
+const DAMAGES: [Damage; 5] =
+    [Damage::Flip, Damage::ZeroRest, Damage::Cut, Damage::ZeroHeader, Damage::Remove];
+
+/// Damages the entry `number`, or its segment.
+fn damage(files: &SimulatedFiles, kind: Damage, number: u64) {
+    let wanted = postcard::to_extend(&Timestamp(BASE + number), Vec::new()).expect("encoded");
+    let found = segments(files).into_iter().find_map(|(path, bytes)| {
+        Some((path, bytes.windows(wanted.len()).position(|window| window == wanted)? as u64))
+    });
+    let (path, at) = found.expect("the entry is in the WAL");
+    let file = files.open(&path).expect("opened");
+    let done = match kind {
+        Damage::Flip => return files.flip_bit(&path, at, 0),
+        Damage::ZeroRest => file.write_at(&[0; 32 << 10], at),
+        Damage::Cut => file.set_len(at),
+        Damage::ZeroHeader => file.write_at(&[0; 4096], 0),
+        Damage::Remove => files.remove(&path),
+    };
+    done.expect("damaged");
+}
+
+/// A single node's disk with the commits 1 to 10. The even ones are in journal 0, the others in 1.
+async fn ten_commits() -> SimulatedFiles {
+    let files = SimulatedFiles::new();
+    let (node, _) = open(&files, config(1), &[(0, 0), (1, 0)]).await.expect("opens");
+    let journals = [0, 1].map(|id| journal(&node, JournalId(id)));
+    for one in &journals {
+        within(one.lead()).await.expect("leads");
+    }
+    let syncs = files.used().syncs;
+    for number in 1..=10 {
+        let entry = Arc::new(commits(&[BASE + number]));
+        within(journals[number as usize % 2].append(entry)).await.expect("appended");
+    }
+    assert_eq!(files.used().syncs - syncs, 10, "a commit needs one sync");
+    node.shutdown().await;
+    files
+}
+
+fn with_storage(watermark: u64, head: Option<u64>) -> JournalConfig {
+    let heads = head.map(|head| (FIRST, Timestamp(BASE + head))).into_iter().collect();
+    let stored = StoredCommits { watermark: Timestamp(BASE + watermark), heads };
+    JournalConfig { stored, ..config(1) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_refuses_a_wal_without_its_last_commit_and_changes_nothing() {
+    for kind in DAMAGES {
+        let files = ten_commits().await;
+        damage(&files, kind, 10);
+        let before = files.used();
+        let refused = open(&files, config(1), &[(0, 0), (1, 0)]).await.err();
+        assert!(matches!(refused, Some(OpenError::Corrupt { .. })), "{kind:?}: {refused:?}");
+        assert_eq!(files.used(), before, "{kind:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_first_segment_is_noticed_although_no_log_has_a_gap() {
+    let files = ten_commits().await;
+    drop(crate::recovery::StoppedLog::open(Arc::new(files.clone()), &config(1)).expect("opens"));
+    damage(&files, Damage::Remove, 1);
+    let refused = open(&files, config(1), &[(0, 0), (1, 0)]).await.err();
+    assert!(matches!(refused, Some(OpenError::Corrupt { .. })), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_is_refused_if_storage_has_other_commits_than_the_log() {
+    for (position, watermark, head, is_accepted, case) in [
+        (2, 5, Some(4), true, "a prefix"),
+        (1, 7, Some(6), true, "the position lags behind the watermark"),
+        (6, 20, None, false, "more entries"),
+        (5, 20, Some(12), false, "a part of one more entry"),
+        (3, 5, None, false, "no commit at that position"),
+        (2, 7, Some(4), false, "a commit is missing below the watermark"),
+        (2, 5, Some(5), false, "another last commit"),
+    ] {
+        let files = ten_commits().await;
+        files.remove(Path::new(END_FILE)).expect("removed");
+        match open(&files, with_storage(watermark, head), &[(0, position)]).await {
+            Ok((node, _)) if is_accepted => node.shutdown().await,
+            Err(OpenError::Mismatch(_)) if !is_accepted => {}
+            other => panic!("{case}: {:?}", other.err()),
+        }
+    }
+    let empty = open(&SimulatedFiles::new(), with_storage(5, None), &[(0, 2)]).await.err();
+    assert!(matches!(empty, Some(OpenError::Mismatch(_))), "{empty:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commit_that_storage_would_skip_is_not_acknowledged() {
+    let files = ten_commits().await;
+    let (node, _) = open(&files, with_storage(20, Some(10)), &[(0, 5)]).await.expect("opens");
+    within(journal(&node, FIRST).lead()).await.expect("leads");
+    let outcome = within(journal(&node, FIRST).append(Arc::new(commits(&[BASE + 15])))).await;
+    assert!(matches!(outcome, Err(JournalError::Unknown { .. })), "{outcome:?}");
+    assert!(matches!(*node.failure().borrow(), Some(LogFailure::Mismatch(_))));
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reset_keeps_the_intact_commits_that_depend_on_no_lost_one() {
+    for (kind, kept, dropped) in [
+        (Damage::ZeroRest, 7, 0),
+        (Damage::Flip, 6, 2),
+        (Damage::ZeroHeader, 10, 0),
+        (Damage::Remove, 4, 0),
+    ] {
+        let (files, config) = (ten_commits().await, with_storage(4, Some(4)));
+        let positions = [0, 1].map(|id| (JournalId(id), Position(2)));
+        let plan = || Reset::plan(&files, &config, &positions).expect("planned");
+        assert!(!plan().is_needed);
+        damage(&files, kind, 8);
+        let reset = plan();
+        let found = (reset.is_needed, reset.kept_until.0 - BASE, reset.dropped_commits);
+        assert_eq!(found, (true, kept, dropped), "{kind:?}");
+        reset.apply(&files).expect("applied");
+        let (node, _) = open(&files, config.clone(), &[(0, 2), (1, 2)]).await.expect("opens");
+        let mut last = Timestamp::ZERO;
+        for (id, _) in positions {
+            last = last.max(within(journal(&node, id).lead()).await.expect("leads").last_commit);
+        }
+        assert_eq!(last.0 - BASE, kept, "{kind:?}");
+        within(journal(&node, FIRST).append(Arc::new(commits(&[BASE + 30]))))
+            .await
+            .expect("appended");
+        node.shutdown().await;
+    }
+}
+
+/// Three voters, of which the first leads at the beginning.
+#[derive(Default)]
+struct Cluster {
+    transport: InProcessTransport,
+    disks: [SimulatedFiles; 3],
+    running: Vec<(Node, Arc<Sink>)>,
+}
+
+impl Cluster {
+    async fn start(&mut self, number: u64, stored: u64) {
+        let peers = (1..=3).filter(|peer| *peer != number).collect();
+        let config = JournalConfig { peers, may_repair: true, ..config(number) };
+        let (files, sink) =
+            (Arc::new(self.disks[number as usize - 1].clone()), Arc::new(Sink::default()));
+        let (journals, transport) =
+            (vec![(FIRST, Position(stored))], Arc::new(self.transport.clone()));
+        let node = Node::open(config, files, journals, sink.clone(), Some(transport)).await;
+        let node = node.expect("opens");
+        self.transport.connect(number, node.receiver());
+        self.running.push((node, sink));
+    }
+
+    async fn stop(&mut self) {
+        for (node, _) in self.running.drain(..) {
+            node.shutdown().await;
+        }
+    }
+
+    async fn with_twenty_entries() -> Cluster {
+        let mut cluster = Cluster::default();
+        for number in 1..=3 {
+            cluster.start(number, 0).await;
+        }
+        let first = &cluster.running[0].0;
+        within(journal(first, FIRST).lead()).await.expect("leads");
+        for number in [2, 3] {
+            cluster.running[number as usize - 1].0.set_may_campaign(FIRST, false);
+            within(first.add_learner(FIRST, number)).await.expect("learns");
+        }
+        for number in 1..=20 {
+            within(journal(first, FIRST).append(ceiling(BASE + number))).await.expect("appended");
+            cluster.wait_for(number).await;
+        }
+        within(first.change_voters(FIRST, [1, 2, 3].into())).await.expect("votes");
+        let has_all = |(node, _): &(Node, _)| node.last_index(FIRST) == first.last_index(FIRST);
+        until("all logs are equal", || cluster.running.iter().all(has_all)).await;
+        cluster
+    }
+
+    async fn wait_for(&self, last: u64) {
+        let is_whole = |(node, sink): &(Node, Arc<Sink>)| {
+            sink.of(FIRST).last() == Some(&(last, BASE + last))
+                && node.missing_index(FIRST).is_none()
+        };
+        until("all nodes have all entries", || self.running.iter().all(is_whole)).await;
+    }
+}
+
+/// The first node also falls back to a configuration in which it was the only voter.
+#[tokio::test(flavor = "multi_thread")]
+async fn two_damaged_nodes_elect_nobody_and_are_repaired_by_the_third() {
+    let run = |kind| async move {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        cluster.stop().await;
+        cluster.disks[..2].iter().for_each(|disk| damage(disk, kind, 15));
+        for _ in 0..2 {
+            cluster.stop().await;
+            cluster.start(1, 0).await;
+            cluster.start(2, 0).await;
+            // Longer than an election takes.
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            for (number, (node, _)) in (1..).zip(&cluster.running) {
+                assert_ne!(node.leader(FIRST), Some(number), "{kind:?}");
+            }
+        }
+        cluster.start(3, 0).await;
+        cluster.wait_for(20).await;
+        cluster.stop().await;
+    };
+    futures::future::join_all(DAMAGES.map(run)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_trimmed_entries_of_all_nodes_loses_nothing() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    for (node, _) in &cluster.running {
+        node.trim(FIRST, Position(10));
+        until("the log is trimmed", || node.log.bounds(0).0.is_some()).await;
+    }
+    cluster.stop().await;
+    for number in 1..=3 {
+        damage(&cluster.disks[number as usize - 1], Damage::Flip, number);
+        cluster.start(number, 10).await;
+    }
+    cluster.wait_for(20).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn power_loss_at_any_step_of_a_repair_forgets_no_missing_entry() {
+    for (kind, operations) in
+        [Damage::Flip, Damage::Cut].into_iter().flat_map(|kind| (0..50).map(move |at| (kind, at)))
+    {
+        let files = ten_commits().await;
+        damage(&files, kind, 8);
+        files.open(&segments(&files)[0].0).and_then(|file| file.sync_all()).expect("synced");
+        let config = JournalConfig { peers: vec![2, 3], may_repair: true, ..config(1) };
+        let open = || crate::log::Log::open(Arc::new(files.clone()), config.log_config(2));
+        files.lose_power_after(operations);
+        open().iter().for_each(crate::log::Log::close);
+        files.crash(operations);
+        let log = open().expect("opens");
+        let indexes = [log.bounds(0).1, log.missing(0).and_then(|one| one.lost)];
+        assert_eq!(
+            indexes.map(|id| id.map(|id| id.index)),
+            [Some(4), Some(6)],
+            "{kind:?} {operations}"
+        );
+        log.close();
+    }
+}

@@ -1,0 +1,127 @@
+//! Decides which entries a node may have acknowledged and no longer has. Does no I/O.
+//!
+//! | the intact records end | conclusion |
+//! | --- | --- |
+//! | at or after every [recorded end](super::end) | nothing is missing |
+//! | within the batch that was in flight | that batch is *in doubt*: it was torn, or completed and then damaged |
+//! | before an end that was durable | the entries up to that end are *lost* |
+//! | the same, and the last header is damaged, missing or old | also in doubt: any entry up to the term of the node's vote |
+//!
+//! `group::elections` keeps such a node from electing a shorter log.
+//!
+//! Upholds: D1
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Log;
+use super::end::{Address, End, EndRecord, HEADER_COPIES};
+use super::state::EntryId;
+use crate::Mutation;
+
+/// The entries that one group lacks at the end of its log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Missing {
+    /// The last entry that is known to have been durable.
+    pub lost: Option<EntryId>,
+    /// The last entry that may have been durable.
+    pub in_doubt: Option<EntryId>,
+    /// False if a torn write explains all that recovery has found.
+    pub is_damage: bool,
+}
+
+impl Missing {
+    /// A log that reaches this entry has every committed entry that this node has acknowledged.
+    pub fn up_to(self) -> Option<EntryId> {
+        self.lost.max(self.in_doubt)
+    }
+
+    /// What is still missing from a log that ends with `last`.
+    pub fn after(self, last: Option<EntryId>) -> Option<Missing> {
+        let beyond = |id: Option<EntryId>| id.filter(|_| id > last);
+        let rest = Missing { lost: beyond(self.lost), in_doubt: beyond(self.in_doubt), ..self };
+        rest.up_to().map(|_| rest)
+    }
+}
+
+/// All that the disk records about the end of the WAL.
+pub(crate) struct RecordedEnds {
+    pub file: Option<EndRecord>,
+    /// The intact copies in the header of the last segment.
+    pub header: Vec<End>,
+}
+
+impl RecordedEnds {
+    fn all(&self) -> impl Iterator<Item = &End> {
+        self.header.iter().chain(self.file.as_ref().map(|record| &record.end))
+    }
+
+    /// The address up to which the WAL is known to have been synced.
+    pub fn durable(&self) -> Address {
+        self.all().map(|end| end.durable).max().unwrap_or_default()
+    }
+
+    /// The newest end whose entries are known to have been synced.
+    pub fn confirmed(&self) -> Option<&End> {
+        let durable = self.durable();
+        let synced = self.all().filter(|end| end.written <= durable && !end.last.is_empty());
+        synced.max_by_key(|end| end.written)
+    }
+
+    pub fn newest_in_header(&self) -> Option<&End> {
+        self.header.iter().max_by_key(|end| end.written)
+    }
+
+    /// What each group lacks. `last` is its last intact entry. `is_damage` says whether durable
+    /// records are gone, and `is_torn` whether the batch in flight is incomplete.
+    pub fn missing(
+        &self,
+        last: impl Fn(u32) -> Option<EntryId>,
+        is_damage: bool,
+        is_torn: bool,
+    ) -> BTreeMap<u32, Missing> {
+        let (none, newest) = (EndRecord::default(), self.newest_in_header());
+        let file = self.file.as_ref().unwrap_or(&none);
+        let is_header_current = self.header.len() == HEADER_COPIES.len()
+            && newest.is_some_and(|end| end.written >= file.end.written);
+        let exact = newest.filter(|end| !end.last.is_empty() && (is_header_current || !is_damage));
+        let in_doubt = |group: u32| match exact {
+            _ if !is_damage && (!is_torn || Mutation::LastWriteIsTorn.is_active()) => None,
+            Some(end) => end.last.get(&group).copied(),
+            None if Mutation::TrustEndFile.is_active() => None,
+            None => file.votes.get(&group).map(|vote| EntryId { term: vote.term, index: u64::MAX }),
+        };
+        let confirmed = self.confirmed().filter(|_| is_damage);
+        let groups = self.all().flat_map(|end| end.last.keys()).chain(file.votes.keys());
+        let groups: BTreeSet<u32> = groups.chain(file.missing.keys()).copied().collect();
+        let of_group = |group: u32| {
+            let before = file.missing.get(&group).and_then(|before| before.after(last(group)));
+            let before = before.filter(|_| !Mutation::ForgetMissingEntries.is_active());
+            let before = before.unwrap_or_default();
+            let missing = Missing {
+                lost: before.lost.max(confirmed.and_then(|end| end.last.get(&group).copied())),
+                in_doubt: before.in_doubt.max(in_doubt(group)),
+                is_damage: before.is_damage || is_damage,
+            };
+            Some((group, missing.after(last(group))?))
+        };
+        groups.into_iter().filter_map(of_group).collect()
+    }
+}
+
+impl Log {
+    /// The entries that the group lacks. They count as missing until they are durable again.
+    pub(crate) fn missing(&self, group: u32) -> Option<Missing> {
+        self.shared.state.lock().missing.get(&group).copied()
+    }
+
+    /// Records that no entry in doubt after `bound` needs to be waited for.
+    pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
+        let state = &mut *self.shared.state.lock();
+        let Some(missing) = state.missing.remove(&group) else { return };
+        let durable = state.groups.get(&group).and_then(|group| group.last_written());
+        let rest = Missing { in_doubt: missing.in_doubt.min(bound), ..missing }.after(durable);
+        state.missing.extend(rest.map(|rest| (group, rest)));
+    }
+}

@@ -1,0 +1,31 @@
+//! Deliberate bugs, with which the cluster simulator shows that it needs each rule of recovery.
+
+use std::cell::Cell;
+
+/// One omitted rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutation {
+    VoteWithShortLog,
+    CampaignWithShortLog,
+    LastWriteIsTorn,
+    TrustEndFile,
+    ForgetMissingEntries,
+    ForgetLostVote,
+    DoubtForever,
+    SkipStorageCheck,
+}
+
+thread_local! {
+    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+}
+
+impl Mutation {
+    /// Sets the bug of the calling thread. Has no effect in a build without debug assertions.
+    pub fn inject(self) {
+        MUTATION.set(Some(self));
+    }
+
+    pub(crate) fn is_active(self) -> bool {
+        cfg!(debug_assertions) && MUTATION.get() == Some(self)
+    }
+}
