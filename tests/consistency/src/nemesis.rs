@@ -81,6 +81,8 @@ pub enum Nemesis {
     Scale,
     /// A node restarts with an older copy of its data directory.
     OldData,
+    /// A node lags, and one of the others restarts with a damaged WAL.
+    DamagedWal,
     /// A node of another cluster takes a member's address and tries to join.
     Stranger,
     /// A node restarts with an empty data directory, and is replaced.

@@ -41,8 +41,9 @@ type Procedure = fn(&mut Scenario<'_>) -> Result<(), String>;
 
 /// The failure scenarios. Each has its kind of fault, the function that runs it, and a description
 /// of how the cluster must react.
-const SCENARIOS: [(Nemesis, Procedure, &str); 15] = [
+const SCENARIOS: [(Nemesis, Procedure, &str); 16] = [
     (Nemesis::OldData, identity::old_data, "exit 6, `older than`"),
+    (Nemesis::DamagedWal, outages::damaged_wal, "it waits for the intact node, and is repaired"),
     (Nemesis::Stranger, identity::stranger, "not taken for a member; exit 6, `another cluster`"),
     (Nemesis::WipedDisk, identity::wiped_disk, "it rejoins under a successor id"),
     (Nemesis::Expired, identity::expired, "shut out until renewed; at a start exit 2, `expired`"),

@@ -152,6 +152,11 @@ fn node_with_outdated_data_exits_while_others_commit() {
 }
 
 #[test]
+fn damaged_wal_beside_a_lagging_node_loses_no_commit() {
+    run_scenario(Nemesis::DamagedWal);
+}
+
+#[test]
 fn node_with_clock_jump_exits_while_others_commit() {
     run_scenario(Nemesis::ClockJump);
 }

@@ -30,6 +30,7 @@
 //! | [`setup`] | external programs and root privileges |
 //! | [`wait`] | polling with a deadline |
 //! | [`waits`] | scripts whose steps wait for locks |
+//! | [`wal`] | damage to the WAL of a stopped node |
 //!
 //! `QUORATE_BIN` names the binary; without it, cargo builds one. `QUORATE_TEST_URL=HOST:PORT` runs
 //! the tests that need only a connection against another server, such as a PostgreSQL that trusts
@@ -60,6 +61,7 @@ pub mod setup;
 pub mod upgrades;
 pub mod wait;
 pub mod waits;
+pub mod wal;
 pub mod wire;
 pub mod writers;
 

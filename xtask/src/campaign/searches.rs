@@ -71,6 +71,11 @@ const SHORT: &[Search] = &[
         "cargo xtask sim --cluster --debug --plan large --first {seed} --seeds 16",
     ),
     search(
+        "sim-damage",
+        60,
+        "cargo xtask sim --cluster --debug --plan damage --first {seed} --seeds 40",
+    ),
+    search(
         "sim-tenants",
         60,
         "cargo xtask sim --cluster --debug --plan tenants --first {seed} --seeds 16",

@@ -1,11 +1,11 @@
-//! Scenarios about outages: partitions, pauses, stalled or full disks, and the loss of a quorum.
+//! Scenarios about outages: partitions, pauses, stalled, full or damaged disks, and the loss of a quorum.
 
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use tests::forming;
 use tests::server::metric;
 use tests::wait::poll;
+use tests::{forming, wal};
 
 use super::{LENGTH, REACTION_LIMIT, Scenario, probe};
 use crate::cluster::{LocalNode, SPACE_LEFT};
@@ -98,6 +98,32 @@ pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
     })?;
     lost.iter().for_each(|index| scenario.cluster.nodes[*index].server.restart());
     Ok(())
+}
+
+/// Damages the victim's WAL while a minority lacks the latest commits. The nodes that have them
+/// return last, after the others have had time for an election.
+pub(super) fn damaged_wal(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    let others = scenario.others();
+    let (lagging, intact) = others.split_at(others.len() / 2);
+    lagging.iter().for_each(|index| scenario.cluster.nodes[*index].server.kill());
+    let holders = [&[scenario.victim], intact].concat();
+    scenario.expect_commits(&holders, |_| {
+        std::thread::sleep(LENGTH / 3);
+        Ok(())
+    })?;
+    holders.iter().for_each(|index| scenario.cluster.nodes[*index].server.kill());
+    match scenario.form {
+        0 => wal::remove(&scenario.victim().server),
+        _ => wal::zero_end(&scenario.victim().server, 32 << 10),
+    }
+    scenario.victim().server.spawn();
+    lagging.iter().for_each(|index| scenario.cluster.nodes[*index].server.spawn());
+    std::thread::sleep(LENGTH);
+    intact.iter().for_each(|index| scenario.cluster.nodes[*index].server.restart());
+    match scenario.victim().server.log().contains("the WAL is damaged") {
+        true => Ok(()),
+        false => Err("the damage was not reported".to_owned()),
+    }
 }
 
 /// Returns a fault procedure that calls `begin` to start the fault, and then sleeps for [`LENGTH`].

@@ -25,3 +25,4 @@ mod standby;
 mod streams;
 mod subscriptions;
 mod three_nodes;
+mod wal_damage;

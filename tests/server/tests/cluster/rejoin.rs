@@ -38,14 +38,18 @@ async fn assert_rejoined(server: &Server, ids: [u64; 3]) {
 
 /// Overwrites the start of every WAL segment's records. Returns one of the files.
 fn corrupt_log(server: &Server) -> PathBuf {
-    let entries = std::fs::read_dir(server.data_directory().join("journal")).expect("readable");
-    let mut segments: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
-    segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    let mut segments = tests::wal::segments(server);
     for segment in &segments {
         let file = std::fs::OpenOptions::new().write(true).open(segment).expect("writable");
         std::os::unix::fs::FileExt::write_all_at(&file, &[0x5a; 16], 4100).expect("written");
     }
     segments.pop().expect("the log has a segment")
+}
+
+/// Damages both copies of the node's votes, so that it cannot keep its id.
+fn lose_votes(server: &Server) {
+    corrupt_log(server);
+    std::fs::remove_file(server.data_directory().join("journal.end")).expect("removed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +72,7 @@ async fn first_node_rejoins_without_join_option_after_wipe_or_corruption() {
     first.spawn();
     assert_rejoined(first, [2, 3, 4]).await;
     first.kill();
-    corrupt_log(first);
+    lose_votes(first);
     first.spawn();
     assert_rejoined(first, [2, 3, 5]).await;
     let damaged = first.data_directory().join("damaged");
@@ -156,7 +160,7 @@ async fn wiped_or_corrupt_node_rejoins_under_a_new_id_using_its_certificate() {
     let mut servers = three_with_certificates(ca_directory.path()).await;
     let second = &mut servers[1];
     second.kill();
-    corrupt_log(second);
+    lose_votes(second);
     second.spawn();
     assert_rejoined(second, [1, 3, 1_000_002]).await;
     assert!(second.data_directory().join("damaged/node-2/journal").exists());

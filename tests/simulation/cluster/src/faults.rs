@@ -16,6 +16,7 @@ const FAULT_INTERVAL: u64 = 10 * MILLI;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     Start(usize),
+    Kill(usize),
     Resume(usize),
     /// Restores a slow disk's normal latency.
     RestoreDisk(usize),
@@ -33,6 +34,9 @@ impl World {
     pub(crate) fn inject_faults(&mut self) {
         if !self.now.is_multiple_of(FAULT_INTERVAL) {
             return;
+        }
+        if self.plan.damages_wal {
+            crate::damage::advance(self);
         }
         let rates = self.plan.rates.clone();
         let faults: [(u64, &'static str, fn(&mut World)); 16] = [
@@ -64,6 +68,7 @@ impl World {
     pub(crate) fn act(&mut self, action: Action) {
         match action {
             Action::Start(index) => self.start(index),
+            Action::Kill(index) => self.kill(index),
             Action::Resume(index) => self.resume(index),
             Action::RestoreDisk(index) => {
                 self.machines[index].sync.store(self.plan.sync, Ordering::SeqCst);

@@ -33,6 +33,7 @@ pub mod campaign;
 mod client;
 pub mod clock;
 mod committer;
+mod damage;
 mod delivered;
 pub mod disk;
 pub mod entropy;

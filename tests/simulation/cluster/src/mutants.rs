@@ -35,6 +35,7 @@ pub enum Mutant {
     Membership(membership::hooks::Mutation),
     Moves(storage::moves::Mutation),
     Commit(commit::Mutation),
+    Journal(journal::Mutation),
 }
 
 impl Mutant {
@@ -50,6 +51,7 @@ impl Mutant {
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
             Mutant::Commit(_) => Some("large:calm"),
+            Mutant::Journal(_) => Some("damage"),
             _ => None,
         }
     }
@@ -215,5 +217,28 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
     (
         "a range is read only from the slot of its first key",
         Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots),
+    ),
+    (
+        "a node that has lost entries votes for a shorter log",
+        Mutant::Journal(journal::Mutation::VoteWithShortLog),
+    ),
+    (
+        "a node that has lost entries campaigns",
+        Mutant::Journal(journal::Mutation::CampaignWithShortLog),
+    ),
+    ("a damaged last write counts as torn", Mutant::Journal(journal::Mutation::LastWriteIsTorn)),
+    (
+        "the end file counts as exact after a power loss",
+        Mutant::Journal(journal::Mutation::TrustEndFile),
+    ),
+    (
+        "a restart forgets which entries are lost",
+        Mutant::Journal(journal::Mutation::ForgetMissingEntries),
+    ),
+    ("a vote is lost with the WAL", Mutant::Journal(journal::Mutation::ForgetLostVote)),
+    ("a doubt about entries is never settled", Mutant::Journal(journal::Mutation::DoubtForever)),
+    (
+        "the log is not checked against storage",
+        Mutant::Journal(journal::Mutation::SkipStorageCheck),
     ),
 ];

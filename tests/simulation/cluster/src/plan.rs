@@ -44,6 +44,8 @@ const FOLLOWERS: (&str, &str) = ("followers", include_str!("../../plans/follower
 const GAINS: (&str, &str) = ("gains", include_str!("../../plans/gains.toml"));
 /// The fault mix with the [workload that changes placements](crate::tenants).
 const TENANTS: (&str, &str) = ("tenants", include_str!("../../plans/tenants.toml"));
+/// The fault mix in which synced bytes of a WAL are damaged.
+const DAMAGE: (&str, &str) = ("damage", include_str!("../../plans/damage.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -132,6 +134,8 @@ pub struct Mix {
     pub standbys: bool,
     /// Whether the nodes run the [workload that changes placements](crate::tenants).
     pub changes_placement: bool,
+    /// Whether synced bytes of WALs are damaged. The seed then chooses `nodes` and `roles`.
+    pub damages_wal: bool,
 }
 
 impl Default for Mix {
@@ -175,6 +179,7 @@ impl Default for Mix {
             clocks_beyond: 0,
             standbys: false,
             changes_placement: false,
+            damages_wal: false,
         }
     }
 }
@@ -233,6 +238,7 @@ pub struct Plan {
     /// Whether the nodes run the [large workload](crate::large).
     pub has_large: bool,
     pub changes_placement: bool,
+    pub damages_wal: bool,
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
@@ -270,7 +276,7 @@ impl Plan {
             Some(wanted) => {
                 match MIXES
                     .iter()
-                    .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS])
+                    .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {
@@ -283,7 +289,13 @@ impl Plan {
                 }
             }
         };
-        let mix: Mix = toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
+        let mut mix: Mix = toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
+        if mix.damages_wal {
+            mix.nodes = [[3, 3, 3, 1, 3, 4, 3, 3, 3, 5][seed as usize % 10]; 2];
+            if seed % 5 == 1 {
+                mix.roles = ["full", "full", "witness"].map(str::to_owned).into();
+            }
+        }
         Plan::draw(seed, name, &mix, mutant)
     }
 
@@ -376,6 +388,7 @@ impl Plan {
             has_standbys: mix.standbys,
             has_large: false,
             changes_placement: mix.changes_placement,
+            damages_wal: mix.damages_wal,
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),

@@ -46,6 +46,9 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     if let Some(Mutant::Commit(mutation)) = plan.mutant {
         mutation.inject();
     }
+    if let Some(Mutant::Journal(mutation)) = plan.mutant {
+        mutation.inject();
+    }
     if plan.has_large {
         // A few rows then make several blocks and steps.
         protocol::threshold::make_tiny(NonZeroU64::MIN.saturating_add(plan.seed));

@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 use crate::client::{self, Context, Record};
 use crate::clock::{START, Skew};
+use crate::damage::{self, Rounds};
 use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
 use crate::fault_injection;
@@ -144,6 +145,7 @@ pub struct World {
     /// The minimum number of voters that every journal must keep.
     pub(crate) least_voters: usize,
     pub(crate) zone_down: Option<u64>,
+    pub(crate) damage: Rounds,
     copies: Copies,
     tick: u64,
     clients: Running,
@@ -278,6 +280,7 @@ impl World {
             delivered: Delivered::new(trace.clone()),
             least_voters: 0,
             zone_down: None,
+            damage: Rounds::default(),
             copies: Copies::default(),
             tick: IDLE_TICK,
             trace,
@@ -328,6 +331,9 @@ impl World {
             world.record.lock().finished == plan.clients
         });
         self.tick = IDLE_TICK;
+        self.require(RECOVERY, "Damage: a log is never repaired", |world| {
+            !plan.damages_wal || damage::is_repaired(world)
+        });
         self.check_replicas(&committed);
     }
 
@@ -522,7 +528,14 @@ impl World {
         let Some(exit) = running.failed.get().cloned() else { return };
         let node = machine.node;
         self.trace.line(format_args!("node {node} ends: {exit:?}"));
+        if matches!(exit, Exit::Error(NodeError::Corrupt(_))) && damage::undo(self) {
+            return self.trace.mark("damage: start refused");
+        }
+        let machine = &self.machines[index];
         match exit {
+            Exit::Error(NodeError::Corrupt(reason)) => {
+                self.trace.fault(format!("Damage: node {node} cannot repair itself: {reason}"))
+            }
             Exit::Error(NodeError::Removed) if machine.may_leave => {
                 self.kill(index);
                 return self.provision(index, Provision::Off);
@@ -691,6 +704,7 @@ impl World {
     fn calm(&mut self) {
         self.trace.line(format_args!("the storm is over"));
         self.trace.set_fault_phase(false);
+        damage::undo(self);
         self.due.clear();
         self.net.calm();
         for index in 0..self.machines.len() {

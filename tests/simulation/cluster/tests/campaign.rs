@@ -223,6 +223,29 @@ fn simulator_detects_each_omitted_rule_of_the_commit_crate() {
     }
 }
 
+/// Checks: D1
+#[test]
+fn damaged_wal_loses_no_commit_and_leaves_the_replicas_equal() {
+    let seeds = if is_long() { 100 } else { 4 };
+    let done =
+        assert_passes(&CampaignOptions { plan: Some("damage".to_owned()), ..options(seeds) });
+    let kinds = done.marks.keys().filter(|mark| mark.starts_with("damage")).count();
+    assert!(kinds > 3 && done.marks.contains_key("damage: start refused"), "{:?}", done.marks);
+}
+
+#[test]
+fn simulator_detects_each_omitted_rule_of_wal_recovery() {
+    for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
+        // The search begins at a seed that is known to detect the bug.
+        let first = match mutant {
+            Mutant::Journal(_) => 0,
+            _ => continue,
+        };
+        let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
+        assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
+    }
+}
+
 #[test]
 fn leader_with_full_disk_steps_down_and_stays_down() {
     let done = assert_passes(&CampaignOptions { plan: Some("sick".to_owned()), ..options(1) });

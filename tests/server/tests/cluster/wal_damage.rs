@@ -1,0 +1,91 @@
+//! Members repair a damaged WAL from each other. Without an intact copy, `quorate node reset-wal`
+//! continues as a new database.
+//!
+//! Checks: D1
+
+use std::time::Duration;
+
+use tests::bank::connect_soon;
+use tests::command::{assert_intact, run};
+use tests::connect::{connect, failure, rows};
+use tests::wait::poll;
+use tests::{Options, Server, forming, global, wal};
+
+const COUNT: &str = "select count(*) from t";
+
+async fn insert(server: &Server, count: usize) {
+    let client = connect_soon(server).await;
+    client.batch_execute("create table if not exists t (note text)").await.expect("created");
+    for _ in 0..count {
+        client.batch_execute("insert into t values (repeat('x', 100))").await.expect("inserted");
+    }
+}
+
+fn reset_wal(server: &Server, arguments: &[&str], code: i32) {
+    let done = run(&server.data_directory(), &[&["node", "reset-wal"], arguments].concat());
+    assert_eq!(done.code, Some(code), "{done:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_intact_wal_repairs_two_members_and_none_leaves_the_reset() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(2));
+    insert(&servers[0], 20).await;
+    for server in &mut servers[1..] {
+        assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["20"]);
+    }
+    servers[1..].iter_mut().for_each(Server::kill);
+    wal::zero_end(&servers[1], 3000);
+    wal::remove(&servers[2]);
+    servers[1..].iter_mut().for_each(Server::spawn);
+    for server in &servers[1..] {
+        let is_whole = || server.log().contains("complete again").then_some(());
+        assert!(poll(Duration::from_secs(60), is_whole).is_some(), "{}", server.log());
+        assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["20"]);
+        assert_eq!(forming::voters(server), [1, 2, 3]);
+    }
+
+    servers[1..].iter_mut().for_each(Server::kill);
+    let first = &mut servers[0];
+    first.stop();
+    wal::remove(first);
+    reset_wal(first, &[], 1);
+    reset_wal(first, &["--leave-cluster"], 0);
+    first.restart();
+    insert(first, 5).await;
+    assert_eq!(rows(&connect(first).await, COUNT).await, ["25"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
+    let archive = tempfile::tempdir().expect("a temporary directory");
+    let options = Options::adjudicators(2);
+    let archived = options.clone().with(&["--archive", &archive.path().display().to_string()]);
+    let mut server = Server::start(archived);
+    let standby = global::standby(&server, options);
+    let slot = "select pg_create_logical_replication_slot('feed', 'test_decoding')";
+    rows(&connect(&server).await, slot).await;
+    insert(&server, 20).await;
+    assert_eq!(global::converge(&server, &standby, COUNT).await, ["20"]);
+    server.stop();
+    reset_wal(&server, &[], 1);
+    wal::zero_end(&server, 3000);
+    reset_wal(&server, &["--dry-run"], 0);
+    server.spawn();
+    assert_eq!(server.wait_exit().code(), Some(8), "{}", server.log());
+    assert!(server.log().contains("quorate node reset-wal --data-dir"), "{}", server.log());
+
+    reset_wal(&server, &[], 0);
+    server.restart();
+    insert(&server, 20).await;
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    assert_eq!(rows(&client, COUNT).await, ["40"]);
+    assert_intact(&server);
+    let changes = "select * from pg_logical_slot_get_changes('feed', null, null)";
+    assert_eq!(failure(&client, changes).await, "55000");
+    let listed = run(&server.data_directory(), &["backup", "list"]);
+    assert!(listed.stderr.contains("belongs to another cluster"), "{listed:?}");
+    assert_ne!(global::status(&server)["global_id"], global::status(&standby)["global_id"]);
+    assert_eq!(rows(&connect(&standby).await, COUNT).await, ["20"]);
+}
