@@ -383,7 +383,7 @@ pub fn describe_starting(path: &Path) -> Option<String> {
             return None;
         } else if is_unfinished_restore(path) {
             "is being restored"
-        } else if path.join(IDENTITY_FILE).exists() {
+        } else if IDENTITY.exists(path) {
             "is starting or stopping; see its log"
         } else {
             "is waiting to join a cluster; to create a new cluster, run on one node: quorate init"
