@@ -20,6 +20,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
+use crate::transaction::state::TransactionState;
 
 /// When a session runs a long statement, the other connections on its thread move to another
 /// thread. This is how long the session waits for that handoff. The timeout is generous, because
@@ -82,16 +83,24 @@ impl Deadlines {
 
 struct Interrupts {
     handle: SessionHandle,
-    deadlines: Mutex<Deadlines>,
+    /// The deadline of the statement, and the transaction if it has a timeout.
+    deadlines: Mutex<(Option<Instant>, Option<Arc<TransactionState>>)>,
     /// Whether a deadline is set. It lets sessions without one, the usual case, skip locking
     /// `deadlines`. Only the session itself writes this flag.
     has_deadline: AtomicBool,
 }
 
+impl Interrupts {
+    fn deadlines(&self) -> Deadlines {
+        let (statement, transaction) = &*self.deadlines.lock();
+        let transaction = transaction.as_deref().and_then(TransactionState::timeout);
+        Deadlines { statement: *statement, transaction }
+    }
+}
+
 impl Supervisor for Interrupts {
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let deadlines = *self.deadlines.lock();
-        Ok(deadlines.check(&self.handle, Instant::now())?)
+        Ok(self.deadlines().check(&self.handle, Instant::now())?)
     }
 
     fn unblock_thread(&self) {
@@ -159,24 +168,24 @@ impl Governor {
         self.interrupts.has_deadline.store(timeout_millis > 0, Ordering::Relaxed);
         let statement =
             (timeout_millis > 0).then(|| Instant::now() + Duration::from_millis(timeout_millis));
-        *self.interrupts.deadlines.lock() = Deadlines { statement, transaction: None };
+        *self.interrupts.deadlines.lock() = (statement, None);
     }
 
     /// Fails if the current statement was cancelled or has timed out.
     pub fn check(&self) -> SqlResult<()> {
-        let deadlines = *self.interrupts.deadlines.lock();
-        deadlines.check(&self.interrupts.handle, Instant::now())
+        self.deadlines().check(&self.interrupts.handle, Instant::now())
     }
 
-    pub fn set_transaction_deadline(&self, deadline: Option<Instant>) {
-        if deadline.is_some() || self.interrupts.has_deadline.load(Ordering::Relaxed) {
+    /// Enforces the timeout of this transaction, in place of an earlier one.
+    pub fn watch_transaction(&self, state: &Arc<TransactionState>) {
+        if state.timeout().is_some() || self.interrupts.has_deadline.load(Ordering::Relaxed) {
             self.interrupts.has_deadline.store(true, Ordering::Relaxed);
-            self.interrupts.deadlines.lock().transaction = deadline;
+            self.interrupts.deadlines.lock().1 = Some(Arc::clone(state));
         }
     }
 
     pub fn deadlines(&self) -> Deadlines {
-        *self.interrupts.deadlines.lock()
+        self.interrupts.deadlines()
     }
 }
 

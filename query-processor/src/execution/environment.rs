@@ -5,6 +5,7 @@ pub(crate) mod caches;
 mod catalog_view;
 mod eval_context;
 mod executor_view;
+pub(crate) mod formats;
 pub(crate) mod interrupts;
 pub(crate) mod modes;
 mod nested;
@@ -27,6 +28,7 @@ use types::{Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::caches::StatementCaches;
+use crate::execution::environment::formats::LiveFormats;
 use crate::execution::environment::interrupts::Interrupts;
 use crate::execution::environment::modes::StatementModes;
 use crate::execution::environment::role::EffectiveRole;
@@ -53,7 +55,7 @@ pub struct StatementEnvironment {
     pub transaction: Arc<Transaction>,
     pub catalog: Arc<Catalog>,
     pub session: Arc<SessionCell>,
-    pub formats: Arc<Formats>,
+    pub formats: LiveFormats,
     pub role: EffectiveRole,
     pub times: StatementTimes,
     pub modes: StatementModes,
@@ -80,12 +82,8 @@ pub struct StatementEnvironment {
 pub struct StatementScope {
     pub transaction: Arc<Transaction>,
     pub catalog: Arc<Catalog>,
-    pub transaction_time: i64,
     pub statement_time: i64,
-    pub read_only: bool,
     pub may_flush: bool,
-    pub transaction_deadline: Instant,
-    pub constraint_timing: Vec<(Oid, bool)>,
     /// Whether a procedure may COMMIT or ROLLBACK. It may not in an explicit transaction block, or
     /// in a query string with several statements.
     pub may_commit: bool,
@@ -125,16 +123,13 @@ impl StatementEnvironment {
         let (formats, timeout) = session.with_settings(|settings| {
             (Arc::clone(settings.formats()), settings.statement_timeout_millis())
         });
+        let state = &scope.transaction.state;
         StatementEnvironment {
             role: EffectiveRole::new(session.current_role(&scope.catalog)),
-            times: StatementTimes::new(scope.transaction_time, scope.statement_time),
-            modes: StatementModes::new(
-                scope.read_only,
-                scope.may_flush,
-                scope.may_commit,
-                scope.constraint_timing,
-            ),
-            interrupts: Interrupts::new(handle, timeout, scope.transaction_deadline),
+            times: StatementTimes::new(state.started_at(), scope.statement_time),
+            modes: StatementModes::new(state.is_read_only(), scope.may_flush, scope.may_commit),
+            interrupts: Interrupts::new(handle, timeout),
+            formats: LiveFormats::new(formats, session.epoch()),
             change_epoch: session.change_epoch(),
             drops: scope.drops,
             attempt: Attempt::new(&scope.transaction),
@@ -142,7 +137,6 @@ impl StatementEnvironment {
             transaction: scope.transaction,
             catalog: scope.catalog,
             session,
-            formats,
             catalog_pin: CatalogPin::default(),
             calls: CallStack::default(),
             caches: StatementCaches::default(),
@@ -176,7 +170,26 @@ impl StatementEnvironment {
 
     /// Fails if the statement was cancelled or has run out of time. Always reads the clock.
     pub fn check_interrupts_now(&self) -> SqlResult<()> {
-        self.interrupts.check(self.view().is_some(), self.services.config.transaction_age)
+        let age_limit = self.services.config.transaction_age;
+        let check = |open: &Transaction| {
+            self.interrupts.check(self.view().is_some(), &open.state, age_limit)
+        };
+        // After a procedure's COMMIT, only the later deadlines of its new transaction count.
+        check(&self.transaction).or_else(|error| match self.change_since_start().1 {
+            Some(changed) => check(&changed.transaction),
+            None => Err(error),
+        })
+    }
+
+    /// The time at which the transaction reaches its age limit.
+    pub fn age_deadline(&self) -> Instant {
+        self.transaction.state.begun() + self.services.config.transaction_age
+    }
+
+    /// Makes the rest of the statement use the settings that have changed since it began.
+    #[inline]
+    pub fn follow_settings(&self) {
+        self.formats.follow(&self.session, &self.catalog, &self.role);
     }
 
     /// Starts counting the rows that constraint checks read, for EXPLAIN ANALYZE.

@@ -14,6 +14,7 @@ use session::{LiteralDateOrder, LiteralSettings};
 use types::{Datum, Oid, SqlResult, oid};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::environment::formats::LiveFormats;
 use crate::execution::environment::times::StatementTimes;
 use crate::execution::plan_cache::reads::note;
 
@@ -89,7 +90,7 @@ pub(super) fn read_statement_literal(
     };
     let mut reader = environment.again();
     reader.times = StatementTimes::new(settings.now, environment.times.statement());
-    reader.formats = Arc::new(Formats {
+    let formats = Arc::new(Formats {
         time_zone: settings.time_zone.clone(),
         date_order: match settings.date_order {
             LiteralDateOrder::MonthDayYear => DateOrder::MonthDayYear,
@@ -105,5 +106,6 @@ pub(super) fn read_statement_literal(
         array_nulls: settings.array_nulls,
         ..Formats::clone(&environment.formats)
     });
+    reader.formats = LiveFormats::new(formats, environment.session.epoch());
     input_output::input(&reader, type_oid, text, modifier)
 }

@@ -83,7 +83,7 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
     if relation.is_temporary() {
         return environment.session.temporary.next_value(oid, name, definition);
     }
-    if environment.modes.is_read_only() {
+    if environment.transaction.state.is_read_only() {
         return Err(read_only_error("nextval()"));
     }
     let restarted = with_restarted(&environment.transaction, oid, |counter| {
@@ -122,7 +122,7 @@ pub fn set_sequence_value(
         environment.session.temporary.set_counter(oid, definition, counter?);
         return Ok(());
     }
-    if environment.modes.is_read_only() {
+    if environment.transaction.state.is_read_only() {
         return Err(read_only_error("setval()"));
     }
     environment.session.fetched_values.forget(oid);

@@ -172,8 +172,8 @@ pub struct SessionCell {
     /// The id of the open transaction, assigned on first use.
     xid: Mutex<Option<Xid>>,
     pub(super) reported_snapshot: Mutex<Option<ReportedSnapshot>>,
-    /// Whether a call of `set_config` has made the transaction read-only.
-    read_only_requested: AtomicBool,
+    /// A copy of the setting, which the session's transactions read without the lock.
+    transaction_timeout: Arc<AtomicU64>,
     locks: OnceLock<Arc<locks::Handle>>,
 }
 
@@ -232,7 +232,7 @@ impl SessionCell {
             may_retry: AtomicBool::new(false),
             xid: Mutex::new(None),
             reported_snapshot: Mutex::new(None),
-            read_only_requested: AtomicBool::new(false),
+            transaction_timeout: Arc::default(),
             locks: OnceLock::new(),
             resources,
         };
@@ -257,6 +257,7 @@ impl SessionCell {
     fn publish(&self, inner: &mut Inner) {
         self.epoch.store(inner.epoch, Ordering::Release);
         let Inner { settings, settings_charge, undo_bytes, undo_charge, .. } = inner;
+        self.transaction_timeout.store(settings.transaction_timeout_millis(), Ordering::Relaxed);
         settings_charge.set(coarse(settings.bytes()));
         undo_charge.set(coarse(*undo_bytes));
         self.resources.memory.set_limit(settings.role_limits().memory_bytes);
@@ -369,15 +370,9 @@ impl SessionCell {
         self.may_retry.store(may_retry, Ordering::Relaxed);
     }
 
-    pub fn request_read_only(&self) {
-        self.read_only_requested.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether `set_config` has made the transaction read-only since the last call of this method.
-    /// False if the transaction is no longer read-only.
-    pub fn take_read_only_request(&self) -> bool {
-        self.read_only_requested.swap(false, Ordering::Relaxed)
-            && self.with_settings(|settings| settings.is_on("transaction_read_only"))
+    /// The current `transaction_timeout`, in milliseconds.
+    pub fn transaction_timeout(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.transaction_timeout)
     }
 
     /// As [`SessionCell::set`], for the current role.

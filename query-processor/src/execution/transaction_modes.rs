@@ -2,8 +2,6 @@
 
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::execution::environment::modes::StatementModes;
-use crate::execution::session_cell::SessionCell;
 use crate::settings::MODES;
 use crate::transaction::Transaction;
 
@@ -40,13 +38,11 @@ pub fn read_write_set_too_late() -> SqlError {
     SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message)
 }
 
-/// Handles a call of `set_config`. If `name` is one of the settings in [`MODES`], such as
+/// Handles `set_config` or a function's SET clause. If `name` is one of the settings in [`MODES`], such as
 /// `transaction_read_only`, the call fails when it is too late in the transaction to change that
 /// setting. Returns whether `name` is in `MODES`.
 pub fn change_transaction_mode(
     transaction: &Transaction,
-    session: &SessionCell,
-    modes: &StatementModes,
     name: &str,
     value: &str,
 ) -> SqlResult<bool> {
@@ -54,8 +50,8 @@ pub fn change_transaction_mode(
         return Err(isolation_set_too_late());
     }
     if name == "transaction_read_only" && value == "on" {
-        session.request_read_only();
-    } else if name == "transaction_read_only" && modes.is_read_only() {
+        transaction.state.set_read_only(true);
+    } else if name == "transaction_read_only" && transaction.state.is_read_only() {
         return Err(read_write_set_too_late());
     }
     Ok(MODES.contains(&name))

@@ -1,7 +1,6 @@
 //! A session without a client, for background work.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use catalog::Catalog;
 use commit::CommitFailure;
@@ -15,6 +14,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
 use crate::settings::role_limits::stored_defaults;
 use crate::transaction::Transaction;
+use crate::transaction::state::TransactionState;
 
 /// The session state that background work needs to run statements.
 pub struct SystemSession {
@@ -119,15 +119,12 @@ impl SystemSession {
         let services = &self.services;
         let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
         let now = services.now();
+        let state = TransactionState::internal(now);
         let scope = StatementScope {
-            transaction: Arc::new(Transaction::new(None, tau, false, false, storage, limits)),
+            transaction: Arc::new(Transaction::new(state, tau, false, false, storage, limits)),
             catalog,
-            transaction_time: now,
             statement_time: now,
-            read_only: false,
             may_flush: false,
-            transaction_deadline: Instant::now() + services.config.transaction_age,
-            constraint_timing: Vec::new(),
             may_commit: false,
             drops: 0,
         };

@@ -241,7 +241,7 @@ fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)>
         ),
     };
     let idle = (millis > 0).then(|| (millis, SqlError::new(code, message)));
-    let ends = block.get().and_then(|block| block.timeout(cell));
+    let ends = block.get().and_then(|block| block.state().timeout());
     let Some(ends) = ends else { return idle };
     let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();
     // Round up to the next millisecond, so that the deadline has passed when the timer fires.

@@ -104,7 +104,7 @@ async fn wait_for_thread(session: &mut Session, limit: Option<usize>) -> SqlResu
     let threads = Arc::clone(&session.cell.resources.threads);
     let mut queued = threads.enqueue(limit, holds_locks(session));
     let mut deadlines = session.governor.deadlines();
-    deadlines.transaction = session.block.get().and_then(|block| block.timeout(&session.cell));
+    deadlines.transaction = session.block.get().and_then(|block| block.state().timeout());
     let overdue_at = threads.is_superuser().then(|| Instant::now() + SUPERUSER_WAIT);
     let wake_at =
         [deadlines.statement, deadlines.transaction, overdue_at].into_iter().flatten().min();

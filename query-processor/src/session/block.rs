@@ -1,7 +1,7 @@
 //! The transaction block and its savepoints.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use catalog::{Catalog, own_changes};
 use commit::snapshots::Age;
@@ -17,6 +17,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
 use crate::services::Services;
 use crate::services::notifications::ListenAction;
+use crate::transaction::state::{StateMark, TransactionState};
 use crate::transaction::{Mark, Transaction};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +38,9 @@ struct Savepoint {
     catalog: Option<Arc<Catalog>>,
     setting_mark: usize,
     drop_mark: usize,
-    timing_mark: usize,
     listening_mark: usize,
     temporary_bytes: usize,
-    read_only: bool,
+    state: StateMark,
 }
 
 /// An open transaction block. The first statement that needs a snapshot starts its transaction.
@@ -50,11 +50,8 @@ pub struct Block {
     /// that end it.
     failed: bool,
     serializable: bool,
-    read_only: bool,
     age: Age,
-    /// The value of `now()`, in microseconds since 2000-01-01 UTC.
-    started_at: i64,
-    begun: Instant,
+    state: Arc<TransactionState>,
     transaction: Option<Arc<Transaction>>,
     /// The catalog at the snapshot, with this transaction's own DDL.
     catalog: Option<Arc<Catalog>>,
@@ -64,9 +61,6 @@ pub struct Block {
     /// The key prefixes of the tables and indexes that the transaction has dropped. Their rows
     /// become garbage if it commits.
     drops: Vec<Vec<u8>>,
-    /// The effects of SET CONSTRAINTS. Each entry holds a constraint's OID (0 for ALL) and whether
-    /// the constraint is now deferred.
-    constraint_timing: Vec<(Oid, bool)>,
     /// The objects that the transaction has created, altered or dropped.
     changed_objects: Vec<Oid>,
     /// Whether the transaction has created background jobs, which start when it commits.
@@ -83,21 +77,23 @@ pub struct Block {
 }
 
 impl Block {
-    pub fn new(kind: BlockKind, serializable: bool, read_only: bool, started_at: i64) -> Block {
+    pub fn new(
+        kind: BlockKind,
+        (serializable, read_only): (bool, bool),
+        started_at: i64,
+        cell: &SessionCell,
+    ) -> Block {
         Block {
             kind,
             failed: false,
             serializable,
-            read_only,
             age: Age::Now,
-            started_at,
-            begun: Instant::now(),
+            state: TransactionState::new(started_at, read_only, Some(cell.transaction_timeout())),
             transaction: None,
             catalog: None,
             reloaded_catalog: None,
             savepoints: Vec::new(),
             drops: Vec::new(),
-            constraint_timing: Vec::new(),
             changed_objects: Vec::new(),
             has_jobs: false,
             listening: Vec::new(),
@@ -124,7 +120,7 @@ impl Block {
     }
 
     pub fn is_read_only(&self) -> bool {
-        self.read_only
+        self.state.is_read_only()
     }
 
     /// The requested age of the block's snapshot: current, of bounded staleness, or at a fixed
@@ -138,21 +134,19 @@ impl Block {
     }
 
     pub fn make_read_only(&mut self) {
-        self.read_only = true;
+        self.state.set_read_only(true);
     }
 
     pub fn started_at(&self) -> i64 {
-        self.started_at
+        self.state.started_at()
     }
 
     pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.state.begun().elapsed()
     }
 
-    /// The time at which `transaction_timeout` ends the session.
-    pub fn timeout(&self, cell: &SessionCell) -> Option<Instant> {
-        let millis = cell.with_settings(|settings| settings.transaction_timeout_millis());
-        (millis > 0).then(|| self.begun + Duration::from_millis(millis))
+    pub fn state(&self) -> &Arc<TransactionState> {
+        &self.state
     }
 
     /// Sets the isolation level, given by its SQL name, if it can still be changed.
@@ -175,14 +169,14 @@ impl Block {
             let message = "AS OF SYSTEM TIME transactions are read-only";
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.read_only && !self.savepoints.is_empty() {
+        if self.is_read_only() && !self.savepoints.is_empty() {
             let message = "cannot set transaction read-write mode inside a read-only transaction";
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
         }
-        if self.read_only && self.transaction.is_some() {
+        if self.is_read_only() && self.transaction.is_some() {
             return Err(read_write_set_too_late());
         }
-        self.read_only = false;
+        self.state.set_read_only(false);
         Ok(())
     }
 
@@ -199,22 +193,21 @@ impl Block {
         (self.transaction, self.catalog) = (Some(transaction), Some(catalog));
     }
 
+    /// Drops the snapshot and all writes. The next statement takes a new snapshot.
+    pub fn discard_transaction(&mut self) {
+        if let Some(transaction) = self.transaction.take() {
+            transaction.release_locks();
+        }
+        self.catalog = None;
+    }
+
     /// The inputs for the environment of the next statement. The transaction must have started.
-    pub fn statement_scope(
-        &self,
-        statement_time: i64,
-        age_limit: Duration,
-        is_multi_statement: bool,
-    ) -> StatementScope {
+    pub fn statement_scope(&self, statement_time: i64, is_multi_statement: bool) -> StatementScope {
         StatementScope {
             transaction: Arc::clone(self.transaction().expect("the transaction has started")),
             catalog: Arc::clone(self.catalog().expect("the transaction has started")),
-            transaction_time: self.started_at,
             statement_time,
-            read_only: self.read_only,
             may_flush: self.savepoints.is_empty(),
-            transaction_deadline: self.begun + age_limit,
-            constraint_timing: self.constraint_timing.clone(),
             may_commit: !self.is_explicit() && !is_multi_statement,
             drops: self.drops.len(),
         }
@@ -308,10 +301,6 @@ impl Block {
         std::mem::take(&mut self.drops)
     }
 
-    pub fn set_constraint_timing(&mut self, timing: &[(Oid, bool)]) {
-        self.constraint_timing.extend_from_slice(timing);
-    }
-
     pub fn change_listening(&mut self, change: ListenAction) {
         self.listening.push(change);
     }
@@ -347,7 +336,7 @@ impl Block {
         let written_bytes = self.transaction.as_ref().map_or(0, |open| open.memory_bytes());
         let lists = self.savepoints.len() * (size_of::<Savepoint>() + NAME_BYTES)
             + self.listening.len() * (size_of::<ListenAction>() + NAME_BYTES)
-            + size_of_val(&*self.constraint_timing);
+            + self.state.memory_bytes();
         let bytes = coarse(written_bytes + self.temporary_bytes + lists + other);
         if bytes > 0 || self.charge.is_some() {
             self.charge.get_or_insert_with(|| memory.charge(Kept::Transient)).resize(bytes)?;
@@ -375,8 +364,7 @@ impl Block {
             catalog: self.catalog.clone(),
             setting_mark,
             drop_mark: self.drops.len(),
-            timing_mark: self.constraint_timing.len(),
-            read_only: self.read_only,
+            state: self.state.mark(),
             listening_mark: self.listening.len(),
             temporary_bytes: self.temporary_bytes,
         });
@@ -393,7 +381,8 @@ impl Block {
 
     pub fn release(&mut self, name: &str) -> SqlResult<()> {
         let position = self.position(name)?;
-        self.read_only = self.savepoints[position].read_only || self.age != Age::Now;
+        let was_read_only = self.savepoints[position].state.is_read_only;
+        self.state.set_read_only(was_read_only || self.age != Age::Now);
         self.savepoints.truncate(position);
         Ok(())
     }
@@ -412,19 +401,15 @@ impl Block {
             }
             // The savepoint was set before the snapshot was taken. Discard the transaction, so that
             // the next statement takes a new snapshot.
-            (None, Some(_)) => {
-                if let Some(transaction) = self.transaction.take() {
-                    transaction.release_locks();
-                }
-                self.catalog = None;
-            }
+            (None, Some(_)) => self.discard_transaction(),
             (_, None) => {}
         }
+        let savepoint = &self.savepoints[position];
         self.drops.truncate(savepoint.drop_mark);
-        self.constraint_timing.truncate(savepoint.timing_mark);
+        self.state.roll_back_to(savepoint.state);
         self.listening.truncate(savepoint.listening_mark);
         self.temporary_bytes = savepoint.temporary_bytes;
-        self.read_only = savepoint.read_only || self.age != Age::Now;
+        self.state.set_read_only(savepoint.state.is_read_only || self.age != Age::Now);
         self.failed = false;
         Ok(savepoint.setting_mark)
     }

@@ -404,16 +404,16 @@ fn refusal_error(
 }
 
 /// Commits or rolls back in the middle of a statement, and opens an implicit transaction block with
-/// the same isolation level and read-only mode. Procedures and online DDL do this.
+/// the same isolation level and read-only mode. Online DDL does this.
 pub async fn restart_block(session: &mut Session, commits: bool) -> SqlResult<()> {
-    let (serializable, read_only) = session.block.modes();
+    let modes = session.block.modes();
     if commits {
         commit(session).await?;
     } else {
         roll_back(session);
     }
     let now = session.services.now();
-    session.block.begin(Block::new(BlockKind::Implicit, serializable, read_only, now));
+    session.block.begin(Block::new(BlockKind::Implicit, modes, now, &session.cell));
     Ok(())
 }
 

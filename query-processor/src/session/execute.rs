@@ -151,6 +151,7 @@ pub async fn next_batch(
     limit: usize,
     sent: u64,
 ) -> SqlResult<(Box<Running>, Step)> {
+    running.environment.follow_settings();
     if running.source.is_inline() {
         let step = guarded(|| running.source.step(limit, sent, Duration::ZERO))?;
         return Ok((running, step));
@@ -226,7 +227,7 @@ async fn start_with(
 ) -> SqlResult<Box<Running>> {
     let columns = result_columns(prepared, &plan, &environment)?;
     let formats = wire::expand_formats(formats, columns.len(), "result")?;
-    if environment.modes.is_read_only() {
+    if environment.transaction.state.is_read_only() {
         check_read_only(&plan)?;
     }
     session.timer.count_as(|range| {

@@ -177,7 +177,7 @@ impl Session {
         self.block.get_or_begin(|| {
             let (modes, now) =
                 (self.cell.with_settings(|settings| settings.modes()), self.services.now());
-            Block::new(BlockKind::Implicit, modes.serializable, modes.read_only, now)
+            Block::new(BlockKind::Implicit, (modes.serializable, modes.read_only), now, &self.cell)
         })
     }
 
@@ -198,11 +198,7 @@ impl Session {
 
     /// Adds the effects of a successful statement to its transaction.
     pub fn statement_succeeded(&mut self) {
-        let Some(block) = self.block.get_mut() else { return };
-        if self.cell.take_read_only_request() {
-            block.make_read_only();
-        }
-        if let Some(transaction) = block.transaction() {
+        if let Some(transaction) = self.block.transaction() {
             transaction.finish_statement();
         }
     }

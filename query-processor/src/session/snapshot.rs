@@ -123,7 +123,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
     let block = session.block.get_mut().expect("a block is open");
     let transaction = Arc::new(
         Transaction::new(
-            None,
+            Arc::clone(block.state()),
             tau_start,
             block.is_serializable(),
             block.is_explicit(),
@@ -167,18 +167,15 @@ fn new_environment(
     if !is_first || block.age() != Age::Now {
         block.refresh_privileges(&services)?;
     }
-    let transaction_timeout = block.timeout(&cell);
-    session.governor.set_transaction_deadline(transaction_timeout);
+    session.governor.watch_transaction(block.state());
     let scope = block.statement_scope(
         if begins_block { block.started_at() } else { services.now() },
-        services.config.transaction_age,
         session.simple_query.is_multi_statement(),
     );
     let handle = session.client.handle().clone();
     // This may resolve `search_path`, which can be of any length.
     let mut environment =
         errors::guarded(|| Ok(StatementEnvironment::new(services, cell, handle, scope)))?;
-    environment.interrupts.set_transaction_timeout(transaction_timeout);
     if let Some((role, name)) = session.functions.role() {
         environment.fix_role(*role);
         environment.role.set_name(Arc::clone(name));

@@ -119,7 +119,7 @@ pub async fn lease_ids(
     let (services, transaction) = (&environment.services, &environment.transaction);
     let database = environment.catalog.database;
     let lease = transaction.tables.lease().unwrap_or_else(|| {
-        let (live, deadline) = (Arc::clone(&session.live), environment.interrupts.age_deadline());
+        let (live, deadline) = (Arc::clone(&session.live), environment.age_deadline());
         Arc::new(Lease::new(services, database, Some(live), deadline))
     });
     let mut poller = Poller::new(environment);

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use commit::snapshots::Age;
 use procedures::Rows;
 use syntax::ast::{Statement, Transaction as Control};
 use types::{Oid, SqlResult};
@@ -11,13 +12,14 @@ use types::{Oid, SqlResult};
 use crate::execution::locking::attempt::not_repeatable;
 use crate::execution::routines::session_requests::{Operation, Request, SessionMark};
 use crate::session::Session;
-use crate::session::block::Block;
-use crate::session::commit::restart_block;
+use crate::session::block::{Block, BlockKind};
 use crate::session::snapshot::{catch_up_with_locks, publish_change};
+use crate::settings::MODES;
 use crate::statements::cursors::{
     close_cursor, fetch_for_function, hold_loop_cursors, open_for_function,
 };
 use crate::statements::prepare::bind_execute;
+use crate::statements::transaction_control::end_transaction;
 use crate::statements::{UtilityResult, run_utility};
 
 /// Serves one request, such as a utility statement, from a running function. The connection task
@@ -36,6 +38,7 @@ pub fn serve_function_request(
                 run_for_function(session, &statement, &text, role).await
             }
             Operation::Bind { execute, role, bound } => {
+                session.ensure_block().state().set_provisional(false);
                 let before = session.functions.replace_role(Some(role));
                 let result = bind_execute(session, &execute).await;
                 session.functions.replace_role(before);
@@ -65,24 +68,52 @@ async fn run_for_function(
     text: &Arc<str>,
     role: (Oid, Arc<str>),
 ) -> SqlResult<Rows> {
-    let mut rows = Rows::default();
-    let result = match statement {
-        Statement::Transaction(control) => {
-            hold_loop_cursors(session).await?;
-            restart_block(session, matches!(control, Control::Commit { .. })).await
+    if let Statement::Transaction(control) = statement
+        && let Control::Commit { chain } | Control::Rollback { chain } = control
+    {
+        hold_loop_cursors(session).await?;
+        let commits = matches!(control, Control::Commit { .. });
+        end_transaction(session, commits, chain.then_some(BlockKind::Implicit)).await?;
+        let state = Arc::clone(session.ensure_block().state());
+        state.set_provisional(true);
+        session.live.transaction_started(state.started_at());
+        return publish_change(session).await.map(|()| Rows::default());
+    }
+    let block = session.ensure_block();
+    let is_unused = block.state().is_provisional()
+        && block.transaction().is_some_and(|open| open.has_only_read());
+    let restarts = is_unused && chooses_snapshot(statement);
+    if restarts {
+        block.discard_transaction();
+        // The new modes decide again whether the snapshot may be stale.
+        if matches!(block.age(), Age::AtMost(_)) {
+            block.set_age(Age::Now);
         }
-        other => {
-            let before = session.functions.replace_role(Some(role));
-
-            let result = run_utility(session, other, text).await;
-            session.functions.replace_role(before);
-            result.map(|answer| rows = rows_of(answer))
-        }
-    };
-    if result.is_ok() {
+    } else if !matches!(
+        statement,
+        Statement::Set(_) | Statement::Show(_) | Statement::SetConstraints(_)
+    ) {
+        block.state().set_provisional(false);
+    }
+    let before = session.functions.replace_role(Some(role));
+    let result = run_utility(session, statement, text).await;
+    session.functions.replace_role(before);
+    if result.is_ok() || restarts {
         publish_change(session).await?;
     }
-    result.map(|()| rows)
+    result.map(rows_of)
+}
+
+/// Whether the statement sets something that must be known when the snapshot is taken.
+fn chooses_snapshot(statement: &Statement) -> bool {
+    let Statement::Set(set) = statement else {
+        return matches!(
+            statement,
+            Statement::Transaction(Control::Set(_) | Control::SetSnapshot(_))
+        );
+    };
+    let mut names = MODES.iter().chain(&["quorate.concurrency", "quorate.max_staleness"]);
+    names.any(|name| set.name.eq_ignore_ascii_case(name))
 }
 
 async fn catch_up_for_function(session: &mut Session) -> SqlResult<()> {

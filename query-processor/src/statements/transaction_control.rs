@@ -82,7 +82,7 @@ fn roll_back_to_savepoint(session: &mut Session, name: &str) -> SqlResult<Utilit
 }
 
 fn set_transaction(session: &mut Session, modes: &[TransactionMode]) -> SqlResult<UtilityResult> {
-    if !session.block.is_explicit() && !session.simple_query.is_multi_statement() {
+    if !session.in_transaction_block() {
         let message = "SET TRANSACTION can only be used in transaction blocks";
         session.cell.notice(warning(sqlstate::NO_ACTIVE_SQL_TRANSACTION, message));
     }
@@ -186,7 +186,6 @@ pub fn apply_modes(session: &mut Session, modes: &[TransactionMode]) -> SqlResul
 }
 
 async fn end_block(session: &mut Session, commits: bool, chain: bool) -> SqlResult<UtilityResult> {
-    let (serializable, read_only) = session.block.modes();
     if !session.block.is_explicit() {
         if chain {
             let what = if commits { "COMMIT AND CHAIN" } else { "ROLLBACK AND CHAIN" };
@@ -201,20 +200,31 @@ async fn end_block(session: &mut Session, commits: bool, chain: bool) -> SqlResu
         ));
     }
     let committed = commits && !session.block.is_failed();
+    end_transaction(session, committed, chain.then_some(BlockKind::Explicit)).await?;
+    tag(if committed { "COMMIT" } else { "ROLLBACK" })
+}
+
+/// Commits or rolls back. With `chain`, opens a block of that kind with the same modes.
+pub(super) async fn end_transaction(
+    session: &mut Session,
+    commits: bool,
+    chain: Option<BlockKind>,
+) -> SqlResult<()> {
+    let modes = session.block.modes();
     let shown =
         |mode| session.cell.with_settings(|settings| (mode, settings.get(mode).map(str::to_owned)));
-    let chained = chain.then(|| MODES.map(shown));
-    if committed {
+    let chained = chain.map(|kind| (kind, MODES.map(shown)));
+    if commits {
         commit(session).await?;
     } else {
         roll_back(session);
     }
-    if let Some(chained) = chained {
+    if let Some((kind, chained)) = chained {
         chained.into_iter().for_each(|(mode, value)| session.cell.set(mode, value, true));
         let now = session.services.now();
-        session.block.begin(Block::new(BlockKind::Explicit, serializable, read_only, now));
+        session.block.begin(Block::new(kind, modes, now, &session.cell));
     }
-    tag(if committed { "COMMIT" } else { "ROLLBACK" })
+    Ok(())
 }
 
 pub async fn set_constraints(
@@ -266,8 +276,7 @@ pub async fn set_constraints(
             }
         }
     }
-    let block = session.block.get_mut().expect("a block is open");
-    block.set_constraint_timing(&chosen);
+    environment.transaction.state.set_constraint_timing(&chosen);
     if !set.deferred {
         let all = chosen.iter().any(|(oid, _)| *oid == 0);
         let due = environment.transaction.take_immediate(|check| {

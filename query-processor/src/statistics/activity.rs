@@ -116,6 +116,11 @@ impl LiveSession {
         current.transaction_started_at = Some(transaction_started_at);
     }
 
+    /// Records that a procedure has begun another transaction.
+    pub fn transaction_started(&self, started_at: i64) {
+        self.current.lock().transaction_started_at = Some(started_at);
+    }
+
     /// The text of the current or most recent statement.
     pub fn text(&self) -> Arc<str> {
         Arc::clone(&self.current.lock().query)

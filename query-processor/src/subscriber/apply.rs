@@ -114,7 +114,7 @@ async fn apply_batch(
 ) -> SqlResult<()> {
     if !session.block.is_open() {
         // The publisher checked deferrable constraints after whole statements, not after each row.
-        session.ensure_block().set_constraint_timing(&[(ALL_CONSTRAINTS, true)]);
+        session.ensure_block().state().set_constraint_timing(&[(ALL_CONSTRAINTS, true)]);
     }
     while !messages.is_empty() {
         let (environment, shared) = (next_step(session).await?, Arc::clone(applier));

@@ -23,6 +23,7 @@ use crate::settings::Settings;
 use crate::settings::role_limits::stored_defaults;
 use crate::statements::function_requests::serve_function_request;
 use crate::transaction::Transaction;
+use crate::transaction::state::TransactionState;
 
 /// The process ids of workers are above those of clients, and below those of jobs.
 const PROCESS_IDS: std::ops::Range<i32> = i32::MAX - 400_000..i32::MAX - 1_000;
@@ -61,7 +62,14 @@ pub fn superseded() -> SqlError {
 async fn begin(services: &Services) -> SqlResult<Transaction> {
     let tau = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
     let storage = Arc::clone(&services.storage);
-    Ok(Transaction::new(None, tau, false, false, storage, services.config.limits))
+    Ok(Transaction::new(
+        TransactionState::internal(services.now()),
+        tau,
+        false,
+        false,
+        storage,
+        services.config.limits,
+    ))
 }
 
 async fn commit(services: &Services, transaction: Transaction) -> SqlResult<()> {

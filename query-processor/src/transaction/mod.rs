@@ -32,6 +32,7 @@ pub(crate) mod read_view;
 mod reads;
 mod serializable_reads;
 pub(crate) mod snapshot;
+pub(crate) mod state;
 pub(crate) mod table_locks;
 mod write_set;
 mod written_size;
@@ -66,6 +67,7 @@ use crate::transaction::prefetch::{AbsentKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::serializable_reads::SerializableReads;
+use crate::transaction::state::{StateMark, TransactionState};
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 use crate::transaction::written_size::WrittenSize;
@@ -198,6 +200,7 @@ pub struct Mark {
     guards: GuardMark,
     bulk_commits: usize,
     concurrency: ConcurrencyMark,
+    pub(crate) state: StateMark,
 }
 
 /// An open transaction.
@@ -205,6 +208,7 @@ pub struct Transaction {
     /// Generated on first use: most transactions only read and need no id.
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
+    pub state: Arc<TransactionState>,
     pub serializable: bool,
     /// The cluster version, read just before the transaction took its first snapshot. Every commit
     /// after that snapshot comes from a node that supports at least this version.
@@ -227,7 +231,7 @@ impl Transaction {
     /// Opens a transaction that reads as of `tau_start`, which storage must have reached. Pass
     /// `long` if the transaction is expected to run more than one statement.
     pub fn new(
-        id: Option<TransactionId>,
+        state: Arc<TransactionState>,
         tau_start: Timestamp,
         serializable: bool,
         long: bool,
@@ -236,7 +240,8 @@ impl Transaction {
     ) -> Transaction {
         let snapshot_pin = storage.pin_snapshot(tau_start);
         Transaction {
-            id: id.map(OnceLock::from).unwrap_or_default(),
+            id: OnceLock::new(),
+            state,
             tau_start: AtomicU64::new(tau_start.0),
             serializable,
             first_cluster_version: ClusterVersion::OLDEST,
@@ -576,6 +581,7 @@ impl Transaction {
             guards: inner.guards.mark(),
             bulk_commits: inner.bulk_commits,
             concurrency,
+            state: self.state.mark(),
         }
     }
 
@@ -595,6 +601,7 @@ impl Transaction {
 
     fn undo_writes(&self, mark: Mark) {
         self.abandon_statement();
+        self.state.roll_back_to(mark.state);
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         inner.writes.roll_back_to(mark.step);

@@ -16,6 +16,7 @@ use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
 use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
+use crate::execution::session_cell::CurrentRole;
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::settings;
 
@@ -33,6 +34,11 @@ struct FieldNames {
 thread_local! {
     static FIELD_NAMES: RefCell<[Option<FieldNames>; RECENT_TYPES]> =
         const { RefCell::new([const { None }; RECENT_TYPES]) };
+}
+
+/// The role and search path that a change of settings has given to a running statement.
+fn changed_role(environment: &StatementEnvironment) -> Option<&CurrentRole> {
+    environment.formats.role().filter(|_| !environment.role.is_fixed())
 }
 
 impl EvalContext for StatementEnvironment {
@@ -64,7 +70,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn current_user(&self) -> String {
-        self.role.name().to_string()
+        changed_role(self).map_or(self.role.name(), |role| &role.name).to_string()
     }
 
     fn session_user(&self) -> String {
@@ -76,9 +82,10 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn search_path(&self, with_implicit: bool) -> Vec<String> {
+        let own = changed_role(self).map_or(self.role.search_path(), |role| &role.search_path);
         let path = match with_implicit {
-            true => self.catalog.complete_path(self.role.search_path()),
-            false => self.role.search_path().to_vec(),
+            true => self.catalog.complete_path(own),
+            false => own.to_vec(),
         };
         path.iter()
             .filter_map(|oid| self.catalog.schema(*oid).map(|schema| schema.name.clone()))
@@ -95,22 +102,16 @@ impl EvalContext for StatementEnvironment {
 
     fn set_setting(&self, name: &str, value: &str, is_local: bool) -> SqlResult<String> {
         if identity::is_identity(name) {
-            return set_in_function(
-                &self.catalog,
-                &self.session,
-                &self.role,
-                name,
-                value,
-                is_local,
-            )
-            .map(|()| value.to_owned());
+            set_in_function(&self.catalog, &self.session, &self.role, name, value, is_local)?;
+            self.follow_settings();
+            return Ok(value.to_owned());
         }
         let superuser = self.is_superuser();
         let value = self.session.with_settings(|settings| settings.completed(name, value));
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
-        let is_mode =
-            change_transaction_mode(&self.transaction, &self.session, &self.modes, &name, &value)?;
+        let is_mode = change_transaction_mode(&self.transaction, &name, &value)?;
         self.session.set_within_limits(&name, value.clone(), is_local || is_mode)?;
+        self.follow_settings();
         Ok(self.session.with_settings(|settings| settings.show(&name)).unwrap_or(value))
     }
 
@@ -159,7 +160,7 @@ impl EvalContext for StatementEnvironment {
 
     fn call_routine(&self, call: &functions::RoutineCall<'_>) -> SqlResult<Vec<Row>> {
         note(|reads| reads.has_effects = true);
-        crate::execution::routines::call(self, call)
+        crate::execution::routines::call(self, call).inspect(|_| self.follow_settings())
     }
 
     fn object_by_name(&self, reg_type: Oid, text: &str) -> SqlResult<Oid> {

@@ -215,7 +215,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
-        self.modes.is_deferred(constraint, initially)
+        self.transaction.state.is_deferred(constraint, initially)
     }
 
     fn virtual_rows(
@@ -269,6 +269,7 @@ impl Environment for StatementEnvironment {
         firing: &executor::modify::triggers::Firing<'_>,
     ) -> SqlResult<Option<Row>> {
         evaluate_trigger(self, firing, crate::execution::routines::triggers::fire)
+            .inspect(|_| self.follow_settings())
     }
 
     fn new_row_id(&self) -> [u8; 16] {

@@ -1,4 +1,4 @@
-//! The cancellation flag and the deadlines of a statement.
+//! The cancellation flag and the deadline of a statement.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -9,25 +9,23 @@ use types::SqlResult;
 use crate::errors;
 use crate::governor::Deadlines;
 use crate::services::interruptible;
+use crate::transaction::state::TransactionState;
 
 /// The executor's interrupt checks read the clock only once every `CLOCK_PERIOD` calls.
 const CLOCK_PERIOD: u64 = 64;
 
 pub struct Interrupts {
     handle: SessionHandle,
-    /// The deadlines that `statement_timeout` and `transaction_timeout` set.
-    timeouts: Deadlines,
-    age_deadline: Instant,
+    statement_timeout: Option<Instant>,
     calls: AtomicU64,
 }
 
 impl Interrupts {
     /// Starts `statement_timeout`, unless `timeout_millis` is 0.
-    pub fn new(handle: SessionHandle, timeout_millis: u64, age_deadline: Instant) -> Interrupts {
-        let statement =
+    pub fn new(handle: SessionHandle, timeout_millis: u64) -> Interrupts {
+        let statement_timeout =
             (timeout_millis > 0).then(|| Instant::now() + Duration::from_millis(timeout_millis));
-        let timeouts = Deadlines { statement, transaction: None };
-        Interrupts { handle, timeouts, age_deadline, calls: AtomicU64::new(0) }
+        Interrupts { handle, statement_timeout, calls: AtomicU64::new(0) }
     }
 
     pub fn handle(&self) -> &SessionHandle {
@@ -38,26 +36,12 @@ impl Interrupts {
         self.handle.process_id
     }
 
-    /// The time at which the transaction reaches its age limit.
-    pub fn age_deadline(&self) -> Instant {
-        self.age_deadline
-    }
-
     pub fn statement_timeout(&self) -> Option<Instant> {
-        self.timeouts.statement
+        self.statement_timeout
     }
 
     pub fn set_statement_timeout(&mut self, deadline: Option<Instant>) {
-        self.timeouts.statement = deadline;
-    }
-
-    pub fn set_transaction_timeout(&mut self, deadline: Option<Instant>) {
-        self.timeouts.transaction = deadline;
-    }
-
-    /// Makes a nested statement end when the calling statement's timeouts expire.
-    pub fn inherit_timeouts(&mut self, outer: &Interrupts) {
-        self.timeouts = outer.timeouts;
+        self.statement_timeout = deadline;
     }
 
     /// Whether a loop that polls for interrupts should run [`Interrupts::check`] now. Returns true
@@ -67,10 +51,16 @@ impl Interrupts {
             || self.calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(CLOCK_PERIOD)
     }
 
-    /// Fails if the statement was cancelled or a deadline has passed. `age_limit` is only for the
-    /// error message.
-    pub fn check(&self, is_cursor: bool, age_limit: Duration) -> SqlResult<()> {
-        let (now, mut timeouts) = (Instant::now(), self.timeouts);
+    /// Fails if the statement was cancelled, or a deadline of it or of `transaction` has passed.
+    pub fn check(
+        &self,
+        is_cursor: bool,
+        transaction: &TransactionState,
+        age_limit: Duration,
+    ) -> SqlResult<()> {
+        let now = Instant::now();
+        let mut timeouts =
+            Deadlines { statement: self.statement_timeout, transaction: transaction.timeout() };
         if is_cursor {
             // A cursor outlives the statement that opened it, so ignore that statement's timeout.
             // Each FETCH has its own timeout, which `check_thread` enforces.
@@ -78,7 +68,7 @@ impl Interrupts {
             timeouts.statement = None;
         }
         timeouts.check(&self.handle, now)?;
-        if now >= self.age_deadline {
+        if now >= transaction.begun() + age_limit {
             return Err(errors::transaction_too_old(age_limit));
         }
         Ok(())

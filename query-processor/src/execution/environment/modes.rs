@@ -1,27 +1,19 @@
 //! What a statement may do, such as write or commit, given its transaction block and the functions
 //! that enclose it.
 
-use types::Oid;
-
 pub struct StatementModes {
     is_read_only: bool,
     may_flush: bool,
     may_commit: bool,
-    /// The SET CONSTRAINTS commands so far, in order: each has a constraint's OID, or 0 for ALL,
-    /// and whether it was set to DEFERRED.
-    constraint_timing: Vec<(Oid, bool)>,
 }
 
 impl StatementModes {
-    pub fn new(
-        is_read_only: bool,
-        may_flush: bool,
-        may_commit: bool,
-        constraint_timing: Vec<(Oid, bool)>,
-    ) -> StatementModes {
-        StatementModes { is_read_only, may_flush, may_commit, constraint_timing }
+    pub fn new(is_read_only: bool, may_flush: bool, may_commit: bool) -> StatementModes {
+        StatementModes { is_read_only, may_flush, may_commit }
     }
 
+    /// Whether the transaction was read-only when the statement began. As in PostgreSQL, a statement
+    /// finishes its own writes even if a function that it calls makes the transaction read-only.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only
     }
@@ -43,16 +35,5 @@ impl StatementModes {
 
     pub fn set_may_commit(&mut self, may_commit: bool) {
         self.may_commit = may_commit;
-    }
-
-    pub fn constraint_timing(&self) -> &[(Oid, bool)] {
-        &self.constraint_timing
-    }
-
-    /// Whether a constraint is deferred. `initially` is its declared default, which applies unless
-    /// SET CONSTRAINTS has set this constraint or ALL.
-    pub fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
-        let last = self.constraint_timing.iter().rfind(|(oid, _)| *oid == constraint || *oid == 0);
-        last.map_or(initially, |(_, deferred)| *deferred)
     }
 }

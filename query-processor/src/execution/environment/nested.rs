@@ -60,12 +60,8 @@ impl StatementEnvironment {
         let scope = StatementScope {
             transaction: Arc::clone(transaction),
             catalog: Arc::clone(catalog),
-            transaction_time: self.times.transaction(),
             statement_time: self.times.statement(),
-            read_only: self.modes.is_read_only(),
             may_flush: false,
-            transaction_deadline: self.interrupts.age_deadline(),
-            constraint_timing: self.modes.constraint_timing().to_vec(),
             may_commit: self.modes.may_commit(),
             drops: changed.as_ref().map_or(self.drops, |changed| changed.drops),
         };
@@ -82,7 +78,7 @@ impl StatementEnvironment {
             inner.attempt.set_snapshot(self.snapshot());
         }
         inner.catalog_pin = self.catalog_pin.inherited();
-        inner.interrupts.inherit_timeouts(&self.interrupts);
+        inner.interrupts.set_statement_timeout(self.interrupts.statement_timeout());
         inner.calls = self.calls.inherited();
         if self.role.is_fixed() {
             inner.fix_role(self.role.oid());

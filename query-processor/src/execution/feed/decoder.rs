@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use catalog::Catalog;
 use commit::outcome::{Xid, records};
@@ -27,6 +27,7 @@ use crate::services::slots::record::{CommitPosition, Slot};
 use crate::services::slots::{CommitBatch, HeldSlot, lsn};
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
+use crate::transaction::state::TransactionState;
 
 /// The most journal positions that a [`Cursor`] remembers for a consumer that does not confirm.
 const MAXIMUM_CHECKPOINTS: usize = 1_024;
@@ -366,15 +367,12 @@ impl Decoder {
         Arc::clone(self.environment.get_or_insert_with(|| {
             let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
             let (tau, now) = (storage.watermark(), services.now());
+            let state = TransactionState::new(now, true, None);
             let scope = StatementScope {
-                transaction: Arc::new(Transaction::new(None, tau, false, false, storage, limits)),
+                transaction: Arc::new(Transaction::new(state, tau, false, false, storage, limits)),
                 catalog: Arc::clone(catalog),
-                transaction_time: now,
                 statement_time: now,
-                read_only: true,
                 may_flush: false,
-                transaction_deadline: Instant::now() + services.config.transaction_age,
-                constraint_timing: Vec::new(),
                 may_commit: false,
                 drops: 0,
             };

@@ -22,6 +22,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::services::slots::lsn;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
+use crate::transaction::state::TransactionState;
 
 const PART_BYTES: usize = 2_048;
 
@@ -55,8 +56,14 @@ impl LogicalMessage {
         let snapshot = services.committer.fresh_snapshot(Timestamp::ZERO);
         let (tau, storage) =
             (interruptible::block_on(services, snapshot)?, services.storage.clone());
-        let transaction =
-            Transaction::new(None, tau, false, false, storage, services.config.limits);
+        let transaction = Transaction::new(
+            TransactionState::internal(services.now()),
+            tau,
+            false,
+            false,
+            storage,
+            services.config.limits,
+        );
         self.write(&transaction)?;
         transaction.finish_statement();
         let id = transaction.id(services.clock.now().latest);

@@ -99,7 +99,7 @@ impl Call<'_> {
     /// Starts a change. It is a nested statement until the result is dropped, so the calling
     /// statement is not undone and repeated in order to queue for a contended row.
     fn begin_change(&self) -> SqlResult<Suspension> {
-        if self.environment.modes.is_read_only() {
+        if self.environment.transaction.state.is_read_only() {
             return Err(read_only_error(&format!("{}()", self.name)));
         }
         Ok(self.environment.transaction.suspend_statement())
@@ -219,7 +219,7 @@ impl Call<'_> {
         if !writes && mode & INV_READ == 0 {
             return Err(invalid(format!("invalid flags for opening a large object: {mode}")));
         }
-        if writes && self.environment.modes.is_read_only() {
+        if writes && self.environment.transaction.state.is_read_only() {
             return Err(read_only_error("lo_open(INV_WRITE)"));
         }
         let snapshot = (!writes).then(|| Arc::new(Snapshot::take(self.environment)));

@@ -74,7 +74,7 @@ impl Key {
         self.add_oids(environment.role.search_path());
         environment.session.with_settings(|settings| {
             self.add(settings.planning().as_bytes());
-            Arc::ptr_eq(settings.formats(), &environment.formats)
+            Arc::ptr_eq(settings.formats(), environment.formats.initial())
         })
     }
 }

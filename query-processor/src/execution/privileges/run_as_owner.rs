@@ -52,6 +52,7 @@ pub(super) fn with_usual_path<T>(
     let before = session.put_setting("search_path", Some(SEARCH_PATH.to_owned()));
     let result = work();
     session.restore_setting("search_path", before, mark);
+    environment.follow_settings();
     result
 }
 

@@ -212,7 +212,8 @@ impl RowSource for Loop {
     fn fetch(&mut self, limit: usize, rows: &mut Vec<Row>) -> SqlResult<bool> {
         let (query, before) = (&mut *self.query.lock(), rows.len());
         rows.extend(query.rows.drain(..limit.min(query.rows.len())));
-        if let Some((execution, _)) = &mut query.running {
+        if let Some((execution, environment)) = &mut query.running {
+            environment.follow_settings();
             match execution.fetch(limit).map_err(super::statements::without_position)? {
                 Some(batch) => rows.extend(batch),
                 None => query.running = None,
@@ -236,7 +237,8 @@ impl OpenLoops {
         let loops = std::mem::take(&mut *self.0.lock());
         for query in loops.iter().filter_map(Weak::upgrade) {
             let query = &mut *query.lock();
-            if let Some((mut execution, _)) = query.running.take() {
+            if let Some((mut execution, environment)) = query.running.take() {
+                environment.follow_settings();
                 read(&mut execution, RowLimit::ALL, &mut query.rows)?;
             }
         }

@@ -139,6 +139,7 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
 
 /// Fails unless the utility statement is allowed inside a function.
 pub fn check(statement: &Statement) -> SqlResult<()> {
+    refuse_as_of(statement)?;
     let refused = |what: &str| {
         Err(SqlError::new(
             sqlstate::ACTIVE_SQL_TRANSACTION,
@@ -162,7 +163,13 @@ pub fn check(statement: &Statement) -> SqlResult<()> {
         | Statement::Unlisten(_)
         | Statement::Notify(_)
         | Statement::Lock(_) => Ok(()),
-        Statement::Transaction(Control::Commit { .. } | Control::Rollback { .. }) => Ok(()),
+        Statement::Transaction(
+            Control::Commit { .. }
+            | Control::Rollback { .. }
+            | Control::Set(_)
+            | Control::SetSnapshot(_)
+            | Control::SetSessionCharacteristics(_),
+        ) => Ok(()),
         Statement::Transaction(_) => Err(SqlError::new(
             sqlstate::FEATURE_NOT_SUPPORTED,
             "unsupported transaction command in PL/pgSQL",
@@ -175,4 +182,14 @@ pub fn check(statement: &Statement) -> SqlResult<()> {
             "this statement is not supported in functions",
         )),
     }
+}
+
+/// Fails for AS OF SYSTEM TIME, because a function reads at the snapshot of its transaction.
+pub fn refuse_as_of(statement: &Statement) -> SqlResult<()> {
+    if statement.as_of().is_none() {
+        return Ok(());
+    }
+    let message = "AS OF SYSTEM TIME is not supported in functions";
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+        .hint("Put the clause on the statement that calls the function, or on BEGIN."))
 }

@@ -4,12 +4,16 @@
 //! them with the caller's, epoch included. So the function keeps its activation, and the caller its
 //! prepared expressions and memoized subqueries.
 
+use std::sync::Arc;
+
 use catalog::Routine;
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::session_cell::SavedSettings;
-use crate::settings::Settings;
+use crate::execution::transaction_modes::change_transaction_mode;
+use crate::settings::{MODES, Settings};
+use crate::transaction::state::TransactionState;
 
 /// The settings inside and outside one function.
 pub struct RoutineSettings {
@@ -21,6 +25,8 @@ pub struct RoutineSettings {
     inner_epoch: Option<u64>,
     /// The caller's value of each setting that the function sets.
     before: Vec<(String, Option<String>)>,
+    /// If a clause sets a mode of the transaction: its state, and whether it was read-only.
+    modes: Option<(Arc<TransactionState>, bool)>,
 }
 
 /// Applies a function's SET clauses until it is dropped.
@@ -55,6 +61,7 @@ impl<'a> SettingOverrides<'a> {
             outer_epoch,
             inner_epoch: None,
             before: Vec::new(),
+            modes: None,
         }));
         let superuser = caller.is_superuser()
             || routine.security_definer
@@ -62,6 +69,11 @@ impl<'a> SettingOverrides<'a> {
         for (name, value) in &routine.settings {
             let value = session.with_settings(|settings| settings.completed(name, value));
             let (name, value) = Settings::check(name, &value, superuser)?;
+            if MODES.contains(&name.as_str()) {
+                let state = &caller.transaction.state;
+                settings.modes.get_or_insert((Arc::clone(state), state.is_read_only()));
+                change_transaction_mode(&caller.transaction, &name, &value)?;
+            }
             let before = session.put_setting(&name, Some(value));
             settings.before.push((name, before));
         }
@@ -74,7 +86,9 @@ impl Drop for SettingOverrides<'_> {
     fn drop(&mut self) {
         let Some(mut settings) = self.settings.take() else { return };
         let (session, idle) = (&self.caller.session, &self.caller.calls.idle);
-        if settings.inner_epoch == Some(session.epoch()) {
+        if let Some((state, was_read_only)) = &settings.modes {
+            state.set_read_only(*was_read_only);
+        } else if settings.inner_epoch == Some(session.epoch()) {
             session.swap_settings(&mut settings.other);
             return idle.keep(&idle.settings, settings);
         }

@@ -195,7 +195,9 @@ impl Call {
             Err(other) => return Ok(other),
         };
         let make = || self.make_plan(&parsed.syntax, usage, (&[], false));
-        let generic = plan_cache::generic_plan(&self.environment(), &parsed, make)?;
+        let environment = self.environment();
+        environment.transaction.state.set_provisional(false);
+        let generic = plan_cache::generic_plan(&environment, &parsed, make)?;
         self.choose_plan((&parsed.syntax, &generic), usage, values).map(Planned::Rows)
     }
 
@@ -292,6 +294,7 @@ impl Call {
         usage: Usage<'_>,
         (values, is_reusable): (&[Datum], bool),
     ) -> SqlResult<planner::plan::Statement> {
+        session_requests::refuse_as_of(statement)?;
         let Usage { variables, goal } = usage;
         let mut types: Vec<Oid> = vec![0; variables.len()];
         for variable in variables {
@@ -459,13 +462,14 @@ impl Call {
         }
         let options = explain::Options::read(&explain.options).map_err(without_position)?;
         let environment = self.begin_statement();
+        environment.transaction.state.set_provisional(false);
         let _pinned = environment.catalog_pin.hold();
         let plan = || {
             let usage = Usage { variables, goal: Goal::AllRows };
             let planned = self.make_plan(&explain.statement, usage, (&[], false))?;
             let generic = GenericPlan::of(planned, &environment);
             let plan = self.choose_plan((&explain.statement, &generic), usage, &parameters)?;
-            if options.analyze && environment.modes.is_read_only() {
+            if options.analyze && environment.transaction.state.is_read_only() {
                 crate::execution::transaction_modes::check_read_only(&plan)?;
             }
             Ok(plan)
@@ -489,7 +493,7 @@ impl Call {
         if plan.kind == StatementKind::Call {
             environment = self.for_nested_call(environment);
         }
-        if environment.modes.is_read_only() {
+        if environment.transaction.state.is_read_only() {
             crate::execution::transaction_modes::check_read_only(&plan)?;
         }
         let writes = plan.kind != StatementKind::Select || plan.ctes.iter().any(|cte| cte.modifies);
@@ -682,6 +686,7 @@ impl Host for Call {
         } else {
             drop(environment.transaction.suspend_statement());
         }
+        environment.transaction.state.set_provisional(false);
         let mark = environment.transaction.mark();
         let mut marks = self.marks.lock();
         marks.push(Subtransaction {
@@ -713,7 +718,14 @@ impl Host for Call {
     }
 
     fn forget_mark(&self) {
-        self.marks.lock().pop();
+        let Some(ended) = self.marks.lock().pop() else { return };
+        // As after RELEASE SAVEPOINT, READ ONLY ends with the subtransaction that set it.
+        let environment = &self.environment.lock().0;
+        let state = &environment.transaction.state;
+        if state.is_read_only() && !ended.mark.state.is_read_only {
+            state.set_read_only(false);
+            environment.session.set("transaction_read_only", Some("off".to_owned()), true);
+        }
     }
 
     fn notice(&self, notice: SqlError) {

@@ -38,6 +38,9 @@ impl Call {
             Err(SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message))
         };
         match &statement {
+            Statement::Transaction(
+                Control::Set(_) | Control::SetSnapshot(_) | Control::SetSessionCharacteristics(_),
+            ) => self.in_session(statement, sql),
             Statement::Transaction(_) if !environment.modes.may_commit() => {
                 Err(SqlError::new("2D000", "invalid transaction termination"))
             }
@@ -99,6 +102,8 @@ impl Call {
             Operation::Bind { execute: Box::new(execute), role, bound },
         )?;
         let bound = answer.try_recv().ok();
+        let statement = bound.as_ref().and_then(|(prepared, _)| prepared.statement.as_deref());
+        statement.map_or(Ok(()), session_requests::refuse_as_of)?;
         bound
             .filter(|(prepared, _)| prepared.statement.as_deref().is_some_and(is_planned))
             .ok_or_else(|| {

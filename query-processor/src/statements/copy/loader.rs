@@ -121,7 +121,7 @@ impl Loader {
                 columns,
                 defaults,
                 table,
-                formats: Arc::clone(&environment.formats),
+                formats: Arc::clone(environment.formats.initial()),
                 transaction_time: environment.transaction_time(),
             }),
             lines: Lines::default(),

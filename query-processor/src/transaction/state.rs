@@ -1,0 +1,113 @@
+//! The start time, deadlines, access mode and constraint timing of a transaction.
+//!
+//! A transaction block creates its [`TransactionState`] before it has a snapshot, and shares it with
+//! the [`Transaction`](super::Transaction). Statements, functions, triggers and cursors read it
+//! through their transaction. So they see each other's changes, and a procedure gets a new state
+//! with each COMMIT.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use types::Oid;
+
+pub struct TransactionState {
+    started_at: i64,
+    begun: Instant,
+    /// The session's `transaction_timeout`, which the session keeps current.
+    timeout_millis: Option<Arc<AtomicU64>>,
+    is_read_only: AtomicBool,
+    is_provisional: AtomicBool,
+    /// The SET CONSTRAINTS commands so far, in order: each has a constraint's OID, or 0 for ALL,
+    /// and whether it was set to DEFERRED.
+    constraint_timing: Mutex<Vec<(Oid, bool)>>,
+}
+
+/// The state at a savepoint, or at the start of a block with exception handlers.
+#[derive(Clone, Copy, Debug)]
+pub struct StateMark {
+    pub is_read_only: bool,
+    constraint_timing: usize,
+}
+
+impl TransactionState {
+    pub fn new(
+        started_at: i64,
+        is_read_only: bool,
+        timeout_millis: Option<Arc<AtomicU64>>,
+    ) -> Arc<TransactionState> {
+        Arc::new(TransactionState {
+            started_at,
+            begun: Instant::now(),
+            timeout_millis,
+            is_read_only: is_read_only.into(),
+            is_provisional: false.into(),
+            constraint_timing: Mutex::default(),
+        })
+    }
+
+    /// The state of a transaction that the server runs for itself.
+    pub fn internal(started_at: i64) -> Arc<TransactionState> {
+        TransactionState::new(started_at, false, None)
+    }
+
+    /// The value of `now()`, in microseconds since 2000-01-01 UTC.
+    pub fn started_at(&self) -> i64 {
+        self.started_at
+    }
+
+    pub fn begun(&self) -> Instant {
+        self.begun
+    }
+
+    /// The time at which `transaction_timeout` ends the session.
+    pub fn timeout(&self) -> Option<Instant> {
+        let millis = self.timeout_millis.as_ref()?.load(Ordering::Relaxed);
+        (millis > 0).then(|| self.begun + Duration::from_millis(millis))
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::Relaxed)
+    }
+
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.is_read_only.store(is_read_only, Ordering::Relaxed);
+    }
+
+    /// Whether a procedure's COMMIT or ROLLBACK began the transaction, and nothing has used its
+    /// snapshot yet. SET TRANSACTION may then replace the snapshot.
+    pub fn is_provisional(&self) -> bool {
+        self.is_provisional.load(Ordering::Relaxed)
+    }
+
+    pub fn set_provisional(&self, is_provisional: bool) {
+        self.is_provisional.store(is_provisional, Ordering::Relaxed);
+    }
+
+    pub fn set_constraint_timing(&self, timing: &[(Oid, bool)]) {
+        self.constraint_timing.lock().extend_from_slice(timing);
+    }
+
+    /// Whether a constraint is deferred. `initially` is its declared default, which applies unless
+    /// SET CONSTRAINTS has set this constraint or ALL.
+    pub fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {
+        let timing = self.constraint_timing.lock();
+        let last = timing.iter().rfind(|(oid, _)| *oid == constraint || *oid == 0);
+        last.map_or(initially, |(_, deferred)| *deferred)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        size_of_val(self.constraint_timing.lock().as_slice())
+    }
+
+    pub fn mark(&self) -> StateMark {
+        let constraint_timing = self.constraint_timing.lock().len();
+        StateMark { is_read_only: self.is_read_only(), constraint_timing }
+    }
+
+    pub fn roll_back_to(&self, mark: StateMark) {
+        self.set_read_only(mark.is_read_only);
+        self.constraint_timing.lock().truncate(mark.constraint_timing);
+    }
+}
