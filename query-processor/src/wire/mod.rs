@@ -152,7 +152,8 @@ pub fn client_columns(
         while let Some(user_type) = catalog.user_type(column.ty.oid)
             && let catalog::UserTypeKind::Domain { base, modifier, .. } = &user_type.kind
         {
-            column.ty = types::SqlType::with_modifier(*base, *modifier);
+            column.ty =
+                types::SqlType::with_modifier(*base, *modifier).collated(column.ty.collation);
         }
         column
     };

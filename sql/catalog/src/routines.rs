@@ -108,6 +108,7 @@ pub fn definition(catalog: &Catalog, routine: &Routine) -> FunctionRef {
         body: body.unwrap_or(FunctionBody::Routine {
             set: routine.returns_set,
             leakproof: routine.leakproof,
+            collation: 0,
         }),
     }))
 }

@@ -20,7 +20,7 @@ pub(crate) fn key_format(
     ty: SqlType,
 ) -> SqlResult<Option<KeyFormat>> {
     let own = collation.and_then(collations::by_name);
-    planner::key_format(
+    planner::stored_key_format(
         scope.environment(),
         own.map_or(ty, |own| ty.collated(Collation::Explicit(own))),
     )

@@ -282,8 +282,15 @@ impl Node {
             }
             (
                 State::Recursive(state),
-                Operator::Recursive { id, start, step, distinct, dependent_ctes },
-            ) => state.next(*id, start, step, *distinct, dependent_ctes, context),
+                Operator::Recursive { id, start, step, distinct, distinct_formats, dependent_ctes },
+            ) => state.next(
+                *id,
+                start,
+                step,
+                distinct.then_some(distinct_formats.as_slice()),
+                dependent_ctes,
+                context,
+            ),
             (State::BufferScan(state), Operator::WorkingTable { id }) => {
                 state.next_working(*id, context)
             }

@@ -31,7 +31,9 @@ pub use locales::{language_tag, libc_language_tag};
 use crate::bodies::aggregates;
 use crate::bodies::arguments::text;
 use crate::context::EvalContext;
-use crate::definition::{AggregateDef, FunctionBody, FunctionDef, FunctionKind, Volatility};
+use crate::definition::{
+    AggregateDef, FunctionBody, FunctionDef, FunctionKind, ScalarFn, Volatility,
+};
 
 pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
@@ -222,6 +224,17 @@ const fn extreme(oid: Oid, name: &'static str, body: &'static AggregateDef) -> F
     function
 }
 
+const fn of_array(
+    oid: Oid,
+    name: &'static str,
+    arguments: &'static [Oid],
+    body: ScalarFn,
+) -> FunctionDef {
+    let mut function = internal(oid, name, arguments, oid::ANY, FunctionBody::Scalar(body));
+    function.strict = false;
+    function
+}
+
 // The functions below are internal: queries cannot call them by name. Their OIDs are used neither
 // by PostgreSQL nor by the built-in functions in `tables`.
 
@@ -252,6 +265,11 @@ pub static LOWER: FunctionDef =
     internal(9_994, "lower", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(lower));
 pub static UPPER: FunctionDef =
     internal(9_995, "upper", &[oid::TEXT, oid::TEXT], oid::TEXT, FunctionBody::Scalar(upper));
+/// Internal variants of `array_remove` and `array_replace` that also take [`KeyFormat::arguments`].
+pub static ARRAY_REMOVE: FunctionDef =
+    of_array(15_589, "array_remove", &[oid::ANY; 4], keys::array_remove);
+pub static ARRAY_REPLACE: FunctionDef =
+    of_array(15_590, "array_replace", &[oid::ANY; 5], keys::array_replace);
 /// The sort keys of `tsvector` and `tsquery`, which are stored as text but do not sort as text.
 pub static TSVECTOR_KEY: FunctionDef = internal(
     15_520,

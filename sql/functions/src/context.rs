@@ -16,6 +16,8 @@ pub struct RoutineCall<'a> {
     /// The actual argument types, which polymorphic functions need. If an aggregate makes the call,
     /// its OID follows them.
     pub argument_types: &'a [Oid],
+    /// The collation of the arguments; 0 for the default.
+    pub collation: Oid,
     pub result: Oid,
     /// The types of the result columns; empty for a scalar result.
     pub columns: &'a [types::SqlType],

@@ -61,6 +61,8 @@ pub enum FunctionBody {
     Routine {
         set: bool,
         leakproof: bool,
+        /// The collation of the call's arguments, which the body inherits; 0 for the default.
+        collation: Oid,
     },
 }
 
@@ -128,6 +130,16 @@ pub struct FunctionDef {
 }
 
 impl FunctionDef {
+    /// The collation that [`FunctionRef::collated`] has given to a user-defined function, or 0.
+    pub fn collation(&self) -> Oid {
+        if let FunctionBody::Routine { collation, .. } = self.body {
+            return collation;
+        }
+        let parts =
+            self.aggregate.iter().flat_map(|own| own.finish.iter().chain([&own.transition]));
+        parts.map(|part| part.collation()).max().unwrap_or(0)
+    }
+
     /// Whether the result is a row. That is the case if the function has several output columns. It
     /// is also the case if the function has one output column, and returns a composite type that
     /// wraps that column.
@@ -171,6 +183,23 @@ pub enum FunctionRef {
     UserDefined(Arc<FunctionDef>),
 }
 
+impl FunctionRef {
+    /// The variant of a user-defined function or aggregate for arguments with this collation.
+    pub fn collated(&self, input: Oid) -> FunctionRef {
+        let FunctionRef::UserDefined(declared) = self else { return self.clone() };
+        let mut function = FunctionDef::clone(declared);
+        if let FunctionBody::Routine { collation, .. } = &mut function.body {
+            *collation = input;
+        }
+        if let Some(aggregate) = function.aggregate.as_mut().map(Arc::make_mut) {
+            for part in aggregate.finish.iter_mut().chain([&mut aggregate.transition]) {
+                *part = part.collated(input);
+            }
+        }
+        FunctionRef::UserDefined(Arc::new(function))
+    }
+}
+
 impl Deref for FunctionRef {
     type Target = FunctionDef;
 
@@ -204,6 +233,7 @@ impl PartialEq for FunctionRef {
                 left.oid == right.oid
                     && left.result == right.result
                     && left.arguments == right.arguments
+                    && left.collation() == right.collation()
             }
             (FunctionRef::BuiltIn(_), FunctionRef::UserDefined(_))
             | (FunctionRef::UserDefined(_), FunctionRef::BuiltIn(_)) => false,
@@ -302,6 +332,7 @@ impl AggregateDef {
 
 /// An aggregate defined by CREATE AGGREGATE. When the binder binds a call to it, the binder appends
 /// the resolved state type and result type to the call's argument types.
+#[derive(Clone)]
 pub struct UserDefinedAggregate {
     /// SFUNC: computes the next state from the state and the arguments.
     pub transition: FunctionRef,

@@ -21,11 +21,12 @@ pub fn invoke(
         FunctionBody::Scalar(body) => body(session, arguments),
         FunctionBody::TypedScalar(body) => body(session, arguments, argument_types, result),
         FunctionBody::Catalog => session.catalog_function(&function.name, arguments),
-        FunctionBody::Routine { set: false, .. } => {
+        FunctionBody::Routine { set: false, collation, .. } => {
             let call = RoutineCall {
                 routine: function.oid,
                 arguments,
                 argument_types,
+                collation,
                 result,
                 columns: &[],
             };

@@ -38,8 +38,8 @@ use bind::coerce::{
 };
 use bind::expressions::bind_expr;
 pub use bind::expressions::location_of;
-pub use bind::key_formats::key_format;
-pub use bind::type_names::resolve_type;
+pub use bind::key_formats::stored_key_format;
+pub use bind::type_names::{resolve_type, with_collate_clause, with_input_collation};
 pub use catalog_view::{CatalogView, ColumnStatistics, Statistics};
 pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, explain};
 

@@ -395,6 +395,8 @@ pub struct Recursive {
     pub step: Logical,
     pub step_columns: Vec<ColumnId>,
     pub distinct: bool,
+    /// For each column, the format of the sort keys that UNION compares instead of its values.
+    pub distinct_formats: Vec<Option<functions::collations::KeyFormat>>,
     /// The ids of the WITH queries inside the recursive term that read the working table.
     pub dependent_ctes: Vec<usize>,
     pub columns: Vec<ColumnId>,

@@ -151,6 +151,8 @@ pub enum Operator {
         start: Box<Plan>,
         step: Box<Plan>,
         distinct: bool,
+        /// For each column, the format of the sort keys that UNION compares instead of its values.
+        distinct_formats: Vec<Option<functions::collations::KeyFormat>>,
         /// The ids of the WITH queries that read the recursive query's working table. They are
         /// computed again in each iteration.
         dependent_ctes: Vec<usize>,

@@ -114,7 +114,7 @@ impl Interpreter {
             let variable = &self.variables[index];
             if !variable.is_record
                 && !variable.not_null
-                && variable.ty == SqlType::new(prepared.result_type.oid)
+                && variable.ty.is_like(SqlType::new(prepared.result_type.oid))
             {
                 // Replacing only the number avoids two copies of a whole `Datum`, which would take
                 // longer than the arithmetic.
@@ -165,7 +165,7 @@ impl Interpreter {
         let appended = prepared.expression.as_append().filter(|(parameter, _)| {
             let input = prepared.inputs.iter().find(|input| input.parameter == *parameter);
             input.and_then(Input::variable) == Some(index)
-                && self.variables[index].ty == SqlType::new(prepared.result_type.oid)
+                && self.variables[index].ty.is_like(SqlType::new(prepared.result_type.oid))
         });
         prepared.appended = appended.map(|(_, element)| element);
     }

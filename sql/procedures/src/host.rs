@@ -182,7 +182,11 @@ pub trait Host: Send + Sync {
     /// The text form of a value.
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String>;
 
+    /// The type of a variable. It has the collation of the call, or with `%TYPE` that of the column.
     fn type_named(&self, text: &str) -> SqlResult<Shape>;
+
+    /// Gives a type the collation of this name, or else that of the call's arguments.
+    fn collated(&self, ty: SqlType, name: Option<&[String]>) -> SqlResult<SqlType>;
 
     /// The fields of a composite type, or of a record of known shape.
     fn fields_of(&self, ty: SqlType) -> Option<Vec<(String, SqlType)>>;

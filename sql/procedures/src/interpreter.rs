@@ -566,7 +566,7 @@ impl Interpreter {
         let outer = self.variables.len();
         if let Some(operand) = operand {
             let (value, ty) = self.evaluate(operand)?;
-            self.push(CASE_OPERAND, None, ty, value);
+            self.push(CASE_OPERAND, None, self.host.collated(ty, None)?, value);
         }
         let chosen = branches.iter().find_map(|(condition, body)| {
             self.condition(condition).map(|holds| holds.then_some(body.as_slice())).transpose()
@@ -694,6 +694,8 @@ impl Interpreter {
         let (mut bindings, mut values) = (Vec::new(), Vec::new());
         for (parameter, expression) in dynamic.using.iter().enumerate() {
             let (value, ty) = self.evaluate(expression)?;
+            // As in PostgreSQL, a value of USING does not keep its collation.
+            let ty = ty.collated(types::Collation::Default);
             let name = format!("${}", parameter + 1);
             bindings.push(Binding {
                 qualifiers: Vec::new(),

@@ -393,9 +393,7 @@ impl Parser<'_> {
         }
         let constant = self.accept("constant");
         let type_name = self.until(&[";", ":=", "=", "default", "not", "collate"])?;
-        if self.accept("collate") {
-            self.target()?;
-        }
+        let collation = self.accept("collate").then(|| self.target()).transpose()?;
         let not_null = self.accept("not");
         if not_null {
             self.expect("null")?;
@@ -413,6 +411,7 @@ impl Parser<'_> {
             name,
             constant,
             type_name,
+            collation,
             not_null,
             default,
             line,

@@ -66,6 +66,8 @@ pub struct Declaration {
     pub name: String,
     pub constant: bool,
     pub type_name: String,
+    /// The parts of the name after COLLATE.
+    pub collation: Option<Vec<String>>,
     pub not_null: bool,
     pub default: Option<Sql>,
     pub line: u32,

@@ -100,7 +100,10 @@ impl Interpreter {
                 return Ok(spare);
             }
         }
-        let Shape { ty, fields } = self.declared_type(&declaration.type_name)?;
+        let Shape { mut ty, fields } = self.declared_type(&declaration.type_name)?;
+        if let Some(name) = &declaration.collation {
+            ty = self.host.collated(ty, Some(name))?;
+        }
         let is_fixed = self.type_of_variable(&declaration.type_name).is_none();
         Ok(Variable {
             name: declaration.name.clone().into(),
@@ -258,7 +261,7 @@ impl Interpreter {
             return Err(self.null_not_allowed(&self.variables[index].name));
         }
         let variable = &mut self.variables[index];
-        if !variable.is_record && variable.ty == SqlType::new(given.oid) {
+        if !variable.is_record && variable.ty.is_like(SqlType::new(given.oid)) {
             self.values[index] = value;
             return Ok(());
         }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use catalog::{Relation, Routine, bound};
+use functions::RoutineCall;
 use functions::record_shapes::typed_row;
 use limits::Retained;
 use parking_lot::Mutex;
@@ -60,6 +61,8 @@ impl Body {
 pub struct Compiled {
     pub body: Body,
     pub conflicts: VariableConflict,
+    /// The collation of the arguments for which the function was compiled; 0 for the default.
+    pub collation: Oid,
     /// The scopes of a PL/pgSQL body, to which its [`StatementId`]s refer.
     pub scopes: Arc<Scopes>,
     statements: Mutex<HashMap<Place, Arc<Parsed>>>,
@@ -83,6 +86,7 @@ impl Compiled {
         Compiled {
             body,
             conflicts,
+            collation: 0,
             scopes: Arc::default(),
             statements: Mutex::default(),
             shapes: Mutex::default(),
@@ -168,10 +172,12 @@ pub(super) fn current<'a>(
 pub(super) fn compiled_routine(
     environment: &StatementEnvironment,
     routine: &Routine,
-    argument_types: &[Oid],
+    called: &RoutineCall<'_>,
 ) -> SqlResult<Arc<Compiled>> {
-    plan_cache::routine(environment, routine.oid, argument_types, || {
-        Ok(Compiled::new(environment, parse_body(environment, current(environment, routine))?))
+    let variant = [called.argument_types, &[called.collation]].concat();
+    plan_cache::routine(environment, routine.oid, &variant, || {
+        let body = parse_body(environment, current(environment, routine))?;
+        Ok(Compiled { collation: called.collation, ..Compiled::new(environment, body) })
     })
 }
 

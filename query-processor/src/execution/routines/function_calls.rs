@@ -71,7 +71,7 @@ impl FunctionActivation {
             0 | 1 => wants_fields.then(|| called.columns.to_vec()),
             _ => Some(routine.outputs().map(|output| SqlType::new(output.type_oid)).collect()),
         };
-        let compiled = compiled_routine(&inner, declared, called.argument_types)?;
+        let compiled = compiled_routine(&inner, declared, called)?;
         let frame = matches!(compiled.body, Body::Procedural(_)).then(|| {
             let name = |input: &RoutineArgument| name_of(&*inner.catalog, input.type_oid);
             let types: Vec<String> = declared.inputs().map(name).collect();
@@ -84,7 +84,7 @@ impl FunctionActivation {
                 let signature = Signature {
                     name: routine.name.clone(),
                     frame,
-                    result: SqlType::new(routine.result),
+                    result: call.with_input_collation(SqlType::new(routine.result)),
                     fields,
                     returns_set: routine.returns_set,
                     procedure: routine.procedure,
@@ -110,6 +110,7 @@ impl FunctionActivation {
     pub fn serves(&self, called: &RoutineCall<'_>) -> bool {
         self.routine.oid == called.routine
             && self.argument_types == called.argument_types
+            && self.call.compiled.collation == called.collation
             && self.columns == called.columns
     }
 
@@ -176,7 +177,7 @@ fn interpreter(
     let environment = call.environment();
     let arguments = routine.arguments.iter().zip(types).map(|(argument, ty)| Argument {
         name: argument.name.clone().into(),
-        ty,
+        ty: call.with_input_collation(ty),
         fields: fields_of(&environment, ty.oid)
             .or_else(|| record_shapes::fields(ty))
             .map(Into::into),

@@ -31,7 +31,7 @@ impl SqlFunction {
                 qualifiers: vec![routine.name.clone()],
                 bare: !argument.name.is_empty(),
                 name: argument.name.clone(),
-                ty: argument_type(argument.type_oid, called, position),
+                ty: call.with_input_collation(argument_type(argument.type_oid, called, position)),
                 parameter,
                 positional: true,
             }

@@ -3,10 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use catalog::Relation;
+use catalog::type_names::written_schema;
 use functions::{EvalContext, input_output};
 use parking_lot::Mutex;
+use planner::CatalogView;
 use planner::bind::Variable;
 use planner::expression::Expr;
+use planner::logical::column_type;
 use planner::plan::StatementKind;
 use procedures::{
     Binding, Command, Direction, Expression, Host, NewCursor, RowLimit, RowSource, Rows, Shape,
@@ -27,6 +31,7 @@ use crate::execution::routines::compiled::{Body, Compiled, Place, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests::{self, SessionMark};
+use crate::execution::routines::utility::planner_variable;
 use crate::transaction::nesting::Suspension;
 
 /// A cache of assignment casts, by source and target type.
@@ -152,6 +157,14 @@ impl Call {
         (Arc::clone(environment), epoch)
     }
 
+    /// Gives the type of an argument or a variable the collation of the call's arguments.
+    pub(super) fn with_input_collation(&self, ty: SqlType) -> SqlType {
+        match self.compiled.collation {
+            0 => ty.collated(types::Collation::Default),
+            input => planner::with_input_collation(&*self.environment(), ty, input),
+        }
+    }
+
     pub(super) fn is_volatile(&self) -> bool {
         self.volatile
     }
@@ -249,7 +262,8 @@ impl Call {
         add(&[self.compiled.conflicts as i64, self.is_stored().into(), usage.goal as i64], text);
         for Binding { qualifiers, bare, name, ty, parameter, positional } in usage.variables {
             let flags = i64::from(*bare) + 2 * i64::from(*positional) + 4 * qualifiers.len() as i64;
-            add(&[ty.oid.into(), ty.modifier.into(), *parameter as i64, flags], name);
+            let collation = ty.collation.applied().unwrap_or(0).into();
+            add(&[ty.oid.into(), ty.modifier.into(), collation, *parameter as i64, flags], name);
             qualifiers.iter().for_each(|qualifier| add(&[], qualifier));
         }
         key
@@ -300,17 +314,10 @@ impl Call {
         for variable in variables {
             types[variable.parameter] = variable.ty.oid;
         }
+        let conflicts = self.compiled.conflicts == VariableConflict::Error;
         let names: Vec<Variable> = variables
             .iter()
-            .map(|variable| Variable {
-                qualifiers: variable.qualifiers.clone(),
-                bare: variable.bare,
-                name: variable.name.clone(),
-                parameter: variable.parameter,
-                positional: variable.positional,
-                ty: SqlType::with_modifier(variable.ty.oid, variable.ty.modifier),
-                conflicts: self.compiled.conflicts == VariableConflict::Error,
-            })
+            .map(|variable| Variable { conflicts, ..planner_variable(variable) })
             .collect();
         let options = planner::PlanOptions {
             parameter_types: &types,
@@ -612,7 +619,20 @@ impl Host for Call {
         let name = syntax::parse_type_name(text)
             .map_err(|failure| SqlError::new(failure.sqlstate, failure.message))?;
         let ty = planner::resolve_type(&name, environment).map_err(without_position)?;
+        let ty = match name.names.as_slice() {
+            [.., table, column] if name.percent_type => {
+                let table = environment.relation(written_schema(&name), table)?;
+                table.and_then(|table| table.column(column).map(column_type)).unwrap_or(ty)
+            }
+            _ => self.with_input_collation(ty),
+        };
         Ok(Shape { ty, fields: fields_of(environment, ty.oid) })
+    }
+
+    fn collated(&self, ty: SqlType, name: Option<&[String]>) -> SqlResult<SqlType> {
+        let Some(parts) = name else { return Ok(self.with_input_collation(ty)) };
+        let name = ast::ObjectName { parts: parts.to_vec(), location: 0 };
+        planner::with_collate_clause(&*self.environment(), ty, &name).map_err(without_position)
     }
 
     fn fields_of(&self, ty: SqlType) -> Option<Vec<(String, SqlType)>> {
@@ -749,11 +769,21 @@ pub fn query(environment: &StatementEnvironment, sql: &str) -> SqlResult<(Vec<Oi
 }
 
 pub fn fields_of(environment: &StatementEnvironment, ty: Oid) -> Option<Vec<(String, SqlType)>> {
-    let fields = catalog::user_values::composite_fields(&environment.catalog, ty)?;
-    Some(
-        fields
-            .into_iter()
-            .map(|(name, ty, modifier)| (name, SqlType::with_modifier(ty, modifier)))
-            .collect(),
-    )
+    let catalog = &*environment.catalog;
+    let (base, _) = catalog::user_values::under_domain(catalog, ty, -1);
+    let Some(declared) = catalog.user_type(base) else {
+        return catalog.relation_of_row_type(base).map(|relation| columns_of(relation));
+    };
+    let fields = catalog::user_values::composite_fields(catalog, base)?;
+    let fields = fields.into_iter().map(|(name, ty, modifier)| {
+        let own = declared.collation_of(&name).and_then(functions::collations::by_name);
+        let collation = own.map_or(types::Collation::Default, types::Collation::Implicit);
+        (name, SqlType::with_modifier(ty, modifier).collated(collation))
+    });
+    Some(fields.collect())
+}
+
+/// The fields of a relation's rows.
+pub(super) fn columns_of(relation: &Relation) -> Vec<(String, SqlType)> {
+    relation.live_columns().map(|column| (column.name.clone(), column_type(column))).collect()
 }

@@ -17,7 +17,7 @@ use crate::execution::routines::activations::{self, Activation, IdleActivations,
 use crate::execution::routines::compiled::{Body, Compiled, current, parse_body};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::set_clauses::SettingOverrides;
-use crate::execution::routines::statements::Call;
+use crate::execution::routines::statements::{Call, columns_of};
 use crate::execution::routines::with_stack;
 
 /// A trigger's OLD TABLE and NEW TABLE get this OID and the next. These are the two highest OIDs,
@@ -60,11 +60,6 @@ fn transition(name: &str, relation: &Relation, oid: Oid, rows: u64) -> Relation 
         column.grants = None;
     }
     table
-}
-
-fn fields_of(relation: &Relation) -> Vec<(String, SqlType)> {
-    let typed = |column: &catalog::Column| SqlType::with_modifier(column.type_oid, column.modifier);
-    relation.live_columns().map(|column| (column.name.clone(), typed(column))).collect()
 }
 
 /// Converts a table row to the record that the function sees, without dropped columns.
@@ -237,7 +232,7 @@ fn condition_bindings(firing: &Firing<'_>) -> Vec<Binding> {
     };
     for (name, _) in [("old", firing.old), ("new", firing.new)].iter().filter(|row| row.1.is_some())
     {
-        for (field, ty) in fields_of(firing.relation) {
+        for (field, ty) in columns_of(firing.relation) {
             add(Some(name), field, ty);
         }
         add(Some(name), "tableoid".to_owned(), SqlType::new(oid::OID));
@@ -368,7 +363,7 @@ fn activate_function(
         let may_use = |name: &str| body.contains(name) || body.contains("u&\"");
         Ok(CompiledFunction {
             compiled: Arc::new(Compiled::new(&inner, parse_body(&inner, routine)?)),
-            fields: fields_of(relation).into(),
+            fields: columns_of(relation).into(),
             reads_table_oid: may_use("tableoid"),
             variables: VARIABLES.iter().filter(|variable| may_use(variable.0)).collect(),
         })

@@ -11,7 +11,7 @@ use planner::bind::stored::qualify_relations;
 use planner::syntax_walk::{self, Place};
 use procedures::{Binding, Host, RowLimit, Rows};
 use syntax::ast::{self, CreateTableAs, Statement, Transaction as Control};
-use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
+use types::{Collation, Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::prepared::{Prepared, is_planned};
@@ -241,14 +241,18 @@ impl Call {
     }
 }
 
-fn planner_variable(variable: &Binding) -> Variable {
+pub(super) fn planner_variable(variable: &Binding) -> Variable {
     Variable {
         qualifiers: variable.qualifiers.clone(),
         bare: variable.bare,
         name: variable.name.clone(),
         parameter: variable.parameter,
         positional: variable.positional,
-        ty: variable.ty,
+        ty: variable.ty.collated(match variable.ty.collation {
+            // A field of a record may come from an expression that has no single collation.
+            Collation::Conflict => Collation::Default,
+            other => other.of_column(),
+        }),
         conflicts: false,
     }
 }

@@ -47,7 +47,7 @@ fn call(
             }
             Ok(())
         }
-        FunctionBody::Routine { .. }
+        FunctionBody::Routine { collation, .. }
             if !set.function.strict || !arguments.iter().any(Datum::is_null) =>
         {
             let columns: Vec<types::SqlType> = set.columns.clone();
@@ -55,6 +55,7 @@ fn call(
                 routine: set.function.oid,
                 arguments: &arguments,
                 argument_types: &set.argument_types,
+                collation,
                 result: set.function.result,
                 columns: &columns,
             };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use functions::collations::KeyFormat;
 use planner::plan::Plan;
 use types::{Datum, Row, SqlResult};
 
@@ -43,7 +44,7 @@ impl RecursiveState {
         id: usize,
         start: &Plan,
         step: &Plan,
-        distinct: bool,
+        distinct: Option<&[Option<KeyFormat>]>,
         dependent_ctes: &[usize],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
@@ -55,7 +56,10 @@ impl RecursiveState {
             };
             if let Some(mut batch) = batch {
                 batch.retain(|row| {
-                    let is_kept = !distinct || self.is_new(start, row, context)?;
+                    let is_kept = match distinct {
+                        Some(formats) => self.is_new(start, row, formats, context)?,
+                        None => true,
+                    };
                     if is_kept {
                         let next = self.next.get_or_insert_with(|| RowBuffer::new(context));
                         next.push(context, row.to_vec())?;
@@ -83,12 +87,22 @@ impl RecursiveState {
         Ok(None)
     }
 
-    fn is_new(&mut self, plan: &Plan, row: &[Datum], context: &Context) -> SqlResult<bool> {
+    fn is_new(
+        &mut self,
+        plan: &Plan,
+        row: &[Datum],
+        formats: &[Option<KeyFormat>],
+        context: &Context,
+    ) -> SqlResult<bool> {
         let values: Row = row
             .iter()
             .zip(plan.columns.iter())
-            .map(|(value, column)| normalize(value.clone(), column.ty.oid))
-            .collect();
+            .enumerate()
+            .map(|(position, (value, column))| match formats.get(position) {
+                Some(Some(format)) => format.keyed(value),
+                Some(None) | None => Ok(normalize(value.clone(), column.ty.oid)),
+            })
+            .collect::<SqlResult<_>>()?;
         let bytes = row_bytes(&values) + 32;
         if !self.seen.insert(HashKey::new(values)) {
             return Ok(false);

@@ -170,6 +170,7 @@ fn recursive_cte_ends_after_empty_iteration() {
             start,
             step: Box::new(step),
             distinct,
+            distinct_formats: Vec::new(),
             dependent_ctes: Vec::new(),
         };
         assert_eq!(query(plan(recursive, 1), &small()).expect("valid").len(), wanted);

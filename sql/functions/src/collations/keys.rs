@@ -5,6 +5,7 @@
 //! | string, deterministic collation | ICU's sort key, a zero byte, the string |
 //! | string, nondeterministic collation | ICU's sort key |
 //! | array, record, `jsonb` | the members in the order in which they are compared, each string as its sort key |
+//! | record whose fields have collations of their own | the same, each field in its own format |
 //!
 //! Two values are equal under the collation exactly if their sort keys are. Indexes store these
 //! bytes, so they must not change unless [`VERSION`] does.
@@ -19,6 +20,7 @@ use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use super::{VERSION, bounded, collator};
 use crate::bodies::arguments::{bytes, text};
+use crate::bodies::arrays;
 use crate::context::EvalContext;
 
 const NONDETERMINISTIC: i32 = 1;
@@ -32,7 +34,7 @@ const MEMBERS_START: u8 = 1;
 /// All that determines the sort keys of a column or an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFormat {
-    /// A BCP 47 language tag.
+    /// A BCP 47 language tag, or the list that [`KeyFormat::of_fields`] makes.
     pub locale: String,
     /// Whether strings are equal only if their bytes are.
     pub is_deterministic: bool,
@@ -58,6 +60,19 @@ impl KeyFormat {
             is_compound: flags & COMPOUND != 0,
             version: VERSION.to_owned(),
         }
+    }
+
+    /// The format for records, or arrays of them, whose fields have these formats; `None` stands for
+    /// byte order. Its locale is a list such as `(0,0de,5(1und-u-ks-level2))`, with the flags and the
+    /// locale of each field. No index stores such keys.
+    pub fn of_fields(fields: &[Option<KeyFormat>]) -> KeyFormat {
+        let entry = |field: &Option<KeyFormat>| match field {
+            Some(format) => format!("{}{}", format.flags(), format.locale),
+            None => "0".to_owned(),
+        };
+        let list = format!("({})", fields.iter().map(entry).collect::<Vec<_>>().join(","));
+        let is_deterministic = fields.iter().flatten().all(|field| field.is_deterministic);
+        KeyFormat { is_compound: true, ..KeyFormat::new(&list, is_deterministic) }
     }
 
     /// The three booleans as one number, which descriptors store.
@@ -125,8 +140,33 @@ thread_local! {
 
 impl<'a> Writer<'a> {
     fn of_call(arguments: &'a [Datum]) -> SqlResult<Writer<'a>> {
-        let Some(Datum::Int4(flags)) = arguments.get(2) else { return Err(malformed()) };
-        Ok(Writer { locale: text(arguments, 1)?, flags: *flags })
+        let [.., _, Datum::Int4(flags)] = arguments else { return Err(malformed()) };
+        Ok(Writer { locale: text(arguments, arguments.len() - 2)?, flags: *flags })
+    }
+
+    /// The writers of a record's fields, if they have formats of their own. Fields beyond the list are
+    /// in byte order.
+    fn of_fields(&self) -> Option<impl Iterator<Item = Writer<'a>>> {
+        let list = self.locale.strip_prefix('(')?.strip_suffix(')')?;
+        let mut depth = 0;
+        let entries = list.split(move |next: char| {
+            depth += i32::from(next == '(') - i32::from(next == ')');
+            next == ',' && depth == 0
+        });
+        Some(entries.chain(std::iter::repeat("0")).map(|entry| {
+            let (flags, locale) = entry.split_at_checked(1).unwrap_or_default();
+            Writer { locale, flags: flags.parse().unwrap_or(0) }
+        }))
+    }
+
+    /// Appends the key of a field that has a format of its own.
+    fn field(&self, value: &Datum, ty: Oid, out: &mut Vec<u8>) -> SqlResult<()> {
+        let ty = match ty {
+            _ if self.flags & PADDED != 0 => oid::BPCHAR,
+            oid::NAME | oid::NAME_ARRAY => oid::TEXT,
+            other => other,
+        };
+        self.member(value, ty, out)
     }
 
     fn key(&self, value: &Datum) -> SqlResult<Vec<u8>> {
@@ -142,7 +182,11 @@ impl<'a> Writer<'a> {
     }
 
     fn string(&self, value: &str, is_padded: bool) -> SqlResult<Vec<u8>> {
-        let value = bounded(if is_padded { value.trim_end_matches(' ') } else { value })?;
+        let value = if is_padded { value.trim_end_matches(' ') } else { value };
+        if self.locale.is_empty() {
+            return Ok(value.into());
+        }
+        let value = bounded(value)?;
         limits::reserve(value.len() * 3);
         let mut key = Vec::with_capacity(value.len() * 3 + 8);
         LAST.with_borrow_mut(|last| -> SqlResult<()> {
@@ -176,7 +220,12 @@ impl<'a> Writer<'a> {
             shape.try_for_each(|number| plain(&Datum::Int4(number), out))
         } else if let Datum::Record(fields) = value {
             out.push(MEMBERS_START);
-            fields.iter().try_for_each(|(ty, field)| self.member(field, *ty, out))?;
+            match self.of_fields() {
+                Some(own) => own
+                    .zip(fields.iter())
+                    .try_for_each(|(own, (ty, field))| own.field(field, *ty, out))?,
+                None => fields.iter().try_for_each(|(ty, field)| self.member(field, *ty, out))?,
+            }
             out.push(MEMBERS_END);
             Ok(())
         } else if let Datum::Jsonb(json) = value {
@@ -280,4 +329,31 @@ pub(super) fn value(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum
     let (both, offset) = bytes(arguments, 0)?.split_last_chunk().ok_or_else(malformed)?;
     let mut value = both.get(u64::from_be_bytes(*offset) as usize..).ok_or_else(malformed)?;
     Ok(encoding::read_datum(&mut value)?)
+}
+
+/// Takes an array, a value, any further arguments and a format. Returns them with that value in
+/// place of each element that equals it, so that comparing bytes finds those elements.
+fn with_one_spelling(arguments: &[Datum]) -> SqlResult<Vec<Datum>> {
+    let writer = Writer::of_call(arguments)?;
+    let mut arguments = arguments.to_vec();
+    if let [Datum::Array(array), wanted, ..] = arguments.as_mut_slice()
+        && !wanted.is_null()
+    {
+        let key = writer.key(wanted)?;
+        for element in &mut Arc::make_mut(array).elements {
+            limits::check();
+            if !element.is_null() && writer.key(element)? == key {
+                element.clone_from(wanted);
+            }
+        }
+    }
+    Ok(arguments)
+}
+
+pub(super) fn array_remove(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    arrays::array_remove(context, &with_one_spelling(arguments)?)
+}
+
+pub(super) fn array_replace(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
+    arrays::array_replace(context, &with_one_spelling(arguments)?)
 }

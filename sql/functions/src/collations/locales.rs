@@ -27,6 +27,10 @@ const LONG_NAMES: &[(&str, &str)] = &[
     ("dictionary", "dict"),
 ];
 
+fn short_name(word: &str) -> &str {
+    LONG_NAMES.iter().find(|known| known.0 == word).map_or(word, |known| known.1)
+}
+
 /// Converts a locale name to a BCP 47 tag. The name may be a tag, an ICU name
 /// (`de@collation=phonebook`) or a POSIX name (`de_DE.utf8`), and must denote a usable locale.
 pub fn language_tag(name: &str) -> SqlResult<String> {
@@ -40,13 +44,16 @@ pub fn language_tag(name: &str) -> SqlResult<String> {
         "" | "root" => "und".to_owned(),
         language => language.replace('_', "-"),
     };
+    // ICU also takes the long names of values in a tag, as in `en-u-ks-primary`.
+    if let Some((language, settings)) = tag.to_lowercase().split_once("-u-") {
+        let words: Vec<&str> = settings.split('-').map(short_name).collect();
+        tag = format!("{language}-u-{}", words.join("-"));
+    }
     if keywords.contains('=') {
         tag.push_str("-u");
         for word in keywords.to_lowercase().split([';', '=']).filter(|word| !word.is_empty()) {
             tag.push('-');
-            tag.push_str(
-                LONG_NAMES.iter().find(|known| known.0 == word).map_or(word, |known| known.1),
-            );
+            tag.push_str(short_name(word));
         }
     }
     let tag = super::parsed(&tag)?.to_string();

@@ -13,7 +13,7 @@ use super::collations::{
 };
 use super::column_refs::reference_at_level;
 use super::expressions::bind_expr;
-use super::key_formats::{equality_format, key_format};
+use super::key_formats::{compared_type, equality_format, key_format};
 use super::nondeterministic::{equality_key, is_nondeterministic};
 use super::scope::Clause;
 use super::state::Scopes;
@@ -273,7 +273,9 @@ fn collate_inputs(
         let pairs = arguments.iter_mut().zip(direct.iter_mut().skip(1));
         for ((argument, direct), key) in pairs.zip(order_by.iter_mut()) {
             let collation = derive_collation(catalog, [&*argument, &*direct])?;
-            let Some(format) = key_format(catalog, type_of(argument).collated(collation))? else {
+            let Some(format) =
+                key_format(catalog, compared_type(catalog, argument).collated(collation))?
+            else {
                 continue;
             };
             *direct = crate::sort_keys::sort_key(direct.clone(), &format);
@@ -291,7 +293,7 @@ fn collate_inputs(
     } else if call.distinct && is_built_in("count") {
         *arguments = arguments.drain(..).map(|value| equality_key(catalog, value)).collect();
     } else if call.distinct {
-        let format = |argument: &Expr| equality_format(catalog, type_of(argument));
+        let format = |argument: &Expr| equality_format(catalog, compared_type(catalog, argument));
         aggregate.distinct_formats = arguments.iter().map(format).collect();
     }
     Ok(())

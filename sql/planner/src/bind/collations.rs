@@ -13,50 +13,57 @@ use types::{Collation, Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 use super::calls::CoercedCall;
 use super::coerce::{display_type, unknown_to_text};
 use super::expressions::{bind_expr, constant, location_of};
-use super::key_formats::{collation_of, key_format, text_format};
+use super::key_formats::{
+    collation_of, compared_type, equality_format, has_field_collations, key_format, text_format,
+};
 use super::keyed_calls::use_sort_keys;
 use super::locales::{locale_variant, text_search_comparison, text_search_key};
+use super::record_names::{common_shape, is_anonymous};
 use super::{Binder, error, unsupported};
 use crate::expression::{Call, Cast, Expr, SortKey};
 use crate::walk::{self, type_of};
 use crate::{CatalogView, sort_keys};
 
 pub(super) fn bind_collate(binder: &mut Binder<'_>, collate: &ast::CollateExpr) -> SqlResult<Expr> {
-    let name = collate.collation.name();
     let schema = collate.collation.schema();
     binder.origin.check_schema_usage(binder.catalog, schema, collate.location)?;
-    let known = binder.catalog.find_collation(schema, name);
-    let Some(collation) = known else {
-        return Err(error(
-            sqlstate::UNDEFINED_OBJECT,
-            format!(
-                "collation \"{}\" for encoding \"UTF8\" does not exist",
-                collate.collation.parts.join(".")
-            ),
-            collate.location,
-        ));
-    };
+    let collation = find_collation(binder.catalog, &collate.collation, collate.location)?;
     let operand = bind_expr(binder, &collate.expr)?;
     let operand = unknown_to_text(binder, operand, location_of(&collate.expr))?;
-    let ty = type_of(&operand).oid;
-    if !is_collatable(binder.catalog, ty) {
-        return Err(error(
-            sqlstate::DATATYPE_MISMATCH,
-            format!("collations are not supported by type {}", display_type(binder.catalog, ty)),
-            collate.location,
-        ));
-    }
-    let base = functions::type_catalog::base_type(binder.catalog.types(), ty);
-    if base == oid::CITEXT
-        && collation != collations::DEFAULT
-        && text_format(binder.catalog, collation).is_some()
-    {
-        return Err(unsupported(
-            "ICU collations are not supported by type citext",
-            collate.location,
-        ));
-    }
+    check_collatable(binder.catalog, type_of(&operand).oid, collation, collate.location)?;
     Ok(collated(operand, Collation::Explicit(collation)))
+}
+
+pub(super) fn find_collation(
+    catalog: &dyn CatalogView,
+    name: &ast::ObjectName,
+    location: u32,
+) -> SqlResult<Oid> {
+    catalog.find_collation(name.schema(), name.name()).ok_or_else(|| {
+        let name = name.parts.join(".");
+        let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+        error(sqlstate::UNDEFINED_OBJECT, message, location)
+    })
+}
+
+/// Fails unless a COLLATE clause can give this collation to the type.
+pub(super) fn check_collatable(
+    catalog: &dyn CatalogView,
+    ty: Oid,
+    collation: Oid,
+    location: u32,
+) -> SqlResult<()> {
+    if !is_collatable(catalog, ty) {
+        let message = format!("collations are not supported by type {}", display_type(catalog, ty));
+        return Err(error(sqlstate::DATATYPE_MISMATCH, message, location));
+    }
+    if functions::type_catalog::base_type(catalog.types(), ty) == oid::CITEXT
+        && collation != collations::DEFAULT
+        && text_format(catalog, collation).is_some()
+    {
+        return Err(unsupported("ICU collations are not supported by type citext", location));
+    }
+    Ok(())
 }
 
 /// Whether the type, or its element type, is a string type.
@@ -104,18 +111,7 @@ pub(super) fn with_derived_collation(
 /// Returns a sort key for `expr`: an expression whose plain order, without any collation, is the
 /// order of `expr` under its collation.
 pub(super) fn collation_key(catalog: &dyn CatalogView, expr: Expr) -> SqlResult<Expr> {
-    limits::check();
-    let has_own = |field: &Expr| collation_of(catalog, type_of(field)) != Collation::Default;
-    if let Expr::Row { fields, .. } = &expr
-        && fields.iter().any(has_own)
-    {
-        let keys = fields.iter().map(|field| collation_key(catalog, field.clone()));
-        return Ok(Expr::Row {
-            fields: keys.collect::<SqlResult<_>>()?,
-            ty: SqlType::new(oid::RECORD),
-        });
-    }
-    Ok(match key_format(catalog, type_of(&expr))? {
+    Ok(match key_format(catalog, compared_type(catalog, &expr))? {
         Some(format) => sort_keys::sort_key(expr, &format),
         None => text_search_key(catalog, expr),
     })
@@ -165,6 +161,13 @@ pub(super) fn collate_operator(
         return Err(undetermined(what));
     }
     apply_collation(catalog, &mut call, collation)?;
+    // `array || record` keeps the collations of the fields.
+    if is_anonymous(call.ty.oid) && call.function.oid < oid::FIRST_USER_OID {
+        let shaped = SqlType { modifier: common_shape(&call.arguments), ..call.ty };
+        if has_field_collations(catalog, shaped) {
+            call.ty = shaped;
+        }
+    }
     Ok(call)
 }
 
@@ -205,6 +208,17 @@ pub(super) fn collate_call(catalog: &dyn CatalogView, call: Call) -> SqlResult<E
         return bind_collation_for(catalog, &call);
     }
     let collation = derive_collation(catalog, &call.arguments)?;
+    let keyed = [&collations::ARRAY_REMOVE, &collations::ARRAY_REPLACE];
+    if let Some(keyed) = keyed.into_iter().find(|keyed| keyed.name == name)
+        && called.oid < oid::FIRST_USER_OID
+        && let Some(format) = equality_format(catalog, call.ty.collated(collation))
+    {
+        let [locale, flags] = format.arguments();
+        call.arguments.extend([constant(locale, oid::TEXT), constant(flags, oid::INT4)]);
+        call.argument_types.extend([oid::TEXT, oid::INT4]);
+        (call.function, call.ty.collation) = (keyed.into(), collation);
+        return Ok(Expr::Call(Box::new(call)));
+    }
     apply_collation(catalog, &mut call, collation)?;
     let function = match (name, call.argument_types.as_slice()) {
         ("lower", [oid::TEXT]) => &collations::LOWER,
@@ -252,10 +266,12 @@ pub(super) fn collate_aggregate(
     coerced.resolved.result =
         with_derived_collation(catalog, coerced.resolved.result, &coerced.arguments)?;
     if let Some(own) = &coerced.resolved.definition.aggregate {
-        // A transition function cannot be given sort keys, so only a refusal has an effect here.
+        // A built-in transition function cannot be given sort keys, so it may be refused.
         let collation = derive_collation(catalog, &coerced.arguments)?;
         let (mut function, mut arguments) = (own.transition.clone(), coerced.arguments.clone());
         use_sort_keys(catalog, &mut function, &mut arguments, collation, false)?;
+        let declared = coerced.resolved.definition.clone();
+        coerced.resolved.definition = locale_variant(catalog, declared, &coerced.arguments);
     }
     let function = match &*coerced.resolved.definition.name {
         "min" => &collations::MINIMUM,
@@ -264,7 +280,7 @@ pub(super) fn collate_aggregate(
     };
     let [only] = coerced.arguments.as_mut_slice() else { return Ok(()) };
     if coerced.resolved.definition.oid < oid::FIRST_USER_OID
-        && let Some(format) = key_format(catalog, type_of(only))?
+        && let Some(format) = key_format(catalog, compared_type(catalog, only))?
     {
         *only = sort_keys::call(&collations::KEY_AND_VALUE, only.clone(), &format);
         coerced.resolved.definition = function.into();

@@ -16,8 +16,8 @@ use super::collations::{bind_collate, greatest_or_least};
 use super::column_refs::bind_column_ref;
 use super::inlining::table::with_arguments;
 use super::json::{bind_json_constructor, bind_json_test, bind_keyed_subscript};
-use super::key_formats::equality_format;
 use super::lists::bind_in_list;
+use super::nondeterministic::is_nondeterministic;
 use super::operators::{
     OperandLocations, apply_operator_at, apply_scalar_operator, bind_between, bind_is_distinct,
     bind_like, bind_operator_chain, bind_quantified,
@@ -102,7 +102,7 @@ fn bind_expr_node(binder: &mut Binder<'_>, expr: &ast::Expr) -> SqlResult<Expr> 
     match expr {
         ast::Expr::ColumnRef(reference) => bind_column_ref(binder, reference),
         ast::Expr::Parameter { number, location } => match binder.variables.numbered(*number) {
-            Some(variable) => Ok(variable),
+            Some(variable) => Ok(with_arguments(binder, variable)),
             None => {
                 let last = binder.variables.last_positional();
                 let parameter = binder.parameters.reference(*number, last, *location)?;
@@ -478,7 +478,7 @@ fn reject_set_calls(scopes: &mut Scopes, construct: &str, before: usize) -> SqlR
 fn bind_null_if(binder: &mut Binder<'_>, null_if: &ast::NullIfExpr) -> SqlResult<Expr> {
     let left = bind_expr(binder, &null_if.left)?;
     let right = bind_expr(binder, &null_if.right)?;
-    if [&left, &right].iter().any(|side| equality_format(binder.catalog, type_of(side)).is_some()) {
+    if [&left, &right].iter().any(|side| is_nondeterministic(binder.catalog, side)) {
         let left = super::coerce::unknown_to_text(binder, left, null_if.location)?;
         return super::nondeterministic::null_if(binder, (left, right), null_if.location);
     }

@@ -6,6 +6,7 @@ use types::{Datum, SqlResult, SqlType, oid, sqlstate};
 
 use super::coerce::unknown_to_text;
 use super::expressions::{bind_expr, constant, location_of};
+use super::key_formats::compared_type;
 use super::nondeterministic::{group_by_sort_keys, has_same_equality, is_nondeterministic};
 use super::operators::apply_operator;
 use super::scope::Clause;
@@ -202,7 +203,7 @@ fn bind_group_keys(
         {
             *index
         }
-        _ => binder.columns.add("?column?", type_of(&bound)),
+        _ => binder.columns.add("?column?", compared_type(binder.catalog, &bound)),
     };
     groups.keys.push((id, bound));
     Ok(vec![groups.keys.len() - 1])
@@ -313,7 +314,7 @@ pub(super) fn add_aggregation(
         // If a grouping key is a column of an outer query, give it a new column id, because the
         // aggregation outputs it as its own column.
         if matches!(key, Expr::Column { index, .. } if index == id) && !input.makes(*id) {
-            *id = binder.columns.add("?column?", type_of(key));
+            *id = binder.columns.add("?column?", compared_type(binder.catalog, key));
         }
     }
     for (argument, location) in groupings.iter().flat_map(|grouping| &grouping.1) {
@@ -389,7 +390,7 @@ fn computed_keys(
     let mut computed = Vec::new();
     for (_, key) in keys {
         if walk::is_volatile(key) || walk::has_subplan(key) && is_nondeterministic(catalog, key) {
-            let id = columns.add("?column?", type_of(key));
+            let id = columns.add("?column?", compared_type(catalog, key));
             computed.push((id, std::mem::replace(key, columns.column(id))));
         }
     }

@@ -1,11 +1,16 @@
 //! Decides which values are compared by sort keys, and in which format.
 
 use functions::collations::{self, KeyFormat};
+use functions::record_shapes;
 use functions::type_catalog::{TypeKind, base_type, element_type};
 use types::{Collation, Oid, SqlResult, SqlType, oid};
 
-use super::collations::undetermined;
+use super::coerce::composite_fields;
+use super::collations::{is_collatable, undetermined};
+use super::record_names::{is_anonymous, shaped_type};
 use crate::CatalogView;
+use crate::expression::Expr;
+use crate::walk::type_of;
 
 /// Whether the database's default collation has an order other than that of bytes.
 pub(super) fn has_language_order(catalog: &dyn CatalogView) -> bool {
@@ -54,9 +59,61 @@ pub(super) fn collation_of(catalog: &dyn CatalogView, ty: SqlType) -> Collation 
     }
 }
 
+/// The types of the fields of a record, or of the records in an array. Empty for any other type.
+fn field_types(catalog: &dyn CatalogView, ty: SqlType) -> Vec<SqlType> {
+    limits::check();
+    let fields = if is_anonymous(ty.oid) {
+        record_shapes::fields(SqlType::with_modifier(oid::RECORD, ty.modifier))
+    } else if ty.oid >= oid::FIRST_USER_OID {
+        let types = catalog.types();
+        let element = element_type(types, ty.oid);
+        composite_fields(catalog, base_type(types, if element == 0 { ty.oid } else { element }))
+    } else {
+        None
+    };
+    fields.into_iter().flatten().map(|field| field.1).collect()
+}
+
+/// Whether the type is a record, or an array of them, in which some string does not compare as under
+/// the database's collation.
+pub(super) fn has_field_collations(catalog: &dyn CatalogView, ty: SqlType) -> bool {
+    field_types(catalog, ty).into_iter().any(|field| {
+        let is_name = matches!(field.oid, oid::NAME | oid::NAME_ARRAY);
+        let usual = if is_name { collations::C } else { collations::DEFAULT };
+        match collation_of(catalog, field).applied() {
+            Some(own) if own != 0 && is_collatable(catalog, field.oid) => {
+                text_format(catalog, own) != text_format(catalog, usual)
+            }
+            Some(_) => has_field_collations(catalog, field),
+            None => true,
+        }
+    })
+}
+
+/// The type of an expression. For a row constructor whose fields have collations of their own, the
+/// type identifies the fields.
+pub(super) fn compared_type(catalog: &dyn CatalogView, value: &Expr) -> SqlType {
+    let (ty, shaped) = (type_of(value), shaped_type(value));
+    if shaped != ty && shaped.oid == ty.oid && has_field_collations(catalog, shaped) {
+        shaped
+    } else {
+        ty
+    }
+}
+
 /// The format of the sort keys by which values of this type and collation are ordered; `None` if the
-/// values themselves are. The strings in records and in `jsonb` have the database's collation.
-pub fn key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Option<KeyFormat>> {
+/// values themselves are.
+pub(super) fn key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Option<KeyFormat>> {
+    if !has_field_collations(catalog, ty) {
+        return stored_key_format(catalog, ty);
+    }
+    let fields = field_types(catalog, ty).into_iter().map(|field| key_format(catalog, field));
+    Ok(Some(KeyFormat::of_fields(&fields.collect::<SqlResult<Vec<_>>>()?)))
+}
+
+/// The format of the sort keys in an index or a partition key. There, the strings in records have the
+/// database's collation, as those in `jsonb` always do.
+pub fn stored_key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Option<KeyFormat>> {
     let collation = collation_of(catalog, ty);
     if collation == Collation::Default && !has_language_order(catalog) {
         return Ok(None);
@@ -82,7 +139,15 @@ pub fn key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Option<Ke
 /// The format of the sort keys by which values of this type and collation are tested for equality.
 /// There is one only under a nondeterministic collation.
 pub(super) fn equality_format(catalog: &dyn CatalogView, ty: SqlType) -> Option<KeyFormat> {
-    let collation = catalog.collation(collation_of(catalog, ty).applied()?)?;
-    let format = collation.is_nondeterministic.then(|| key_format(catalog, ty).ok()?)?;
+    let collation = catalog.collation(collation_of(catalog, ty).applied()?);
+    let may_have =
+        collation.is_some_and(|own| own.is_nondeterministic) || has_field_collations(catalog, ty);
+    let format = may_have.then(|| key_format(catalog, ty).ok()?)?;
     format.filter(|format| !format.is_deterministic)
+}
+
+/// Whether two expressions that have the same value also have the same collations.
+pub(super) fn compares_alike(catalog: &dyn CatalogView, left: &Expr, right: &Expr) -> bool {
+    let [left, right] = [left, right].map(|value| compared_type(catalog, value));
+    left.collation == right.collation && (!is_anonymous(left.oid) || left == right)
 }

@@ -5,7 +5,9 @@ use functions::collations::{ELEMENT_KEYS, KEY};
 use functions::{FunctionDef, FunctionRef, tables};
 use types::{Collation, SqlResult, oid};
 
-use super::key_formats::{equality_format, has_language_order, key_format};
+use super::key_formats::{
+    compared_type, equality_format, has_field_collations, has_language_order, key_format,
+};
 use super::unsupported;
 use crate::explain::deparse::operator_name;
 use crate::expression::Expr;
@@ -79,13 +81,24 @@ pub(super) fn use_sort_keys(
     is_quantified: bool,
 ) -> SqlResult<bool> {
     let Some(first) = arguments.first() else { return Ok(false) };
-    if function.oid >= oid::FIRST_USER_OID
-        || collation == Collation::Default && !has_language_order(catalog)
-    {
+    if function.oid >= oid::FIRST_USER_OID {
+        return Ok(false);
+    }
+    // Either of two records may be the one whose fields have collations. A function that takes any
+    // other type first does not compare records.
+    let may_compare_records = matches!(
+        function.arguments.first(),
+        Some(&(oid::RECORD | oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY | oid::ANYCOMPATIBLE))
+    );
+    let operands = arguments.iter().take(if may_compare_records { 2 } else { 0 });
+    let record = operands
+        .map(|operand| compared_type(catalog, operand))
+        .find(|ty| has_field_collations(catalog, *ty));
+    if record.is_none() && collation == Collation::Default && !has_language_order(catalog) {
         return Ok(false);
     }
     // The collation of the first argument's type must not override that of the call.
-    let ty = type_of(first).collated(match collation {
+    let ty = record.unwrap_or_else(|| type_of(first)).collated(match collation {
         Collation::Default => Collation::Implicit(functions::collations::DEFAULT),
         other => other,
     });

@@ -8,7 +8,7 @@ use types::{SqlResult, oid, sqlstate};
 use super::coerce::coerce;
 use super::collations::list_collation;
 use super::expressions::{bind_expr, location_of};
-use super::key_formats::equality_format;
+use super::key_formats::{compared_type, equality_format, has_field_collations};
 use super::operators::{apply_any_all, apply_operator, resolve_equality};
 use super::qualified_name::QualifiedName;
 use super::{Binder, error};
@@ -113,7 +113,9 @@ fn build_in_list(
 ) -> SqlResult<Expr> {
     let compared: Vec<&Expr> = std::iter::once(&operand).chain(&items).collect();
     let collation = list_collation(binder.catalog, "=", &compared)?;
-    let ty = types::SqlType::new(common).collated(collation);
+    let mut types = compared.iter().map(|value| compared_type(binder.catalog, value));
+    let record = types.find(|ty| has_field_collations(binder.catalog, *ty));
+    let ty = record.unwrap_or(types::SqlType::new(common).collated(collation));
     if let Some(format) = equality_format(binder.catalog, ty) {
         let mut key = |value| -> SqlResult<Expr> {
             Ok(sort_keys::sort_key(coerce(binder, value, common, list.location)?, &format))

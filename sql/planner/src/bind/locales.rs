@@ -21,15 +21,20 @@ fn has_ascii_locale(catalog: &dyn CatalogView, collation: Oid) -> bool {
     }
 }
 
-/// Returns the ASCII-only variant of a function if its arguments' collation has the `C` locale.
+/// Returns the variant of a function for its arguments' collation: a user-defined function whose
+/// body inherits it, or under the `C` locale a built-in function that knows only ASCII letters.
 pub(super) fn locale_variant<'e>(
     catalog: &dyn CatalogView,
     function: FunctionRef,
     arguments: impl IntoIterator<Item = &'e Expr>,
 ) -> FunctionRef {
+    let collation = || derive_collation(catalog, arguments).ok()?.applied();
+    if matches!(function, FunctionRef::UserDefined(_)) {
+        let own = collation().filter(|own| !matches!(*own, 0 | collations::DEFAULT));
+        return own.map(|own| function.collated(own)).unwrap_or(function);
+    }
     let Some(variant) = ascii::variant(&function) else { return function };
-    let collation = derive_collation(catalog, arguments).ok().and_then(|derived| derived.applied());
-    if collation.is_some_and(|own| has_ascii_locale(catalog, own)) {
+    if collation().is_some_and(|own| has_ascii_locale(catalog, own)) {
         variant.into()
     } else {
         function

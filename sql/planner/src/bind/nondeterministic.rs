@@ -8,7 +8,7 @@ use types::{Datum, Oid, SqlResult, SqlType, oid};
 
 use super::expressions::{constant, evaluate_once};
 use super::from::null_of;
-use super::key_formats::equality_format;
+use super::key_formats::{compared_type, equality_format};
 use super::operators::apply_operator;
 use super::{Binder, unsupported};
 use crate::expression::{Aggregate, Expr};
@@ -24,22 +24,12 @@ const GENERATE_SERIES: Oid = 1_069;
 
 /// Whether the value is a string with a nondeterministic collation, or a row that has one.
 pub(super) fn is_nondeterministic(catalog: &dyn CatalogView, value: &Expr) -> bool {
-    limits::check();
-    if let Expr::Row { fields, .. } = value {
-        return fields.iter().any(|field| is_nondeterministic(catalog, field));
-    }
-    equality_format(catalog, type_of(value)).is_some()
+    equality_format(catalog, compared_type(catalog, value)).is_some()
 }
 
 /// An expression whose bytes are equal for two rows exactly if `value` is under its collation.
 pub(super) fn equality_key(catalog: &dyn CatalogView, value: Expr) -> Expr {
-    if let Expr::Row { fields, .. } = &value
-        && is_nondeterministic(catalog, &value)
-    {
-        let fields = fields.iter().map(|field| equality_key(catalog, field.clone())).collect();
-        return Expr::Row { fields, ty: SqlType::new(oid::RECORD) };
-    }
-    match equality_format(catalog, type_of(&value)) {
+    match equality_format(catalog, compared_type(catalog, &value)) {
         Some(format) => sort_keys::sort_key(value, &format),
         None => value,
     }
@@ -47,7 +37,8 @@ pub(super) fn equality_key(catalog: &dyn CatalogView, value: Expr) -> Expr {
 
 /// Whether two expressions that have the same value also agree on which values are equal.
 pub(super) fn has_same_equality(catalog: &dyn CatalogView, left: &Expr, right: &Expr) -> bool {
-    equality_format(catalog, type_of(left)) == equality_format(catalog, type_of(right))
+    let format = |value| equality_format(catalog, compared_type(catalog, value));
+    format(left) == format(right)
 }
 
 pub(super) fn any_column(catalog: &dyn CatalogView, all: &Columns, ids: &[ColumnId]) -> bool {

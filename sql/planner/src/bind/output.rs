@@ -4,11 +4,12 @@
 //! needs them. They are then evaluated in sort order, and only for the rows that LIMIT keeps.
 
 use super::Binder;
+use super::key_formats::{compared_type, compares_alike};
 use super::record_names::{is_anonymous, shaped_type};
 use super::select::Target;
 use super::state::Scopes;
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Columns, Logical, Output};
+use crate::logical::{ColumnId, Logical, Output};
 use crate::plan::SetCall;
 use crate::walk::{self, type_of};
 
@@ -74,7 +75,9 @@ pub(super) fn output_columns(
         } else {
             let shaped = shaped_type(&expr);
             let is_nested = binder.nesting.depth() > 1 && shaped.oid == type_of(&expr).oid;
-            let id = binder.columns.add(&name, if is_nested { shaped } else { type_of(&expr) });
+            let id = binder
+                .columns
+                .add(&name, if is_nested { shaped } else { compared_type(binder.catalog, &expr) });
             items.push((id, expr));
             id
         };
@@ -85,19 +88,20 @@ pub(super) fn output_columns(
 
 /// Returns the column that holds the value of `key`, a sort key that is not among the output
 /// columns. If the projection `items` does not compute the key yet, the key is added to it.
-pub(super) fn key_column(plan_columns: &mut Columns, key: &Expr, items: &mut Items) -> Expr {
+pub(super) fn key_column(binder: &mut Binder<'_>, key: &Expr, items: &mut Items) -> Expr {
     if matches!(key, Expr::Column { .. }) {
         return key.clone();
     }
-    let known = items.iter().find(|item| {
-        walk::same_text(&item.1, key) && type_of(&item.1).collation == type_of(key).collation
-    });
+    let ty = compared_type(binder.catalog, key);
+    let known = items
+        .iter()
+        .find(|item| walk::same_text(&item.1, key) && compares_alike(binder.catalog, &item.1, key));
     let id = known.map(|item| item.0).unwrap_or_else(|| {
-        let id = plan_columns.add("?column?", type_of(key));
+        let id = binder.columns.add("?column?", ty);
         items.push((id, key.clone()));
         id
     });
-    plan_columns.column(id)
+    binder.columns.column(id)
 }
 
 /// Extracts and returns the parts of a select list that are evaluated after the sort, removing them

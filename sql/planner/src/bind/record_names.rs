@@ -1,9 +1,10 @@
 //! Propagates the field names and types of anonymous records through function calls.
 
 use functions::ResolvedFunction;
-use functions::record_shapes::{identifier, names, row_type, typed_row};
-use types::{Oid, SqlType, oid};
+use functions::record_shapes::{fields, identifier, names, row_type, typed_row};
+use types::{Collation, Oid, SqlType, oid};
 
+use super::collations::combined;
 use crate::expression::Expr;
 use crate::walk::type_of;
 
@@ -58,12 +59,29 @@ pub fn common_shape(values: &[Expr]) -> i32 {
         if one == other {
             one
         } else if names_only(one) == names_only(other) {
-            names_only(one)
+            merged_shape(one, other).unwrap_or_else(|| names_only(one))
         } else {
             -1
         }
     });
     common.unwrap_or(-1)
+}
+
+/// The shape of records whose fields differ only in their modifiers and collations. `None` if they
+/// differ in more, or if no field has a collation to keep.
+pub fn merged_shape(one: i32, other: i32) -> Option<i32> {
+    let [one, other] = [one, other].map(|shape| fields(SqlType::with_modifier(oid::RECORD, shape)));
+    let (mut merged, other) = one.zip(other).filter(|(one, other)| one.len() == other.len())?;
+    for ((_, own), (_, other)) in merged.iter_mut().zip(other) {
+        let is_text = |ty: SqlType| matches!(ty.oid, oid::TEXT | oid::VARCHAR);
+        if own.oid != other.oid && !(is_text(*own) && is_text(other)) {
+            return None;
+        }
+        own.modifier = if own.modifier == other.modifier { own.modifier } else { -1 };
+        own.collation = combined(own.collation, other.collation).unwrap_or(Collation::Conflict);
+    }
+    let has_collation = merged.iter().any(|field| field.1.collation != Collation::Default);
+    has_collation.then(|| typed_row(merged).modifier)
 }
 
 /// Drops the field types from the type of an anonymous record. `shape` is a type modifier that

@@ -6,6 +6,7 @@ use types::{SqlResult, SqlType, sqlstate};
 use super::coerce::{display_type, try_coerce};
 use super::cte::{CteKind, allocate_outputs, apply_column_list};
 use super::expressions::location_of;
+use super::key_formats::{equality_format, has_field_collations};
 use super::scope::{Boundary, ScopeColumn};
 use super::search_cycle::{bind_start_columns, bind_step_columns};
 use super::select::{BoundQuery, bind_query};
@@ -37,7 +38,7 @@ pub(super) fn bind_recursive_union(
     let start = bind_term(binder, &operation.left, false);
     binder.ctes.pop();
     let start = start?;
-    let columns = working_columns(&binder.columns, table, &start)?;
+    let columns = working_columns(binder, table, &start)?;
     let names: Vec<String> = columns.iter().map(|column| column.0.clone()).collect();
     let added_columns = search_cycle::added_columns(table, &names)?;
     let mut hidden = Vec::new();
@@ -83,11 +84,8 @@ pub(super) fn bind_recursive_union(
     let shown = columns.iter().map(|_| true).chain(added_columns.shown()).collect::<Vec<bool>>();
     let all = allocate_outputs(&mut binder.columns, [columns, hidden].concat());
     let ids: Vec<_> = all.iter().map(|output| output.id).collect();
-    if !operation.all && super::nondeterministic::any_column(binder.catalog, &binder.columns, &ids)
-    {
-        let message = "nondeterministic collations are not supported for a recursive UNION";
-        return Err(super::unsupported(message, operation.location));
-    }
+    let format = |id: &ColumnId| equality_format(binder.catalog, binder.columns.facts[*id].ty);
+    let distinct_formats = ids.iter().map(format).collect();
     let node = Recursive {
         id,
         start: start.input.projected(start_items),
@@ -95,6 +93,7 @@ pub(super) fn bind_recursive_union(
         step,
         step_columns,
         distinct: !operation.all,
+        distinct_formats,
         dependent_ctes: ctes_reading(&mut binder.columns, id, first_inner),
         columns: ids,
     };
@@ -122,20 +121,21 @@ fn bind_term(
 
 /// The names and types of the working table's columns, which the non-recursive term determines.
 fn working_columns(
-    plan_columns: &Columns,
+    binder: &Binder<'_>,
     table: &ast::CommonTable,
     start: &BoundQuery,
 ) -> SqlResult<Vec<(String, SqlType)>> {
     let mut columns: Vec<(String, SqlType)> = start
         .outputs
         .iter()
-        .map(|output| (output.name.clone(), plan_columns.facts[output.id].ty))
+        .map(|output| (output.name.clone(), binder.columns.facts[output.id].ty))
         .collect();
     apply_column_list(&mut columns, table)?;
     // For a column that holds anonymous records, keep the field names but drop the field types.
-    // Later iterations may produce records with other field types.
+    // Later iterations may produce records with other field types, unless the fields have
+    // collations, which the types must keep.
     for (_, ty) in &mut columns {
-        if super::record_names::is_anonymous(ty.oid) {
+        if super::record_names::is_anonymous(ty.oid) && !has_field_collations(binder.catalog, *ty) {
             ty.modifier = super::record_names::names_only(ty.modifier);
         }
     }
@@ -163,6 +163,16 @@ fn coerce_recursive_term(
         let id = ids[position];
         let column = literal(&step.input, id).unwrap_or_else(|| binder.columns.column(id));
         let source = type_of(&column);
+        if source.oid == ty.oid
+            && source.modifier != ty.modifier
+            && has_field_collations(binder.catalog, *ty)
+            && super::record_names::merged_shape(ty.modifier, source.modifier).is_none()
+        {
+            let message =
+                format!("records in column \"{name}\" of a recursive query differ in type");
+            return Err(error(sqlstate::DATATYPE_MISMATCH, message, operation.location)
+                .hint("Records with collated fields need the same field types in both terms."));
+        }
         // Coerce to the column's type without its type modifier. If the recursive and non-recursive
         // terms have different modifiers, the UNION's result column has no modifier. If the
         // non-recursive term has one, its type then differs from the result's, and the code below

@@ -21,6 +21,7 @@ use types::{SqlResult, SqlType, sqlstate};
 use super::coerce::unknown_to_text;
 use super::expressions::bind_expr;
 use super::from::query_as_source;
+use super::key_formats::compared_type;
 use super::scope::{Boundary, Clause};
 use super::select::BoundQuery;
 use super::state::Scopes;
@@ -260,7 +261,7 @@ pub(super) fn bind_start_columns(
     let columns = added_columns.columns.iter().zip(bound);
     Ok(columns
         .map(|(added, expr)| {
-            let ty = type_of(&expr);
+            let ty = compared_type(binder.catalog, &expr);
             (added.name.clone(), ty, (binder.columns.add(&added.name, ty), expr))
         })
         .collect())

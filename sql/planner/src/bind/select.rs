@@ -358,7 +358,7 @@ fn project_and_sort(
             (Some(target), _) if is_distinct || !matches!(key, Expr::Column { .. }) => {
                 binder.columns.column(outputs[target].id)
             }
-            _ => key_column(&mut binder.columns, key, &mut items),
+            _ => key_column(binder, key, &mut items),
         };
         walk::columns(key, &mut |id| key_ids.push(id));
     }

@@ -21,7 +21,7 @@ use super::json_table::{bind_json_table, json_table_of};
 use super::scope::{Clause, Item, ScopeColumn};
 use super::state::StatementContext;
 use super::syntax_calls::bind_call_as_syntax;
-use super::type_names::resolve_type;
+use super::type_names::{resolve_type, with_collate_clause};
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
 use crate::expression::Expr;
@@ -185,7 +185,11 @@ fn function_shape(
         let Some(type_name) = &definition.type_name else {
             return Err(unsupported("a column needs a type here", location));
         };
-        defined.push((definition.name.clone(), resolve_type(type_name, catalog)?));
+        let mut ty = resolve_type(type_name, catalog)?;
+        if let Some(collation) = &definition.collation {
+            ty = with_collate_clause(catalog, ty, collation)?;
+        }
+        defined.push((definition.name.clone(), ty));
     }
     if let Some(source) = row_source(call.function.oid) {
         if !is_undescribed {

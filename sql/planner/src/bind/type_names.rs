@@ -2,9 +2,10 @@
 
 use catalog::type_names::{TypeScope, written_schema};
 use syntax::ast;
-use types::{SqlResult, SqlType};
+use types::{Collation, Oid, SqlResult, SqlType};
 
 use super::Binder;
+use super::collations::{check_collatable, find_collation, is_collatable};
 use super::stored::qualify::{Object, note_name};
 use crate::CatalogView;
 
@@ -21,6 +22,26 @@ pub fn resolve_type(name: &ast::TypeName, view: &dyn CatalogView) -> SqlResult<S
     look_up_relation(name, view);
     let (catalog, path) = (view.catalog_snapshot(), &view.lookup_path());
     TypeScope { catalog, path, is_stored: false }.resolve(name)
+}
+
+/// The type of a variable or column that is declared with a COLLATE clause.
+pub fn with_collate_clause(
+    view: &dyn CatalogView,
+    ty: SqlType,
+    name: &ast::ObjectName,
+) -> SqlResult<SqlType> {
+    let collation = find_collation(view, name, name.location)?;
+    check_collatable(view, ty.oid, collation, name.location)?;
+    Ok(ty.collated(Collation::Implicit(collation)))
+}
+
+/// The type of an argument or variable in a call whose arguments have the collation `input`, which
+/// is 0 for the default.
+pub fn with_input_collation(view: &dyn CatalogView, ty: SqlType, input: Oid) -> SqlType {
+    ty.collated(match input != 0 && is_collatable(view, ty.oid) {
+        true => Collation::Implicit(input),
+        false => Collation::Default,
+    })
 }
 
 impl Binder<'_> {

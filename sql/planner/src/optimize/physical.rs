@@ -342,6 +342,7 @@ impl<'a> Planner<'a> {
             start: Box::new(start.plan),
             step: Box::new(step.plan),
             distinct: recursive.distinct,
+            distinct_formats: recursive.distinct_formats,
             dependent_ctes: recursive.dependent_ctes,
         };
         Ok(self.physical(operator, recursive.columns, estimate, Vec::new()))

@@ -71,8 +71,13 @@ struct Body {
 }
 
 impl Body {
-    /// Parses the body for a call whose arguments have these types.
-    fn parse(catalog: &dyn CatalogView, routine: &Routine, types: &[Oid]) -> Option<Body> {
+    /// Parses the body for a call whose arguments have these types and this collation.
+    fn parse(
+        catalog: &dyn CatalogView,
+        routine: &Routine,
+        types: &[Oid],
+        collation: Oid,
+    ) -> Option<Body> {
         let is_bound = routine.standard_body.is_some() && bound::is_bound(&routine.body);
         let statements = if is_bound {
             let owner = bound::Owner::Routine(routine);
@@ -91,7 +96,7 @@ impl Body {
             name: input.name.clone(),
             parameter,
             positional: true,
-            ty: SqlType::new(*ty),
+            ty: crate::with_input_collation(catalog, SqlType::new(*ty), collation),
             conflicts: false,
         });
         let origin = if is_bound { TextOrigin::Catalog } else { TextOrigin::Statement };

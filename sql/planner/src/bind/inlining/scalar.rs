@@ -42,9 +42,9 @@ struct Template {
 
 pub(crate) struct Inliner<'a> {
     catalog: &'a dyn CatalogView,
-    /// By function and argument types. `None` if the function cannot be inlined, and also while its
+    /// By function, argument types and collation. `None` if the function cannot be inlined, and also while its
     /// body is being bound, which ends recursion.
-    templates: HashMap<(Oid, Vec<Oid>), Option<Rc<Template>>>,
+    templates: HashMap<(Oid, Vec<Oid>, Oid), Option<Rc<Template>>>,
     depth: usize,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Inliner<'a> {
         {
             return None;
         }
-        let key = (routine.oid, call.argument_types.clone());
+        let key = (routine.oid, call.argument_types.clone(), call.function.collation());
         if let Some(known) = self.templates.get(&key) {
             return known.clone();
         }
@@ -95,7 +95,8 @@ impl<'a> Inliner<'a> {
     }
 
     fn bind_template(&mut self, routine: &Routine, call: &Call) -> Option<Template> {
-        let body = Body::parse(self.catalog, routine, &call.argument_types)?;
+        let body =
+            Body::parse(self.catalog, routine, &call.argument_types, call.function.collation())?;
         let binder = &mut body.binder(self.catalog);
         let written = only_expression(&body.query)?;
         // This clause allows no aggregate, window function, set-returning function or subquery.

@@ -119,10 +119,13 @@ fn bind_body(
     call: &SetCall,
     result: (&[SqlType], bool),
 ) -> Option<Inlined> {
-    let body = Body::parse(outer.catalog, routine, &call.argument_types)?;
+    let body =
+        Body::parse(outer.catalog, routine, &call.argument_types, call.function.collation())?;
     let mut inner = body.binder(outer.catalog);
     let (ctes, subqueries) = (outer.columns.ctes.len(), outer.columns.subqueries.len());
-    inner.variables.set_arguments(call.arguments.iter().cloned().map(as_argument).collect());
+    let arguments = call.arguments.iter().zip(&body.arguments);
+    let arguments = arguments.map(|(value, own)| as_argument(value.clone(), own.ty.collation));
+    inner.variables.set_arguments(arguments.collect());
     inner.columns = std::mem::take(&mut outer.columns);
     inner.nesting = outer.nesting;
     inner.inlining = outer.inlining.take();
@@ -145,17 +148,14 @@ fn bind_body(
     inlined
 }
 
-/// Makes an argument behave like a parameter: it has the default collation, and is not compared
+/// Makes an argument behave like a parameter: it has the call's collation, and is not compared
 /// field by field as a row constructor is.
-fn as_argument(mut argument: Expr) -> Expr {
+fn as_argument(mut argument: Expr, collation: Collation) -> Expr {
     let ty = type_of(&argument);
     if matches!(argument, Expr::Row { .. }) {
         argument = relabel(argument, ty, 0);
     }
-    match ty.collation {
-        Collation::Default => argument,
-        _ => collated(argument, Collation::Default),
-    }
+    if ty.collation == collation { argument } else { collated(argument, collation) }
 }
 
 /// Binds the body's query, and converts its columns to the `wanted` types.

@@ -67,14 +67,15 @@ impl<'a> Variables<'a> {
     }
 
     /// The variable `$number`, if it is more than the parameter of that number: the result variable
-    /// `$0`, or an anonymous record, whose type identifies its fields.
+    /// `$0`, a string with a collation, or an anonymous record, whose type identifies its fields.
     pub fn numbered(&self, number: u32) -> Option<Expr> {
         let found = self.declared.iter().find(|variable| match number {
             0 => variable.name == "$0",
             _ => {
                 variable.positional
                     && variable.parameter + 1 == number as usize
-                    && variable.ty.oid == types::oid::RECORD
+                    && (variable.ty.oid == types::oid::RECORD
+                        || variable.ty.collation != types::Collation::Default)
             }
         })?;
         Some(Expr::Parameter { number: found.parameter, ty: found.ty })

@@ -169,6 +169,9 @@ fn build_functions(
         let definitions = builder.each(definitions, |builder, definition| {
             let name =
                 definition.type_name.as_ref().ok_or_else(|| unstorable("an untyped column"))?;
+            if definition.collation.is_some() {
+                return Err(unstorable("COLLATE in a column definition list"));
+            }
             let ty = builder.binder.resolve_type(name)?;
             builder.depends_on_type(ty.oid);
             Ok((definition.name.clone(), ty.into()))
