@@ -19,6 +19,7 @@ use launch::workspace;
 use crate::answers::Answers;
 use crate::canonical::Response;
 use crate::compare::{Difference, compare, compare_binary};
+use crate::contexts::{self, Context};
 use crate::corpus::{self, Script, Statement};
 use crate::known::{self, Known, Rates};
 use crate::report::{Finding, Report};
@@ -45,6 +46,10 @@ pub struct Options {
     /// Store PostgreSQL's current answers, without running Quorate.
     #[arg(long, conflicts_with_all = ["stored", "quorate", "json", "listed", "record", "generator"])]
     update_answers: bool,
+    /// Run the corpus inside these kinds of routine.
+    #[arg(long, value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["stored", "update_answers", "json", "listed", "record", "generator"])]
+    contexts: Vec<Context>,
     /// The URL of a running PostgreSQL 16, as `postgresql://user@host:port/database`. Without this
     /// option, one is installed and started.
     #[arg(long)]
@@ -102,6 +107,14 @@ fn run_comparison(options: &Options) -> Result<(), String> {
         let changed = answers.update(&scripts, &runner::on_postgres(&scripts, &postgres)?)?;
         println!("{changed} answer files changed");
         return Ok(());
+    }
+    if !options.contexts.is_empty() {
+        let stored = answers.read(&scripts)?;
+        let servers = Servers {
+            postgres: start_postgres(options)?,
+            quorate: start_quorate(options, 1)?.remove(0),
+        };
+        return contexts::run(&options.contexts, &folder, (&scripts, &stored), &servers);
     }
     let known = known::read(&folder)?;
     let server_count = scripts.len().min(options.random.jobs as usize);

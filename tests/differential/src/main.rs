@@ -14,6 +14,7 @@ mod answers;
 mod canonical;
 mod compare;
 mod concurrent_ddl;
+mod contexts;
 mod corpus;
 mod costs;
 mod diff_postgres;

@@ -94,7 +94,7 @@ fn divide(costs: &[usize], count: usize) -> Vec<Vec<usize>> {
     shares
 }
 
-fn run_script(script: &Script, address: &Address) -> Result<Vec<Response>, String> {
+pub fn run_script(script: &Script, address: &Address) -> Result<Vec<Response>, String> {
     let mut side = Side::open(address, &format!("diff_{}", script.name.replace('-', "_")))?;
     let mut responses = Vec::new();
     for statement in &script.statements {
