@@ -125,6 +125,7 @@ features! {
         DsqlFunctions: "Stored definitions that call Aurora DSQL's `sys` functions.",
         ConcurrentDdl: "A rename leaves its dependents unchanged, and concurrent changes of one table are merged.",
         WalRepair: "A node with a damaged WAL keeps its id, and storage records the last commit of each journal.",
+        InheritedCollations: "An index records that its functions ran with the collation of their arguments.",
     }
 }
 

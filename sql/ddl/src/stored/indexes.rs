@@ -1,10 +1,14 @@
 //! Finds indexes whose entries may no longer match their definition.
 
-use catalog::bound::{self, IndexBuild, Site, Stored, Tree};
+use std::sync::Arc;
+
+use catalog::bound::{self, IndexBuild, Reference, Site, Stored, Tree};
 use catalog::{Catalog, Index, IndexKey, Relation};
 use functions::FunctionDef;
 use functions::type_catalog::base_type;
 use planner::bind::stored::{BoundDefinition, Input};
+use planner::expression::Expr;
+use protocol::Feature;
 use types::{Oid, oid};
 
 use crate::DdlEnvironment;
@@ -25,7 +29,8 @@ pub fn stale_indexes(session: &dyn DdlEnvironment) -> Vec<StaleIndex> {
     for table in session.catalog().relations() {
         for index in &table.indexes {
             let reason = recorded_reindex_reason(table, index)
-                .or_else(|| stale_reason(&scope, table, index));
+                .or_else(|| stale_reason(&scope, table, index))
+                .or_else(|| collation_reason(session, table, index));
             stale.extend(reason.map(|reason| StaleIndex {
                 table: table.oid,
                 index: index.name.clone(),
@@ -50,6 +55,31 @@ fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = S
     bound::stored_in_relation(table)
         .into_iter()
         .filter(|stored| stored.site == Site::Index(index.oid))
+}
+
+fn calls_user_code(table: &Relation, index: &Index) -> bool {
+    let trees = expressions(table, index).filter_map(|stored| Tree::decode(stored.text));
+    let mut references = trees.flat_map(|tree| tree.references);
+    !table.is_partitioned()
+        && references.any(|used| matches!(used, Reference::Routine(_) | Reference::Operator(_)))
+}
+
+/// A reason for REINDEX, if the index passes a collation to a function that may have ignored it.
+fn collation_reason(
+    session: &dyn DdlEnvironment,
+    table: &Arc<Relation>,
+    index: &Index,
+) -> Option<String> {
+    let is_collated =
+        |part: &Expr| matches!(part, Expr::Call(call) if call.function.collation() != 0);
+    let passes_collation = |stored: Stored<'_>| {
+        planner::bind_expression_for_relation(table, stored.text, None, session)
+            .is_ok_and(|bound| planner::walk::any(&bound, &is_collated))
+    };
+    let is_stale = !table.index_builds.contains(&IndexBuild::with_collations(index.oid))
+        && calls_user_code(table, index)
+        && expressions(table, index).any(passes_collation);
+    is_stale.then(|| "its function now has the collation of its arguments".to_owned())
 }
 
 /// Whether the entries of an index depend on Unicode data. Sort keys do not count, because
@@ -122,8 +152,8 @@ fn expression_stale_reason(
         return Some("the collation C now changes the case of ASCII letters only".to_owned());
     }
     let operators = scope.catalog().operators();
-    let mut operators = operators
-        .filter(|one| bound.tree.references.contains(&bound::Reference::Operator(one.oid)));
+    let mut operators =
+        operators.filter(|one| bound.tree.references.contains(&Reference::Operator(one.oid)));
     if let Some(operator) = operators.find(|operator| operator.oid > index) {
         return Some(format!("operator {} may be newer than the index", operator.name));
     }
@@ -150,18 +180,26 @@ pub(crate) fn record_index_builds(scope: &Scope<'_>, table: &mut Relation) {
         .catalog()
         .relation(table.oid)
         .filter(|old| old.table_id == table.table_id);
-    let builds = table.indexes.iter().filter_map(|index| {
+    let has_collations =
+        || scope.environment().require_version(Feature::InheritedCollations, "this index").is_ok();
+    let mut builds = Vec::new();
+    for index in &table.indexes {
         if old
             .and_then(|old| old.index_by_oid(index.oid))
             .is_some_and(|old| old.number == index.number)
         {
-            return table.index_builds.iter().find(|build| build.index == index.oid).cloned();
+            builds.extend(
+                table.index_builds.iter().filter(|build| build.index == index.oid).cloned(),
+            );
+            continue;
         }
-        uses_unicode(scope.catalog(), table, index).then(|| IndexBuild {
-            index: index.oid,
-            unicode_version: Some(bound::unicode_version()),
-            suspicion: None,
-        })
-    });
-    table.index_builds = builds.collect();
+        if uses_unicode(scope.catalog(), table, index) {
+            let unicode_version = Some(bound::unicode_version());
+            builds.push(IndexBuild { index: index.oid, unicode_version, suspicion: None });
+        }
+        if calls_user_code(table, index) && has_collations() {
+            builds.push(IndexBuild::with_collations(index.oid));
+        }
+    }
+    table.index_builds = builds;
 }
