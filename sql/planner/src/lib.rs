@@ -67,6 +67,8 @@ pub struct PlanOptions<'a> {
     pub without_parameters: bool,
     /// Only the first rows may be read, as from a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
+    /// Other statements may run between two rows, and change settings. `is_cursor` implies this.
+    pub is_interleaved: bool,
     /// The values of the parameters `$1`, `$2` and so on, if a custom plan is requested. The plan
     /// is then valid only for these values.
     pub parameter_values: &'a [Datum],
@@ -86,8 +88,7 @@ pub fn plan_statement(
             parameters::substitute(&mut bound.root, &mut bound.columns, options.parameter_values);
         }
         let reusable_for = options.is_reusable.then_some(options.parameter_values);
-        let mut planned =
-            optimize::modify::plan_statement(bound, catalog, options.is_cursor, reusable_for)?;
+        let mut planned = optimize::modify::plan_statement(bound, catalog, options, reusable_for)?;
         if matches!(statement, syntax::ast::Statement::Call(_)) {
             planned.kind = plan::StatementKind::Call;
             (planned.is_trivial, planned.is_self_contained) = (false, false);

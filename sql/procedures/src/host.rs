@@ -86,6 +86,16 @@ impl RowLimit {
     pub const DISCARD: RowLimit = RowLimit::KeepFirst(0);
 }
 
+/// The statement that fetches from a [`RowSource`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reader {
+    ReturnQuery,
+    /// A FOR loop. With `may_stop`, the first rows may be the only ones that it fetches.
+    Loop {
+        may_stop: bool,
+    },
+}
+
 /// A query whose rows are computed as they are asked for. It does not see later writes.
 pub trait RowSource {
     fn columns(&self) -> Vec<(String, SqlType)>;
@@ -165,15 +175,14 @@ pub trait Host: Send + Sync {
 
     fn setting(&self, name: &str) -> Option<String>;
 
-    /// Starts SQL like [`Host::execute`], without computing its rows yet. With `may_stop`, the
-    /// first rows may be the only ones that are fetched.
+    /// Starts SQL like [`Host::execute`], without computing its rows yet.
     fn start(
         &self,
         sql: &str,
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-        may_stop: bool,
+        reader: Reader,
     ) -> SqlResult<Box<dyn RowSource>>;
 
     /// Converts a value as an assignment to a variable of type `to` does.

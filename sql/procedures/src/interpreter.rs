@@ -9,7 +9,7 @@ use types::{Datum, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::call_stack::CallFrame;
 use crate::conditions::covers;
 use crate::expressions::Site;
-use crate::host::{Binding, Command, Host, RowLimit, RowSource, Rows};
+use crate::host::{Binding, Command, Host, Reader, RowLimit, RowSource, Rows};
 use crate::scopes::Scopes;
 use crate::tree::{Block, CASE_OPERAND, Destination, Dynamic, Kind, Source, Sql, Statement};
 use crate::variables::anonymous_fields;
@@ -447,7 +447,7 @@ impl Interpreter {
             }
             Kind::ForInteger { .. } => return self.for_integer(&statement.kind),
             Kind::ForQuery { label, targets, source, body, may_stop } => {
-                let query = self.start(source, *may_stop)?;
+                let query = self.start(source, Reader::Loop { may_stop: *may_stop })?;
                 return self.for_query(label.as_ref(), targets, query, body);
             }
             Kind::ForCursor { .. } => return self.for_cursor(&statement.kind),
@@ -710,25 +710,19 @@ impl Interpreter {
         Ok((text, bindings, values))
     }
 
-    pub(crate) fn start(&self, source: &Source, may_stop: bool) -> SqlResult<Box<dyn RowSource>> {
+    pub(crate) fn start(&self, source: &Source, reader: Reader) -> SqlResult<Box<dyn RowSource>> {
         match source {
             Source::Sql(sql) => {
                 let (scope, text) = (self.scope_of(sql), sql.statement());
                 self.host
-                    .start(
-                        text,
-                        scope.id_of(sql),
-                        &scope.bindings,
-                        self.parameters(&scope),
-                        may_stop,
-                    )
+                    .start(text, scope.id_of(sql), &scope.bindings, self.parameters(&scope), reader)
                     .map_err(|failure| {
                         in_statement(self.explain_missing_field(failure, text), text)
                     })
             }
             Source::Dynamic(dynamic) => {
                 let (text, bindings, values) = self.dynamic(dynamic)?;
-                let started = self.host.start(&text, None, &bindings, values, may_stop);
+                let started = self.host.start(&text, None, &bindings, values, reader);
                 started.map_err(|failure| in_statement(failure, &text))
             }
         }

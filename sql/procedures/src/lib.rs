@@ -33,7 +33,7 @@ pub use compile::{CompileContext, Returns};
 pub use cursors::split_slices;
 pub use elements::{append, set_element};
 pub use host::{
-    Binding, Command, Expression, Host, Mark, NewCursor, RowLimit, RowSource, Rows, Shape,
+    Binding, Command, Expression, Host, Mark, NewCursor, Reader, RowLimit, RowSource, Rows, Shape,
     SliceBounds, StatementId,
 };
 pub use interpreter::{Argument, Fields, Interpreter, Signature};

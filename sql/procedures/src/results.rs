@@ -120,7 +120,7 @@ impl Interpreter {
 
     pub(crate) fn return_query(&mut self, source: &Source) -> SqlResult<()> {
         self.require_set("RETURN QUERY")?;
-        let mut query = self.start(source, false)?;
+        let mut query = self.start(source, crate::Reader::ReturnQuery)?;
         let columns = query.columns();
         if columns.is_empty() {
             return Err(error(sqlstate::SYNTAX_ERROR, "query does not return tuples"));

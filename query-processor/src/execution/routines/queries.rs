@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use executor::{Environment, Execution};
 use parking_lot::Mutex;
 use planner::plan::{Statement, StatementKind};
-use procedures::{Binding, Command, NewCursor, RowLimit, RowSource, Rows};
+use procedures::{Binding, Command, NewCursor, Reader, RowLimit, RowSource, Rows};
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
 use syntax::ast;
@@ -35,6 +35,8 @@ const FIRST_ROWS: usize = 2;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     AllRows,
+    /// All rows, with other statements between them.
+    Interleaved,
     /// Fetching may stop at any row.
     FastStart,
     /// At most [`FIRST_ROWS`] rows are fetched.
@@ -62,9 +64,7 @@ impl Goal {
 pub enum Fetching {
     Now(RowLimit),
     /// Before the function returns.
-    InCall {
-        may_stop: bool,
-    },
+    InCall(Reader),
     /// Through a cursor, perhaps after the function has returned.
     ByCursor,
 }
@@ -74,15 +74,18 @@ impl Fetching {
     pub fn limit(self) -> RowLimit {
         match self {
             Fetching::Now(limit) => limit,
-            Fetching::InCall { .. } | Fetching::ByCursor => RowLimit::ALL,
+            Fetching::InCall(_) | Fetching::ByCursor => RowLimit::ALL,
         }
     }
 
     pub fn goal(self) -> Goal {
         match self {
             Fetching::Now(RowLimit::StopAfter(..=FIRST_ROWS)) => Goal::FirstRows,
-            Fetching::InCall { may_stop: true } | Fetching::ByCursor => Goal::FastStart,
-            Fetching::Now(_) | Fetching::InCall { may_stop: false } => Goal::AllRows,
+            Fetching::InCall(Reader::Loop { may_stop: false }) => Goal::Interleaved,
+            Fetching::InCall(Reader::Loop { may_stop: true }) | Fetching::ByCursor => {
+                Goal::FastStart
+            }
+            Fetching::Now(_) | Fetching::InCall(Reader::ReturnQuery) => Goal::AllRows,
         }
     }
 
@@ -95,7 +98,7 @@ impl Fetching {
         let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
         match self {
             Fetching::Now(_) => false,
-            Fetching::InCall { .. } => is_query && !may_restart,
+            Fetching::InCall(_) => is_query && !may_restart,
             // The functions in the query of a SECURITY DEFINER function must not run under the
             // settings of whoever fetches from the cursor.
             Fetching::ByCursor => {

@@ -13,8 +13,8 @@ use planner::expression::Expr;
 use planner::logical::column_type;
 use planner::plan::StatementKind;
 use procedures::{
-    Binding, Command, Direction, Expression, Host, NewCursor, RowLimit, RowSource, Rows, Shape,
-    SliceBounds, StatementId, VariableConflict,
+    Binding, Command, Direction, Expression, Host, NewCursor, Reader, RowLimit, RowSource, Rows,
+    Shape, SliceBounds, StatementId, VariableConflict,
 };
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
@@ -328,6 +328,7 @@ impl Call {
             without_parameters: names.is_empty(),
             is_stored: self.is_stored(),
             is_cursor: goal == Goal::FastStart,
+            is_interleaved: goal == Goal::Interleaved,
             ..planner::PlanOptions::default()
         };
         plan_with(statement, &options, &self.environment()).map_err(without_position)
@@ -599,9 +600,9 @@ impl Host for Call {
         id: Option<StatementId>,
         variables: &[Binding],
         values: Vec<Datum>,
-        may_stop: bool,
+        reader: Reader,
     ) -> SqlResult<Box<dyn RowSource>> {
-        let fetching = Fetching::InCall { may_stop };
+        let fetching = Fetching::InCall(reader);
         let query = self.start_source(Source::new(sql, id), variables, values, fetching)?;
         Ok(query.into_row_source(&self.environment()))
     }

@@ -28,7 +28,7 @@ use crate::plan::{
 pub fn plan_statement(
     statement: BoundStatement,
     catalog: &dyn CatalogView,
-    is_cursor: bool,
+    options: &crate::PlanOptions<'_>,
     reusable_for: Option<&[Datum]>,
 ) -> SqlResult<Statement> {
     let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
@@ -37,7 +37,8 @@ pub fn plan_statement(
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
     let mut planner = Planner::new(catalog, columns);
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);
-    planner.settings_may_change = is_cursor
+    planner.settings_may_change = options.is_cursor
+        || options.is_interleaved
         || planner.columns.effects.is_volatile
         || write_runs_volatile_code(&bound)
         || planner.columns.ctes.iter().any(|cte| write_runs_volatile_code(&cte.bound));
@@ -58,7 +59,7 @@ pub fn plan_statement(
         Bound::Delete(_) => StatementKind::Delete,
         Bound::Merge(_) => StatementKind::Merge,
     };
-    let root = plan_bound(&mut planner, bound, is_cursor)?;
+    let root = plan_bound(&mut planner, bound, options.is_cursor)?;
     // Drop the SELECT privilege checks that name no column. The target of a write needs no SELECT
     // privilege if the statement reads none of its columns.
     let mut relations = planner.columns.relations;
