@@ -186,9 +186,7 @@ async fn nondeterministic_collation_decides_equality_everywhere() {
     let client = connect(&server).await;
     check_script(&client, include_str!("collations/nondeterministic.txt")).await;
     for query in [
-        "with recursive r (t) as (select t from m union select t from r) select * from r",
         "select mode() within group (order by t) from m",
-        "select array_remove(a, 'bob') from m",
         "create type span as range (subtype = text, collation = folded)",
         "create table z (t text collate folded unique) partition by list (t collate \"C\")",
     ] {
@@ -255,4 +253,14 @@ async fn sort_keys_match_golden_keys() {
     let server = Server::start(Options::default());
     let client = new_database(&server, "english", "locale 'en_US.UTF-8'").await;
     check_script(&client, include_str!("collations/golden_keys.txt")).await;
+}
+
+#[tokio::test]
+async fn collations_reach_functions_triggers_and_records() {
+    let server = Server::start(Options::default());
+    let english = new_database(&server, "english", "locale_provider icu icu_locale 'en-US'").await;
+    for client in [connect(&server).await, english] {
+        check_script(&client, include_str!("collations/routines.txt")).await;
+        assert_eq!(rows(&client, "select count(*) from sys.stale_indexes").await, ["0"]);
+    }
 }

@@ -40,6 +40,7 @@ mod stored_values;
 mod system_columns;
 mod temporary;
 mod tiny_thresholds;
+mod transaction_state;
 mod usage_counters;
 mod vector_search;
 mod vectors;

@@ -1,0 +1,69 @@
+//! The deadlines and snapshots of transactions, as functions and procedures see them. The
+//! differential corpus covers what PostgreSQL 16 also has.
+
+use tests::connect::{connect, failure, rows};
+use tests::{Options, Server};
+
+use crate::cases::check_cases;
+
+#[tokio::test]
+async fn deadlines_restart_with_each_transaction_of_a_procedure() {
+    let server = Server::start(Options::default().with(&["--max-transaction-age", "3s"]));
+    let client = connect(&server).await;
+    let create = "create procedure work(inout n int) language plpgsql as $$ begin
+        while n < 35 loop perform pg_sleep(0.1); n := n + 1; commit; end loop; end $$";
+    check_cases(
+        &client,
+        &[(create, ""), ("set transaction_timeout = '3s'", ""), ("call work(0)", "35")],
+    )
+    .await;
+    let endless = "do $$ begin commit;
+        perform set_config('transaction_timeout', '50ms', true); loop end loop; end $$";
+    assert_eq!(failure(&client, endless).await, "25P04");
+}
+
+#[tokio::test]
+async fn function_never_reads_the_present_for_as_of_system_time() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    rows(&client, "create table price as select 100 as cents").await;
+    rows(&client, "select pg_sleep(0.1)").await;
+    let then = rows(&client, "select now(), pg_sleep(0.1)").await.concat().replace('|', "");
+    rows(&client, "update price set cents = 0").await;
+    let as_of = format!("as of system time '{then}'");
+    let query = format!("select cents from price {as_of}");
+    rows(&client, &format!("prepare past as {query}")).await;
+    for body in [
+        format!("for r in {query} loop end loop"),
+        format!("open c for {query}"),
+        format!("execute $q$explain analyze {query}$q$"),
+        format!("execute $q$declare d cursor for {query}$q$"),
+        format!("create table copied as {query}"),
+        "execute 'execute past'".to_owned(),
+    ] {
+        let block = format!("do $$ declare r record; c refcursor; begin {body}; end $$");
+        assert_eq!(failure(&client, &block).await, "0A000", "{body}");
+    }
+    let repair = format!(
+        "do $$ declare old int; begin
+           commit; set transaction {as_of}; select cents into old from price;
+           commit; update price set cents = old;
+         end $$"
+    );
+    rows(&client, &repair).await;
+    assert_eq!(rows(&client, "table price").await, ["100"]);
+}
+
+#[tokio::test]
+async fn set_clause_makes_a_function_read_only_until_it_returns() {
+    let server = Server::start(Options::default());
+    let create = "create table t (n int);
+        create function report(query text) returns void set transaction_read_only = on
+        language plpgsql as 'begin execute query; end'";
+    let cases = [
+        (create, ""),
+        ("select report(q) from unnest(array['table t', 'delete from t']) q", "ERROR 25006"),
+        ("do $$ begin perform report('table t'); insert into t values (1); end $$; table t", "1"),
+    ];
+    check_cases(&connect(&server).await, &cases).await;
+}
