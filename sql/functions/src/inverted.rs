@@ -3,7 +3,8 @@
 //!
 //! A value has any number of *entries*: byte strings that are searched by equality, prefix or
 //! range. A condition becomes an [`EntryQuery`] that matches every value satisfying the condition.
-//! The query may also match other values, so an index scan must recheck the condition.
+//! The query may also match other values, so an index scan must recheck the condition, unless
+//! the search [is exact](InvertedClass::is_exact).
 //!
 //! | class | entries of a value | operators |
 //! | --- | --- | --- |
@@ -248,6 +249,26 @@ impl InvertedClass {
             (_, other) => Err(wrong_kind("condition of an index", other)),
         }
     }
+
+    /// Whether all rows that [`InvertedClass::query`] finds satisfy the condition.
+    pub fn is_exact(self, operator: &str, argument: &Datum) -> bool {
+        let has_own_entry = |element: &Datum, ty: Oid| {
+            matches!(ty, oid::INT2 | oid::INT4 | oid::INT8 | oid::UUID | oid::TEXT | oid::VARCHAR)
+                && !element.is_null()
+                && element_entry(element, ty).is_ok_and(|entry| entry.len() <= CUT_ENTRY_BYTES)
+        };
+        match (self, operator, argument) {
+            (InvertedClass::TextSearch, _, Datum::Text(text)) => {
+                Query::parse(text).is_ok_and(|query| needs_only_words(&query))
+            }
+            (InvertedClass::Array, "@>" | "&&", Datum::Array(array)) => {
+                !array.elements.is_empty()
+                    && array.elements.iter().all(|element| has_own_entry(element, array.element))
+            }
+            // A recheck is always correct.
+            _ => false,
+        }
+    }
 }
 
 fn element_entry(element: &Datum, type_oid: Oid) -> SqlResult<Vec<u8>> {
@@ -318,5 +339,17 @@ fn words_query(query: &Query) -> EntryQuery {
             EntryQuery::and([words_query(left), words_query(right)])
         }
         Query::Or(left, right) => EntryQuery::or([words_query(left), words_query(right)]),
+    }
+}
+
+/// Whether the query asks only for the presence of words that the index stores whole.
+fn needs_only_words(query: &Query) -> bool {
+    limits::check();
+    match query {
+        Query::Word(operand) => operand.weights == 0 && operand.word.len() <= CUT_ENTRY_BYTES,
+        Query::And(left, right) | Query::Or(left, right) => {
+            needs_only_words(left) && needs_only_words(right)
+        }
+        Query::Empty | Query::Stop | Query::Not(_) | Query::Phrase(..) => false,
     }
 }

@@ -8,6 +8,10 @@ use super::vector::{Lexeme, Position, Vector};
 
 /// A binary search ends when at most this many bytes remain.
 const LINEAR_BYTES: usize = 24;
+/// A text of up to this size is scanned for a word, which is faster than the branches of a binary search.
+const SCANNED_BYTES: usize = 2_048;
+/// The positions that the scan tests at once.
+const LANES: usize = 32;
 
 /// The canonical text of a `tsvector`.
 #[derive(Clone, Copy)]
@@ -44,6 +48,16 @@ impl<'a> VectorText<'a> {
     /// The lexemes that equal `word`, or that start with it if `prefix` is set.
     pub fn find_all(self, word: &str, prefix: bool) -> impl Iterator<Item = LexemeText<'a>> {
         let is_before = move |lexeme: &LexemeText<'_>| lexeme.word().lt(word.bytes());
+        let start = scan_for(self.0, word.as_bytes()).unwrap_or_else(|| self.bisect(is_before));
+        let compared = if prefix { word.len() } else { usize::MAX };
+        VectorText(&self.0[start..])
+            .lexemes()
+            .skip_while(is_before)
+            .take_while(move |lexeme| lexeme.word().take(compared).eq(word.bytes()))
+    }
+
+    /// The offset of the first lexeme for which `is_before` is false, or of one shortly before it.
+    fn bisect(self, is_before: impl Fn(&LexemeText<'_>) -> bool) -> usize {
         // A lexeme starts at `low`, and all before it sort before the word. None of those that
         // start at or after `high` does.
         let (mut low, mut high) = (0, self.0.len());
@@ -56,11 +70,7 @@ impl<'a> VectorText<'a> {
                 _ => high = middle + 1,
             }
         }
-        let compared = if prefix { word.len() } else { usize::MAX };
-        VectorText(&self.0[low..])
-            .lexemes()
-            .skip_while(is_before)
-            .take_while(move |lexeme| lexeme.word().take(compared).eq(word.bytes()))
+        low
     }
 
     pub fn to_vector(self) -> Vector {
@@ -70,6 +80,36 @@ impl<'a> VectorText<'a> {
         });
         Vector { lexemes: lexemes.collect() }
     }
+}
+
+/// The offset of the first lexeme that starts with `word`, or else the length of `text`. Returns `None`
+/// if the text is too long or too short for a scan, or if the word is written with escapes.
+fn scan_for(text: &[u8], word: &[u8]) -> Option<usize> {
+    let (first, last) = (*word.first()?, *word.last()?);
+    let last_block = text.len().checked_sub(word.len() + LANES)?;
+    if text.len() > SCANNED_BYTES || word.iter().any(|byte| matches!(byte, b'\'' | b'\\')) {
+        return None;
+    }
+    let is_match = |at: usize| {
+        text[at + 1..].starts_with(word)
+            && (at == 0 || text[at - 1] == b' ' && !has_odd_quotes(&text[..at]))
+    };
+    for block in 0..=last_block.div_ceil(LANES) {
+        let start = (block * LANES).min(last_block);
+        let lanes = |offset: usize| text[start + offset..].first_chunk::<LANES>();
+        let (quotes, firsts, lasts) = (lanes(0)?, lanes(1)?, lanes(word.len())?);
+        // Without branches, this compiles to a few vector instructions.
+        let mut hits = [0_u8; LANES];
+        for (at, hit) in hits.iter_mut().enumerate() {
+            *hit = u8::from((quotes[at] == b'\'') & (firsts[at] == first) & (lasts[at] == last));
+        }
+        if hits != [0; LANES]
+            && let Some(at) = (0..LANES).find(|at| hits[*at] != 0 && is_match(start + at))
+        {
+            return Some(start + at);
+        }
+    }
+    Some(text.len())
 }
 
 fn has_odd_quotes(text: &[u8]) -> bool {

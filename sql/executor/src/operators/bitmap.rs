@@ -1,21 +1,25 @@
 //! Bitmap scans: find candidate rows in inverted indexes, or by combining several indexes.
 //!
 //! A *posting list* names the rows that contain one indexed value. It is stored as one key range,
-//! in row key order. For AND, the scan reads the shortest list first. If that list has few rows,
+//! in row key order. For AND, the scan begins with the short lists. If they leave few rows,
 //! the scan looks up each of those rows in the other lists instead of reading the other lists in
 //! full.
 //!
 //! Candidate rows are held as their row keys without the table prefix. If these keys exceed the
 //! memory budget or the plan's limit, the whole table is scanned instead. That is correct because
-//! the scan's condition is rechecked on each row.
+//! the scan's condition is then rechecked on each row. Only an exact search needs no recheck.
+
+mod row_keys;
 
 use bytes::Bytes;
 use functions::inverted::EntryQuery;
 use planner::plan::{Bitmap, BitmapSource, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
-use protocol::storage::Direction;
+use protocol::storage::{Direction, ScanCursor};
+use protocol::threshold::Threshold;
 use types::SqlResult;
 
+use self::row_keys::RowKeys;
 use super::parallel_scan::boxed;
 use super::scan::BytePool;
 use crate::context::{Context, internal, read_error};
@@ -29,20 +33,29 @@ use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix
 
 /// The estimated memory overhead, in bytes, of each row key that a bitmap scan keeps as a `Bytes`.
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
+/// Looking up this many rows in a posting list costs no more than reading its first batch.
+const FEW_ROWS: Threshold = Threshold::new(16, 1..=4);
 
 /// A set of rows, as their sorted row keys without the table prefix. `None` means all rows of the
 /// table.
-type Rows = Option<Vec<Bytes>>;
+type Rows = Option<RowKeys>;
 
-/// Runs the index lookups of a bitmap scan. Returns the sorted key ranges to read, and the memory
-/// reservation that accounts for them. There is one range for each candidate row, or a single range
-/// if the whole table must be scanned.
+/// The rows that a bitmap scan reads.
+pub(crate) struct Candidates {
+    /// One range for each row, in order, or a single range if the whole table must be scanned.
+    pub ranges: Vec<KeyRange>,
+    pub memory: Reservation,
+    /// Whether all of these rows are known to pass the scan's filter.
+    pub pass_filter: bool,
+}
+
+/// Runs the index lookups of a bitmap scan.
 pub(crate) fn bitmap_ranges(
     scan: &Scan,
     bitmap: &Bitmap,
     codec: &RowCodec,
     context: &Context,
-) -> SqlResult<(Vec<KeyRange>, Reservation)> {
+) -> SqlResult<Candidates> {
     let source = &bitmap.source;
     if context.env().reads_other_nodes() {
         let mut searches = Searches::new(codec, context.env());
@@ -56,20 +69,21 @@ pub(crate) fn bitmap_ranges(
         memory: Reservation::new(context.memory()),
         entries_left: bitmap.entries_max.unwrap_or(usize::MAX),
         has_overflowed: false,
-        pool: BytePool::default(),
+        is_exact: bitmap.rest.is_none() && matches!(source, BitmapSource::Index { .. }),
     };
-    let rows = reader.source(source)?;
+    let rows = reader.source(source)?.filter(|_| !reader.has_overflowed);
+    let pass_filter = reader.is_exact && rows.is_some();
+    let (mut pool, prefix) = (BytePool::default(), codec.row_prefix());
     let ranges = match rows {
-        Some(rows) if !reader.has_overflowed => rows
-            .into_iter()
-            .map(|suffix| KeyRange::Point(reader.pool.concat(&[&codec.row_prefix(), &suffix])))
-            .collect(),
-        _ => {
+        Some(rows) => {
+            rows.iter().map(|key| KeyRange::Point(pool.concat(&[&prefix, key]))).collect()
+        }
+        None => {
             reader.memory.clear();
             vec![whole(codec, protocol::key::PRIMARY_INDEX)]
         }
     };
-    Ok((ranges, reader.memory))
+    Ok(Candidates { ranges, memory: reader.memory, pass_filter })
 }
 
 struct Reader<'a> {
@@ -81,14 +95,17 @@ struct Reader<'a> {
     /// Whether the keys of the candidate rows exceeded the memory budget or the plan's limit. If so,
     /// every row of the table counts as a candidate.
     has_overflowed: bool,
-    pool: BytePool,
+    /// Whether the scan's only condition is one search, which finds no false positives.
+    is_exact: bool,
 }
 
-/// The keys of the rows that one index lookup found (a posting list). Unless `complete`, the list
-/// holds only the first of these rows.
+/// The rows of a range of index entries, as far as they have been read.
 struct Posting {
-    rows: Vec<Bytes>,
-    complete: bool,
+    rows: RowKeys,
+    /// `None` once all rows have been read.
+    unread: Option<Box<dyn ScanCursor>>,
+    /// Whether the range holds the table's rows rather than index entries.
+    are_rows: bool,
 }
 
 impl Reader<'_> {
@@ -97,6 +114,7 @@ impl Reader<'_> {
             BitmapSource::Index { index, column, class, operator, argument, .. } => {
                 let value = evaluate(argument, &[], &self.context.scope())?;
                 let query = class.query(operator, &value, self.context.env())?;
+                self.is_exact = self.is_exact && class.is_exact(operator, &value);
                 self.query(*index, *column, &query)
             }
             BitmapSource::Ranges { index, ranges, .. } => self.ranges(*index, ranges),
@@ -105,21 +123,21 @@ impl Reader<'_> {
                 for source in sources {
                     let rows = self.source(source)?;
                     found = intersection(found, rows);
-                    if found.as_ref().is_some_and(Vec::is_empty) {
+                    if found.as_ref().is_some_and(RowKeys::is_empty) {
                         break;
                     }
                 }
                 Ok(found)
             }
             BitmapSource::Or(sources) => {
-                let mut found = Vec::new();
+                let mut found = RowKeys::default();
                 for source in sources {
                     match self.source(source)? {
-                        Some(rows) => found.extend(rows),
+                        Some(rows) => found.append(&rows),
                         None => return Ok(None),
                     }
                 }
-                Ok(Some(sorted(found)))
+                Ok(Some(found.sorted()))
             }
         }
     }
@@ -131,23 +149,23 @@ impl Reader<'_> {
             true => vec![whole(self.codec, index.number)],
             false => index_ranges(conditions, self.codec, index, &[], &self.context.scope())?,
         };
-        let (mut rows, mut points) = (Vec::new(), Vec::new());
+        let (mut rows, mut points) = (RowKeys::default(), Vec::new());
         for range in ranges {
             match range {
                 _ if self.has_overflowed => return Ok(None),
-                KeyRange::Point(key) if index.primary => rows.push(key.slice(PREFIX_BYTES..)),
+                KeyRange::Point(key) if index.primary => rows.push(&key[PREFIX_BYTES..]),
                 KeyRange::Point(key) => points.push(key),
                 KeyRange::Range { start, end } => {
-                    rows.extend(self.entries((start, end), usize::MAX, index.primary)?.rows);
+                    rows.append(&self.read_all(self.open(start, end, index.primary)?)?);
                 }
             }
         }
         for keys in points.chunks(BATCH_ROWS.get()) {
             for value in self.context.multi_get(keys)?.into_iter().flatten() {
-                rows.push(self.pool.concat(&[split_entry(&value)?.0]));
+                rows.push(split_entry(&value)?.0);
             }
         }
-        Ok(Some(sorted(rows)))
+        Ok(Some(rows.sorted()))
     }
 
     fn query(&mut self, index: usize, column: usize, query: &EntryQuery) -> SqlResult<Rows> {
@@ -156,29 +174,29 @@ impl Reader<'_> {
         }
         match query {
             EntryQuery::All => Ok(None),
-            EntryQuery::Nothing => Ok(Some(Vec::new())),
+            EntryQuery::Nothing => Ok(Some(RowKeys::default())),
             EntryQuery::Entry(entry) => {
                 let start = self.key(index, entry_bytes(column, entry)?)?;
-                self.posting(start, usize::MAX).map(|posting| Some(posting.rows))
+                self.read_all(self.postings(&start, &start)?).map(Some)
             }
             EntryQuery::Prefix(beginning) => {
                 let start = self.key(index, entry_prefix_bytes(column, beginning)?)?;
-                Ok(Some(sorted(self.posting(start, usize::MAX)?.rows)))
+                Ok(Some(self.read_all(self.postings(&start, &start)?)?.sorted()))
             }
             EntryQuery::Between(first, last) => {
                 let first = self.key(index, entry_bytes(column, first)?)?;
                 let last = self.key(index, entry_bytes(column, last)?)?;
-                Ok(Some(sorted(self.postings(first, &last, usize::MAX)?.rows)))
+                Ok(Some(self.read_all(self.postings(&first, &last)?)?.sorted()))
             }
             EntryQuery::Or(parts) => {
-                let mut found = Vec::new();
+                let mut found = RowKeys::default();
                 for part in parts {
                     match self.query(index, column, part)? {
-                        Some(rows) => found.extend(rows),
+                        Some(rows) => found.append(&rows),
                         None => return Ok(None),
                     }
                 }
-                Ok(Some(sorted(found)))
+                Ok(Some(found.sorted()))
             }
             EntryQuery::And(parts) => self.all_of(index, column, parts),
             EntryQuery::AtLeast(count, entries) => self.at_least(index, column, *count, entries),
@@ -193,52 +211,46 @@ impl Reader<'_> {
         count: usize,
         entries: &[Vec<u8>],
     ) -> SqlResult<Rows> {
-        let mut found = Vec::new();
+        let mut found = RowKeys::default();
         for entry in entries {
             let start = self.key(index, entry_bytes(column, entry)?)?;
-            found.extend(self.posting(start, usize::MAX)?.rows);
+            found.append(&self.read_all(self.postings(&start, &start)?)?);
             if self.has_overflowed {
                 return Ok(None);
             }
         }
-        found.sort();
-        let rows = found.chunk_by(PartialEq::eq).filter(|copies| copies.len() >= count);
-        Ok(Some(rows.map(|copies| copies[0].clone()).collect()))
+        Ok(Some(found.occurring(count)))
     }
 
     fn all_of(&mut self, index: usize, column: usize, parts: &[EntryQuery]) -> SqlResult<Rows> {
-        let mut first: Vec<(Bytes, Posting)> = Vec::new();
-        let mut others = Vec::new();
+        // The first batches of lists on other nodes have been prefetched.
+        let few = if self.context.env().reads_other_nodes() { 0 } else { FEW_ROWS.get() };
+        let (mut found, mut long, mut others): (Rows, _, _) = (None, Vec::new(), Vec::new());
         for part in parts {
-            match part {
-                EntryQuery::Entry(entry) => {
-                    let start = self.key(index, entry_bytes(column, entry)?)?;
-                    let posting = self.posting(start.clone(), BATCH_ROWS.get())?;
-                    if posting.complete && posting.rows.is_empty() {
-                        return Ok(Some(Vec::new()));
-                    }
-                    first.push((start, posting));
-                }
-                other => others.push(other),
+            let EntryQuery::Entry(entry) = part else {
+                others.push(part);
+                continue;
+            };
+            let start = self.key(index, entry_bytes(column, entry)?)?;
+            if let Some(known) = found.as_ref().filter(|known| known.len() <= few) {
+                found = Some(self.among(&start, known)?);
+                continue;
+            }
+            let mut posting = self.postings(&start, &start)?;
+            self.read(&mut posting, BATCH_ROWS.get())?;
+            match posting.unread {
+                Some(_) => long.push((start, posting)),
+                None => found = intersection(found, Some(posting.rows)),
             }
         }
-        // Each index lookup has found a list of rows. Intersect the fully read lists before the
-        // partly read ones, and shorter lists before longer ones.
-        first.sort_by_key(|(_, posting)| (!posting.complete, posting.rows.len()));
-        let mut found: Rows = None;
-        for (start, posting) in first {
-            let rows = match found {
-                Some(known) if !posting.complete && known.len() <= BATCH_ROWS.get() => {
-                    found = Some(self.among(&start, known)?);
-                    continue;
-                }
-                _ if posting.complete => posting.rows,
-                _ => self.posting(start, usize::MAX)?.rows,
+        for (start, posting) in long {
+            found = match found {
+                Some(known) if known.len() <= BATCH_ROWS.get() => Some(self.among(&start, &known)?),
+                known => intersection(known, Some(self.read_all(posting)?)),
             };
-            found = intersection(found, Some(rows));
         }
         for part in others {
-            if found.as_ref().is_some_and(Vec::is_empty) {
+            if found.as_ref().is_some_and(RowKeys::is_empty) {
                 break;
             }
             let rows = self.query(index, column, part)?;
@@ -249,15 +261,14 @@ impl Reader<'_> {
 
     /// Returns those of `rows` that have an index entry with the key prefix `start`. Looks up each
     /// row separately instead of reading all such entries.
-    fn among(&self, start: &Bytes, rows: Vec<Bytes>) -> SqlResult<Vec<Bytes>> {
+    fn among(&self, start: &Bytes, rows: &RowKeys) -> SqlResult<RowKeys> {
+        if rows.is_empty() {
+            return Ok(RowKeys::default());
+        }
         let mut pool = BytePool::default();
         let keys: Vec<Bytes> = rows.iter().map(|suffix| pool.concat(&[start, suffix])).collect();
         let values = self.context.multi_get(&keys)?;
-        Ok(rows
-            .into_iter()
-            .zip(values)
-            .filter_map(|(row, value)| value.is_some().then_some(row))
-            .collect())
+        Ok(rows.iter().zip(values).filter_map(|(row, value)| value.and(Some(row))).collect())
     }
 
     fn key(&self, index: usize, entry: Vec<u8>) -> SqlResult<Bytes> {
@@ -268,44 +279,37 @@ impl Reader<'_> {
         Ok(start.into())
     }
 
-    /// Reads the row keys of the index entries whose keys begin with `start`. May stop after
-    /// `wanted` rows.
-    fn posting(&mut self, start: Bytes, wanted: usize) -> SqlResult<Posting> {
-        self.postings(start.clone(), &start, wanted)
-    }
-
-    /// Reads index entries and returns the keys of the rows that they point to. Reading begins at
-    /// the key `start`, and ends after the last entry whose key has the prefix `last`. It may stop
-    /// early, after `wanted` rows.
-    fn postings(&mut self, start: Bytes, last: &[u8], wanted: usize) -> SqlResult<Posting> {
+    /// Opens the index entries from the key `start` to the last one whose key has the prefix `last`.
+    fn postings(&self, start: &Bytes, last: &[u8]) -> SqlResult<Posting> {
         let end = prefix_end(last).ok_or_else(|| internal("index entry has no upper bound"))?;
-        self.entries((start, end.into()), wanted, false)
+        self.open(start.clone(), end.into(), false)
     }
 
-    /// Reads the row keys found in the key range `start..end`. May stop after `wanted` rows. If
-    /// `are_rows`, the range holds the table's rows rather than index entries.
-    fn entries(
-        &mut self,
-        (start, end): (Bytes, Bytes),
-        wanted: usize,
-        are_rows: bool,
-    ) -> SqlResult<Posting> {
-        let mut cursor = self.context.scan(ReadRequest {
-            start,
-            end,
-            direction: Direction::Ascending,
-            filter: None,
-            limit: None,
-        })?;
-        let mut rows = Vec::new();
-        loop {
+    fn open(&self, start: Bytes, end: Bytes, are_rows: bool) -> SqlResult<Posting> {
+        let direction = Direction::Ascending;
+        let request = ReadRequest { start, end, direction, filter: None, limit: None };
+        Ok(Posting {
+            rows: RowKeys::default(),
+            unread: Some(self.context.scan(request)?),
+            are_rows,
+        })
+    }
+
+    fn read_all(&mut self, mut posting: Posting) -> SqlResult<RowKeys> {
+        self.read(&mut posting, usize::MAX).map(|()| posting.rows)
+    }
+
+    /// Reads until the list has `wanted` rows, or ends. An overflow leaves it empty.
+    fn read(&mut self, posting: &mut Posting, wanted: usize) -> SqlResult<()> {
+        let Posting { rows, unread, are_rows } = posting;
+        while let Some(cursor) = unread.as_mut().filter(|_| rows.len() < wanted) {
             self.context.check_interrupts()?;
             let (mut bytes, before) = (0, rows.len());
             let count = self.entries_left.clamp(1, BATCH_ROWS.get());
             let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
-                let suffix = if are_rows { suffix_of(key)? } else { split_entry(value)?.0 };
+                let suffix = if *are_rows { suffix_of(key)? } else { split_entry(value)?.0 };
                 bytes += suffix.len() + SUFFIX_OVERHEAD_BYTES;
-                rows.push(self.pool.concat(&[suffix]));
+                rows.push(suffix);
                 Ok(())
             };
             let visited = cursor.visit(count, &mut |key, value| add(key, value).map_err(boxed));
@@ -315,34 +319,19 @@ impl Reader<'_> {
             if self.memory.should_spill() || more && self.entries_left == 0 {
                 self.has_overflowed = true;
                 self.memory.clear();
-                return Ok(Posting { rows: Vec::new(), complete: false });
-            }
-            if !more || rows.len() >= wanted {
-                return Ok(Posting { rows, complete: !more });
+                (*rows, *unread) = (RowKeys::default(), None);
+            } else if !more {
+                *unread = None;
             }
         }
+        Ok(())
     }
-}
-
-fn sorted(mut rows: Vec<Bytes>) -> Vec<Bytes> {
-    rows.sort_unstable();
-    rows.dedup();
-    rows
 }
 
 /// Intersects two sorted lists of row keys. `None` stands for all rows.
 fn intersection(left: Rows, right: Rows) -> Rows {
-    let (left, right) = match (left, right) {
-        (Some(left), Some(right)) => (left, right),
-        (one, None) | (None, one) => return one,
-    };
-    let mut right = right.into_iter().peekable();
-    Some(
-        left.into_iter()
-            .filter(|row| {
-                while right.next_if(|other| other < row).is_some() {}
-                right.peek() == Some(row)
-            })
-            .collect(),
-    )
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left.intersection(&right)),
+        (one, None) | (None, one) => one,
+    }
 }

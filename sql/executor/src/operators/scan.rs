@@ -89,6 +89,8 @@ pub struct ScanState {
     grouped: usize,
     /// The memory reservation for the row keys that a bitmap scan has collected.
     held: Option<Reservation>,
+    /// Whether the rows of those keys are known to pass the filter.
+    points_pass_filter: bool,
     /// The state of the nearest-neighbour search, if the scan uses an approximate vector index.
     search: Option<Box<Search>>,
     /// The number of examined rows that have not yet been added to the table's cumulative
@@ -209,9 +211,9 @@ impl ScanState {
             let is_filtered_first = scan.filter.is_none() || prepared.pushed.is_some();
             prepared.reader.top_bound = self.top_bound.clone().filter(|_| is_filtered_first);
             if let Some(bitmap) = &scan.bitmap {
-                let (ranges, held) = bitmap_ranges(scan, bitmap, &prepared.reader.codec, context)?;
-                self.ranges = ranges.into();
-                self.held = Some(held);
+                let found = bitmap_ranges(scan, bitmap, &prepared.reader.codec, context)?;
+                self.ranges = found.ranges.into();
+                (self.held, self.points_pass_filter) = (Some(found.memory), found.pass_filter);
             } else if let Some(nearest) = &scan.nearest {
                 let codec = &prepared.reader.codec;
                 self.search = Some(Search::begin(scan, nearest, codec, expected, context)?.into());
@@ -316,9 +318,16 @@ impl ScanState {
                     None => return Ok(None),
                     Some(KeyRange::Point(_)) => {
                         let (keys, codec) = (self.take_points(), &reader.codec);
+                        let filter = scan.filter.as_ref().filter(|_| !self.points_pass_filter);
                         let (count, loading) = (keys.len(), self.loading());
                         let bytes = read_points(
-                            scan, codec, from_rows, keys, loading, context, &mut batch,
+                            (scan, filter),
+                            codec,
+                            from_rows,
+                            keys,
+                            loading,
+                            context,
+                            &mut batch,
                         )?;
                         self.note_fetched(count, bytes);
                         let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.rows.len());

@@ -24,7 +24,7 @@ use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Node};
 
 /// The buffer is not truncated before it has this many rows, or [`SMALLEST_CUT_BYTES`].
-const SMALLEST_CUT: Threshold = Threshold::new(256, 1..=8);
+const SMALLEST_CUT: Threshold = Threshold::new(64, 1..=8);
 const SMALLEST_CUT_BYTES: usize = 128 << 10;
 
 pub struct TopNState {

@@ -66,8 +66,11 @@ fn check(
                     class.query(operator, &argument_value, &NoSession::default()).expect("a query");
                 let kept = satisfies(&entries, &query);
                 excluded += usize::from(!kept);
+                let is_exact = class.is_exact(operator, &argument_value);
                 if holds(left, operator, right, &[document_value.clone(), argument_value]) {
                     assert!(kept, "{document} {operator} {argument}: {query:?}");
+                } else {
+                    assert!(!(kept && is_exact), "{document} {operator} {argument} is not exact");
                 }
             }
         }

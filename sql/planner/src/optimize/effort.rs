@@ -151,9 +151,10 @@ fn is_assigned(target: &Target, assignments: &[(usize, Expr)], column: usize) ->
 /// Classifies how much work or waiting is needed to evaluate a scan's expressions. The number of
 /// rows that the scan reads is not considered.
 fn of_scan_expressions(scan: &Scan) -> Effort {
-    if scan.bitmap.is_some() || scan.nearest.is_some() {
+    if scan.nearest.is_some() {
         return Effort::General;
     }
+    // The filter of a bitmap scan includes the conditions of its searches.
     let bounds = scan.ranges.iter().flat_map(IndexRange::values);
     of_all(bounds.chain(&scan.filter))
 }
@@ -173,7 +174,9 @@ pub fn is_unique_lookup(scan: &Scan) -> bool {
 /// does not count as discarding.
 fn of_first_rows(plan: &Plan) -> Option<Effort> {
     match &plan.operator {
-        Operator::Scan(scan) if scan.filter.is_none() => Some(of_scan_expressions(scan)),
+        Operator::Scan(scan) if scan.filter.is_none() && scan.bitmap.is_none() => {
+            Some(of_scan_expressions(scan))
+        }
         Operator::Project { input, expressions } => {
             Some(of_first_rows(input)?.max(of_all(expressions)))
         }

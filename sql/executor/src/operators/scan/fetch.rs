@@ -1,6 +1,7 @@
 //! Fetches rows by their keys, a batch at a time.
 
 use bytes::{Bytes, BytesMut};
+use planner::expression::Expr;
 use planner::plan::{Scan, ScanColumn};
 use protocol::pushdown::Columns;
 use protocol::storage::StoredRow;
@@ -62,8 +63,9 @@ pub(crate) fn remote_columns(scan: &Scan, env: &dyn Environment) -> Option<Colum
 
 /// Reads `keys` by point lookups and appends the resulting rows to `batch`. The keys are row keys
 /// if `from_rows` is set, and otherwise keys of index entries. Returns the size of the fetched rows.
+/// `filter` is the scan's filter, unless the rows are known to pass it.
 pub(crate) fn read_points(
-    scan: &Scan,
+    (scan, filter): (&Scan, Option<&Expr>),
     codec: &RowCodec,
     from_rows: bool,
     keys: Vec<Bytes>,
@@ -84,7 +86,7 @@ pub(crate) fn read_points(
     batch.reserve(count, scan.columns.len());
     let found = keys.iter().zip(&values).filter_map(|(key, value)| Some((key, value.as_ref()?)));
     lookahead::scan_filter(scan, codec, found.clone(), context)?;
-    let decoder = Decoder::new(scan, codec, scan.filter.as_ref(), context);
+    let decoder = Decoder::new(scan, codec, filter, context);
     decoder.with_loading(loading).push_stored(found, batch, drop)
 }
 

@@ -1,0 +1,65 @@
+//! A list of row keys without their table prefix, in one buffer.
+
+#[derive(Default)]
+pub(super) struct RowKeys {
+    bytes: Vec<u8>,
+    /// The offset after each key.
+    ends: Vec<usize>,
+}
+
+impl RowKeys {
+    pub fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    pub fn push(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len());
+    }
+
+    pub fn append(&mut self, other: &RowKeys) {
+        self.ends.extend(other.ends.iter().map(|end| self.bytes.len() + end));
+        self.bytes.extend_from_slice(&other.bytes);
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let mut start = 0;
+        self.ends.iter().map(move |end| &self.bytes[std::mem::replace(&mut start, *end)..*end])
+    }
+
+    /// The distinct keys, in order.
+    pub fn sorted(&self) -> RowKeys {
+        self.occurring(1)
+    }
+
+    /// The distinct keys that occur at least `times` times, in order.
+    pub fn occurring(&self, times: usize) -> RowKeys {
+        let mut keys: Vec<&[u8]> = self.iter().collect();
+        // This sort merges the runs of keys that are already in order.
+        keys.sort();
+        let distinct = keys.chunk_by(PartialEq::eq).filter(|copies| copies.len() >= times);
+        distinct.map(|copies| copies[0]).collect()
+    }
+
+    /// The keys that two sorted lists have in common.
+    pub fn intersection(&self, other: &RowKeys) -> RowKeys {
+        let mut others = other.iter().peekable();
+        let is_shared = |key: &&[u8]| {
+            while others.next_if(|other| *other < *key).is_some() {}
+            others.peek().is_some_and(|other| *other == *key)
+        };
+        self.iter().filter(is_shared).collect()
+    }
+}
+
+impl<'k> FromIterator<&'k [u8]> for RowKeys {
+    fn from_iter<I: IntoIterator<Item = &'k [u8]>>(keys: I) -> RowKeys {
+        let mut list = RowKeys::default();
+        keys.into_iter().for_each(|key| list.push(key));
+        list
+    }
+}
