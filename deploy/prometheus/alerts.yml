@@ -89,6 +89,20 @@ groups:
           summary: The node has found a corrupt block.
           runbook_url: docs/operating/troubleshooting.md#corruption
 
+      - alert: QuorateReplicasDiffer
+        expr: quorate_scrub_differing_keys > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Replicas have different rows. quorate check --replicas names the tables and keys.
+          runbook_url: docs/operating/scrubbing.md#replicas-that-differ
+
+      - alert: QuorateBadBlocks
+        expr: increase(quorate_storage_repaired_files_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The node has repaired a bad block. Its disk may be failing.
+          runbook_url: docs/operating/scrubbing.md#bad-blocks
+
       - alert: QuorateSlowFsync
         expr: histogram_quantile(0.99, rate(quorate_journal_fsync_seconds_bucket[5m])) > 0.25
         for: 10m

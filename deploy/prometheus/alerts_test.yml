@@ -156,6 +156,32 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_scrub_differing_keys{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_scrub_differing_keys{instance="bad"}', values: 0+0x19 1}
+    alert_rule_test:
+      - alertname: QuorateReplicasDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: Replicas have different rows. quorate check --replicas names the tables and keys.
+              runbook_url: docs/operating/scrubbing.md#replicas-that-differ
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_storage_repaired_files_total{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_storage_repaired_files_total{instance="bad"}', values: 0+0x19 1}
+    alert_rule_test:
+      - alertname: QuorateBadBlocks
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The node has repaired a bad block. Its disk may be failing.
+              runbook_url: docs/operating/scrubbing.md#bad-blocks
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="0.25"}', values: 0+995x30}
       - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="1"}', values: 0+1000x30}
       - {series: 'quorate_journal_fsync_seconds_bucket{instance="good",le="+Inf"}', values: 0+1000x30}

@@ -14,6 +14,7 @@ mod lost_commits;
 pub mod memory;
 mod open_files;
 pub mod restart;
+pub mod scrub;
 mod serving;
 mod sql;
 mod standby;
@@ -211,6 +212,7 @@ impl Server {
         }
         let (replication, role) = (status.replication.clone(), self.description.role);
         runtime::spawn(idle_collection::run(member.clone()));
+        scrub::start(status.clone(), options.scrub_interval)?;
         runtime::spawn(crate::events::record(member.clone(), replication, role));
         let mut is_announced = false;
         let ready = || {

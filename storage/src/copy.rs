@@ -9,19 +9,28 @@
 //! copy. The receiver starts with an empty engine. The chunks of a resumable copy (one with a
 //! `Label`) also carry their [`Position`], so the receiver's engine records where to resume, even
 //! after a crash.
+//!
+//! If the sender meets a bad block, it [fetches](CopyOut::fetch_lost) that range from other replicas, as
+//! of the copy's watermark, and the copy continues.
 
-use std::ops::Bound;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use protocol::key::prefix_end;
 use protocol::slots::SlotSet;
-use protocol::storage::Direction;
 use protocol::storage_shard::StorageShard;
 use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{EngineError, KvEngine, KvView, Pairs, Space, WriteBatch};
-use crate::layout::{APPLIED_KEY, Applied, SLOTS_KEY, SNAPSHOT_POSITION_KEY, key_of_history};
+use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Pairs, Space, WriteBatch};
+use crate::layout::{
+    APPLIED_KEY, Applied, HORIZON_KEY, SLOTS_KEY, SNAPSHOT_POSITION_KEY, decode_timestamp,
+    encode_timestamp, key_of_history,
+};
+use crate::range_deletions::RangeDeletions;
+use crate::repair::Fetch;
 use crate::slots::Slots;
 use crate::storage::Storage;
 use crate::undo::key_of_undo;
@@ -78,6 +87,12 @@ pub struct CopyOut {
     sends_slots: bool,
     pairs: Option<(Space, Pairs)>,
     applied: Option<Applied>,
+    /// The range at which the copy has stopped, and why.
+    lost: Option<(KeyRange, EngineError)>,
+    /// The pairs that other replicas have supplied. They come before those of `pairs`.
+    fetched: BTreeMap<Bytes, Bytes>,
+    /// The horizon that the fetched pairs need, or zero. The resumed versions of the copy share it.
+    horizon: Arc<AtomicU64>,
 }
 
 impl Storage {
@@ -111,6 +126,9 @@ impl Storage {
             slots,
             pairs: None,
             applied: Some(applied),
+            lost: None,
+            fetched: BTreeMap::new(),
+            horizon: Arc::default(),
         }
     }
 
@@ -148,27 +166,82 @@ impl CopyOut {
         spaces.retain(|space| *space as u8 >= position.space);
         let (view, applied) = (Arc::clone(&self.view), self.applied.clone());
         let (position, slots) = (Some(position), self.slots.clone());
-        CopyOut { view, position, spaces, slots, pairs: None, applied, ..*self }
+        let (lost, fetched, horizon) = (None, BTreeMap::new(), Arc::clone(&self.horizon));
+        CopyOut {
+            view,
+            position,
+            spaces,
+            slots,
+            pairs: None,
+            applied,
+            lost,
+            fetched,
+            horizon,
+            ..*self
+        }
+    }
+
+    /// The keys of `space` that the copy has.
+    fn range(&self, space: Space) -> KeyRange {
+        let Some(table) = self.only.map(|table| table.0.to_be_bytes()) else {
+            return KeyRange::all(space);
+        };
+        KeyRange::all(space).within(&table, prefix_end(&table).as_deref())
+    }
+
+    /// After [`CopyOut::next_chunk`] has failed, begins to fetch the range that it could not read.
+    /// Returns `None` if that cannot help.
+    pub fn fetch_lost(&self) -> Result<Option<Fetch>, EngineError> {
+        let (Some((range, _)), Some(applied)) = (&self.lost, &self.applied) else {
+            return Ok(None);
+        };
+        let horizon = self.view.get(Space::Meta, HORIZON_KEY)?;
+        let horizon = horizon.map(|bytes| decode_timestamp(&bytes)).transpose()?;
+        let times = (horizon.unwrap_or_default(), applied.watermark);
+        let deletions = RangeDeletions::load(self.view.as_ref())?.current();
+        Fetch::new(self.view.as_ref(), range.clone(), times, &self.slots, deletions.as_deref())
+            .map(Some)
+    }
+
+    /// Lets the copy continue with the complete result of [`CopyOut::fetch_lost`].
+    pub fn restore(&mut self, fetch: Fetch) -> Result<(), EngineError> {
+        let KeyRange { space, end, .. } = fetch.range.clone();
+        let deletions = RangeDeletions::load(self.view.as_ref())?.current();
+        self.horizon.fetch_max(fetch.since.0, Ordering::Relaxed);
+        (self.fetched, self.lost) = (fetch.into_pairs(&self.slots, deletions.as_deref())?, None);
+        // Otherwise the failed stream stays, which has ended.
+        if let Some(end) = end {
+            self.pairs =
+                Some((space, self.range(space).within(&end, None).pairs(self.view.as_ref())));
+        }
+        Ok(())
     }
 
     /// The next chunk, of about `bytes`; `None` at the end.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         let (mut chunk, held) = (Vec::new(), self.slots.held());
-        while chunk.len() < bytes {
+        while chunk.len() < bytes && self.lost.is_none() {
             let Some((space, pairs)) = &mut self.pairs else {
                 let Some(space) = self.spaces.pop() else { break };
-                let start = self.only.map(|table| table.0.to_be_bytes());
-                let end = start.and_then(|start| prefix_end(&start));
-                let start = match &self.position {
-                    Some(last) if last.space == space as u8 => Bound::Excluded(&last.key[..]),
-                    _ => start.as_ref().map_or(Bound::Unbounded, |key| Bound::Included(&key[..])),
-                };
-                let end = end.as_ref().map_or(Bound::Unbounded, |key| Bound::Excluded(&key[..]));
-                let pairs = self.view.range(space, start, end, Direction::Ascending);
-                self.pairs = Some((space, pairs));
+                let last = self.position.as_ref().filter(|last| last.space == space as u8);
+                let start = last.map(|last| [&last.key[..], &[0]].concat()).unwrap_or_default();
+                self.pairs =
+                    Some((space, self.range(space).within(&start, None).pairs(self.view.as_ref())));
                 continue;
             };
-            match pairs.next()? {
+            let fetched = self.fetched.pop_first();
+            let pair = match &fetched {
+                Some((key, value)) => Ok(Some((&key[..], &value[..]))),
+                None => pairs.next(),
+            };
+            let pair = match pair {
+                Ok(pair) => pair,
+                Err(error) => {
+                    self.lost = Some((pairs.unread().ok_or_else(|| error.clone())?, error));
+                    break;
+                }
+            };
+            match pair {
                 None => self.pairs = None,
                 Some((key, _))
                     if *space == Space::Meta && [APPLIED_KEY, SLOTS_KEY].contains(&key) => {}
@@ -184,12 +257,18 @@ impl CopyOut {
                 }
             }
         }
+        if let Some((_, error)) = self.lost.as_ref().filter(|_| chunk.is_empty()) {
+            return Err(error.clone());
+        }
         if let Some(position) = self.position.as_ref().filter(|_| !chunk.is_empty()) {
             put(&mut chunk, Space::Meta, SNAPSHOT_POSITION_KEY, &position.encode())?;
         }
         if chunk.is_empty()
             && let Some(applied) = self.applied.take()
         {
+            if let horizon @ 1.. = self.horizon.load(Ordering::Relaxed) {
+                put(&mut chunk, Space::Meta, HORIZON_KEY, &encode_timestamp(Timestamp(horizon)))?;
+            }
             if self.sends_slots {
                 put(&mut chunk, Space::Meta, SLOTS_KEY, &self.slots.encode())?;
             }

@@ -18,7 +18,7 @@ use protocol::storage::{
 };
 use protocol::threshold::Threshold;
 
-use crate::engine::{EngineError, KvView, Space};
+use crate::engine::{EngineError, KeyRange, KvView, Space};
 use crate::layout::split_latest;
 use crate::range_deletions::DeletionSet;
 use crate::scan_snapshot::OpenScan;
@@ -37,7 +37,9 @@ const CUT_BYTES: usize = 8;
 impl From<EngineError> for ReadError {
     fn from(error: EngineError) -> ReadError {
         match error {
-            EngineError::Corrupt(what) => ReadError::Corrupt(what),
+            EngineError::Corrupt(what) | EngineError::BadBlock { reason: what, .. } => {
+                ReadError::Corrupt(what)
+            }
             other => ReadError::Engine(other.to_string()),
         }
     }
@@ -78,7 +80,8 @@ pub struct Cursor {
     pin: Option<SnapshotPin>,
     /// The id of the view among the paused scans.
     paused: Option<u64>,
-    /// Where the scan continues if this node drops a needed slot, and the scan that does so.
+    /// Where the scan continues if this node drops a needed slot or meets a bad block, and the scan
+    /// that does so.
     replicas: Option<Arc<dyn Replicas>>,
     remote: Option<Box<dyn ScanCursor>>,
 }
@@ -105,6 +108,11 @@ impl Cursor {
     pub fn continuing_on(mut self, replicas: Arc<dyn Replicas>) -> Cursor {
         self.replicas = Some(replicas);
         self
+    }
+
+    fn rest_on(&self, replicas: &Arc<dyn Replicas>) -> Box<dyn ScanCursor> {
+        let (here, replicas) = (Arc::clone(&self.storage), Arc::clone(replicas));
+        Scattered { here, replicas }.merged_scan(self.rest.clone())
     }
 
     fn take_view(&mut self) -> Option<OpenScan> {
@@ -205,8 +213,7 @@ impl ScanCursor for Cursor {
         let opened = self.take_view().map_or_else(|| self.open_view(), Ok);
         let mut open = match (opened, &self.replicas) {
             (Err(ReadError::NotHeld), Some(replicas)) => {
-                let (here, replicas) = (Arc::clone(&self.storage), Arc::clone(replicas));
-                let remote = Scattered { here, replicas }.merged_scan(self.rest.clone());
+                let remote = self.rest_on(replicas);
                 return self.remote.insert(remote).visit(limit, visitor);
             }
             (opened, _) => opened?,
@@ -218,6 +225,16 @@ impl ScanCursor for Cursor {
             result = self.visit_pairs(&mut open, &mut progress, visitor);
         }
         self.storage.metrics.read_bytes.increment(progress.read_bytes);
+        if let (Err(ReadError::Corrupt(_)), Some(unread), Some(replicas)) =
+            (&result, progress.unread, &self.replicas)
+        {
+            match self.rest.direction {
+                Direction::Ascending => self.rest.start = unread.start,
+                Direction::Descending => self.rest.end = unread.end.expect("the scan has an end"),
+            }
+            self.remote = Some(self.rest_on(replicas));
+            return Ok(Visited { more: true, looked_at: progress.looked_at });
+        }
         match result {
             Ok(true) => self.paused = self.storage.paused_scans.pause(open),
             Ok(false) | Err(_) => self.pin = None,
@@ -234,7 +251,7 @@ impl ScanCursor for Cursor {
             return Ok(vec![self]);
         }
         let split_keys = match self.split_keys(parts) {
-            Err(ReadError::NotHeld) => Vec::new(),
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => Vec::new(),
             found => found?,
         };
         if split_keys.is_empty() {
@@ -261,6 +278,8 @@ struct Progress {
     taken: usize,
     looked_at: usize,
     read_bytes: u64,
+    /// The keys at which a read has failed. All rows before them were visited.
+    unread: Option<KeyRange>,
 }
 
 impl Progress {
@@ -287,7 +306,15 @@ impl Cursor {
                 closed.insert(snapshot.view().live_range(&rest.start, &rest.end, direction, tau))
             }
         };
-        while let Some((key, stored)) = pairs.next()? {
+        loop {
+            let (key, stored) = match pairs.next() {
+                Ok(Some(pair)) => pair,
+                Ok(None) => return Ok(false),
+                Err(error) => {
+                    progress.unread = pairs.unread();
+                    return Err(error.into());
+                }
+            };
             progress.looked_at += 1;
             progress.read_bytes += (key.len() + stored.len()) as u64;
             let (written_at, newest) = split_latest(stored)?;
@@ -305,7 +332,12 @@ impl Cursor {
                 Some(_) => None,
                 None if written_at <= tau => newest,
                 None => {
-                    older = superseded(snapshot.view(), key, written_at, tau)?;
+                    older =
+                        superseded(snapshot.view(), key, written_at, tau).inspect_err(|_| {
+                            let end = [key, &[0]].concat();
+                            progress.unread =
+                                Some(KeyRange::all(Space::Latest).within(key, Some(&end)));
+                        })?;
                     older.as_deref()
                 }
             };
@@ -324,7 +356,6 @@ impl Cursor {
                 return Ok(true);
             }
         }
-        Ok(false)
     }
 }
 

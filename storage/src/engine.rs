@@ -18,9 +18,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::Direction;
+use serde::{Deserialize, Serialize};
 
 /// A separate ordered key space, like a column family.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Space {
     /// The applied positions and other metadata.
@@ -66,6 +67,40 @@ impl Space {
     }
 }
 
+/// The keys of `space` from `start` up to `end`, exclusive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRange {
+    pub space: Space,
+    pub start: Bytes,
+    pub end: Option<Bytes>,
+}
+
+impl KeyRange {
+    pub fn all(space: Space) -> KeyRange {
+        KeyRange { space, start: Bytes::new(), end: None }
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.start[..] <= *key && self.end.as_ref().is_none_or(|end| *key < end[..])
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.contains(&self.start)
+    }
+
+    /// The keys that are also in `start..end`.
+    pub(crate) fn within(self, start: &[u8], end: Option<&[u8]>) -> KeyRange {
+        let start = self.start.max(Bytes::copy_from_slice(start));
+        let end = self.end.into_iter().chain(end.map(Bytes::copy_from_slice)).min();
+        KeyRange { space: self.space, start, end }
+    }
+
+    pub fn pairs(&self, view: &dyn KvView) -> Pairs {
+        let end = self.end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        view.range(self.space, Bound::Included(&self.start), end, Direction::Ascending)
+    }
+}
+
 /// Converts bounds to an inclusive start and an exclusive end, which is `None` if there is no end.
 fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = match start {
@@ -98,6 +133,10 @@ pub enum EngineError {
     /// The stored data is invalid. The process must exit.
     #[error("storage is corrupt: {0}")]
     Corrupt(String),
+    /// A block of the file with the id `file` cannot be read. Nothing was written, and the operation
+    /// can be retried after a [repair](crate::repair).
+    #[error("storage is corrupt: {reason}")]
+    BadBlock { file: u64, reason: String },
     /// The engine accepts no more writes. The process must restart; the journals redeliver the lost
     /// transactions.
     #[error("storage engine failed: {0}")]
@@ -234,6 +273,12 @@ pub trait PairStream: Send {
     /// Returns the next key and value, or `None` at the end of the stream. An error also ends the
     /// stream.
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError>;
+
+    /// After an error, the keys that could not be read, if the stream knows them. It has returned all
+    /// pairs before them.
+    fn unread(&self) -> Option<KeyRange> {
+        None
+    }
 }
 
 pub type Pairs = Box<dyn PairStream>;
@@ -372,8 +417,17 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Bytes that may still be written; `None` if there is no such limit.
     fn free_bytes(&self) -> Option<u64>;
 
-    /// The first corrupt block that a read or a verification has met. Other blocks can still be
-    /// read.
+    /// For a repair: the LSM tree that this engine is, or in which it stores its pages.
+    fn as_disk(&self) -> Option<&disk::DiskEngine> {
+        None
+    }
+
+    /// For a repair: the engine itself, if it is the paged one.
+    fn as_paged(&self) -> Option<&paged::PagedEngine> {
+        None
+    }
+
+    /// The first damage that cannot be repaired from other nodes. Intact blocks can still be read.
     fn corruption(&self) -> Option<String>;
 
     /// Verifies the checksums of the engine's files, if it has files. Calls `proceed` with the size

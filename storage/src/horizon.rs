@@ -36,7 +36,7 @@ fn oldest(pins: &[BTreeMap<Timestamp, usize>]) -> Option<Timestamp> {
 }
 
 /// The garbage collection horizon: the oldest timestamp that can still be read. It only advances,
-/// and never passes a snapshot pin.
+/// and only a repair makes it pass a snapshot pin.
 #[derive(Clone, Debug)]
 pub struct Horizon {
     shared: Arc<Shared>,
@@ -66,6 +66,11 @@ impl Horizon {
                 pins.remove(&tau);
             }
         })
+    }
+
+    /// Raises the horizon to at least `least`, even past pins, and returns it.
+    pub fn raise(&self, least: Timestamp) -> Timestamp {
+        Timestamp(self.shared.horizon.fetch_max(least.0, Ordering::SeqCst)).max(least)
     }
 
     /// Advances the horizon towards `wanted` as far as the pins allow, and returns the new horizon.

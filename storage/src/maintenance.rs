@@ -133,6 +133,8 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineE
             Ok(()) => {}
             // The journals keep the transactions until there is space for a checkpoint.
             Err(EngineError::Full { .. }) => storage.dirty.mark(),
+            // Garbage collection continues after the repair.
+            Err(EngineError::BadBlock { .. }) => storage.dirty.mark(),
             Err(error) => return Err(error),
         }
         storage.report();

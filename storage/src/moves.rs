@@ -26,7 +26,7 @@ pub(crate) mod deletion;
 pub(crate) mod donor;
 mod history;
 #[cfg(test)]
-mod model;
+pub(crate) mod model;
 pub(crate) mod receiver;
 
 use std::cell::Cell;

@@ -23,7 +23,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::{TableId, Timestamp};
 
-use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
 /// The maximum number of key-value pairs that one step of a purge examines. The limit is high
@@ -128,6 +128,10 @@ impl DeletionSet {
         self.0.entry(table).or_default().push(deletion);
     }
 
+    pub fn times(&self) -> impl Iterator<Item = Timestamp> {
+        self.0.values().flatten().map(|one| one.tau)
+    }
+
     /// The range tombstones that cover `key`.
     pub fn over(&self, key: &[u8]) -> impl Iterator<Item = &Arc<RangeDeletion>> {
         let of_table = table_of(key).and_then(|table| self.0.get(&table));
@@ -160,10 +164,9 @@ pub struct RangeDeletions {
 }
 
 impl RangeDeletions {
-    pub fn load(engine: &dyn KvEngine) -> Result<RangeDeletions, EngineError> {
+    pub fn load(view: &dyn KvView) -> Result<RangeDeletions, EngineError> {
         let (start, mut set) = (Bound::Included(RANGE_DELETION_KEY), DeletionSet::default());
-        let mut pairs =
-            engine.view().range(Space::Meta, start, Bound::Unbounded, Direction::Ascending);
+        let mut pairs = view.range(Space::Meta, start, Bound::Unbounded, Direction::Ascending);
         while let Some((key, value)) = pairs.next()?
             && let Some(rest) = key.strip_prefix(RANGE_DELETION_KEY)
         {

@@ -16,7 +16,8 @@
 //! the other replicas that hold them, and the scan resumes there after `m`.
 //!
 //! The same happens if replica 5 has dropped a slot. It answers with the slots that it does hold, so an
-//! outdated map costs a retry and loses no rows.
+//! outdated map costs a retry and loses no rows. A replica that meets a bad block, also this one, returns
+//! the rows before it, and the next request goes to another holder.
 //!
 //! Without a quorum, watermarks stop at different timestamps. So if the local replica has applied no
 //! commit after `c ≤ τ`, a remote one waits only for `c`. The rows are the same from `c` to τ.
@@ -41,7 +42,7 @@ use protocol::pushdown::{Columns, EvaluatedPage, Pushdown, RangeReads, RangeRows
 use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
     ChangeWatch, Changed, ColumnTest, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest,
-    SnapshotPin, SomeValues, compare_values,
+    SnapshotPin, SomeValues, compare_values, read_ahead_by_sample,
 };
 use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
@@ -266,8 +267,8 @@ impl Scattered {
         }
     }
 
-    /// Like [`Replicas::ask`], but serves the requests for [`HERE`] locally. Their errors fail the read.
-    /// With `columns`, the others are sent as [`ReplicaRequest::ForColumns`].
+    /// Like [`Replicas::ask`], but serves the requests for [`HERE`] locally. Their errors fail the read,
+    /// unless another replica may have the rows intact. With `columns`, the others are sent as [`ReplicaRequest::ForColumns`].
     fn ask(
         &self,
         tau: Timestamp,
@@ -310,7 +311,8 @@ impl Scattered {
         };
         let mut responses: Vec<_> = responses.into_iter().map(detach).collect();
         for (place, answer) in answers {
-            responses.insert(place, Ok(answer?));
+            let is_damaged = matches!(answer, Err(ReadError::Corrupt(_)));
+            responses.insert(place, if is_damaged { answer } else { Ok(answer?) });
         }
         Ok(responses)
     }
@@ -331,7 +333,8 @@ impl Scattered {
         while !open.is_empty() {
             let mut asked = BTreeMap::<u32, (Vec<usize>, SlotSet)>::new();
             for place in open.split_off(open.len().saturating_sub(KEYS_MAX.get())) {
-                let slot = slot_of(&keys[place]);
+                // Every replica has the rows without a slot, so any holder can stand in for this one.
+                let slot = slot_of(&keys[place]).or(candidates.has_met_damage.then_some(0));
                 let node = slot.map_or(Ok(HERE), |slot| candidates.holder_of(slot))?;
                 let (places, slots) = asked.entry(node).or_default();
                 places.push(place);
@@ -341,12 +344,18 @@ impl Scattered {
                 (*node, request(places.iter().map(|place| keys[*place].clone()).collect()))
             });
             let responses = self.ask(tau, requests.collect(), columns)?;
+            let mut has_progressed = false;
             for ((node, (places, slots)), mut response) in asked.into_iter().zip(responses) {
                 let taken = response.as_mut().map_or(0, |response| take(&places, response));
                 if taken == 0 {
                     candidates.record_failure(node, slots, response);
                 }
+                has_progressed |= taken > 0;
                 open.extend(places.into_iter().skip(taken));
+            }
+            // A replica that has a bad block at one key may be the only one to have the next.
+            if has_progressed && candidates.has_met_damage {
+                candidates = Candidates::new(self, oldest, first);
             }
         }
         Ok(())
@@ -429,7 +438,7 @@ impl ReadStorage for Scattered {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         match self.here.get(key, tau) {
-            Err(ReadError::NotHeld) => {
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => {
                 Ok(self.gather(&[Bytes::copy_from_slice(key)], None, tau)?.pop().flatten())
             }
             local => local,
@@ -438,7 +447,7 @@ impl ReadStorage for Scattered {
 
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         match self.here.multi_get(keys, tau) {
-            Err(ReadError::NotHeld) => self.gather(keys, None, tau),
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => self.gather(keys, None, tau),
             local => local,
         }
     }
@@ -450,7 +459,9 @@ impl ReadStorage for Scattered {
         tau: Timestamp,
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
         match self.here.multi_get(keys, tau) {
-            Err(ReadError::NotHeld) => self.gather(keys, Some(columns), tau),
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => {
+                self.gather(keys, Some(columns), tau)
+            }
             local => local,
         }
     }
@@ -463,7 +474,7 @@ impl ReadStorage for Scattered {
     ) -> Result<SomeValues, ReadError> {
         match self.is_remote() {
             true => self.gather_some(keys, None, tau, bytes_max),
-            false => self.here.read_ahead(keys, tau, bytes_max),
+            false => read_ahead_by_sample(self, keys, tau, bytes_max),
         }
     }
 
@@ -483,7 +494,7 @@ impl ReadStorage for Scattered {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
         match self.here.changed_keys(keys, before, after) {
-            Err(ReadError::NotHeld) => {}
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => {}
             local => return local,
         }
         if !self.replicas.version().has(Feature::SlotReads) {

@@ -84,6 +84,11 @@ impl Slots {
         gained.map(|(_, since)| *since).max().unwrap_or_default()
     }
 
+    /// Whether some rows were copied from another replica by a move.
+    pub(crate) fn has_gained(&self) -> bool {
+        !self.gained.is_empty() || !self.gains.is_empty()
+    }
+
     pub fn gaining(&self) -> SlotSet {
         self.gains().fold(SlotSet::NONE, |all, slots| all | slots)
     }

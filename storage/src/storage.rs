@@ -3,6 +3,7 @@
 mod changes;
 mod collection;
 mod moves;
+pub(crate) mod repair;
 mod scans;
 
 use std::collections::BTreeMap;
@@ -115,6 +116,7 @@ pub struct Storage {
     collecting: Mutex<()>,
     watches: Watches,
     condition: RwLock<Condition>,
+    blocked: repair::BlockedApply,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
     pub(crate) evaluator: OnceLock<protocol::pushdown::Evaluator>,
     version: OnceLock<ActiveVersion>,
@@ -161,7 +163,7 @@ impl Storage {
         let heads = heads.map(|bytes| heads::decode(&bytes)).transpose()?;
         let metrics = StorageMetrics::new();
         metrics.report_slots(&slots);
-        let deletions = RangeDeletions::load(engine.as_ref())?;
+        let deletions = RangeDeletions::load(engine.view().as_ref())?;
         Ok(Arc::new_cyclic(|this| Storage {
             this: this.clone(),
             deletions,
@@ -179,6 +181,7 @@ impl Storage {
             collecting: Mutex::default(),
             watches: Watches::default(),
             condition: RwLock::new(Condition::Healthy),
+            blocked: Default::default(),
             writer: Mutex::new(Writer {
                 stored: applied.clone(),
                 applied,
@@ -456,7 +459,9 @@ impl Storage {
             EngineError::Full { .. } if !matches!(*condition, Condition::Failed { .. }) => {
                 *condition = Condition::Full { reason };
             }
-            EngineError::Full { .. } | EngineError::Unavailable(_) => {}
+            EngineError::Full { .. }
+            | EngineError::Unavailable(_)
+            | EngineError::BadBlock { .. } => {}
             _ => {
                 tracing::error!(%reason, "storage has failed");
                 *condition = Condition::Failed { reason };
@@ -644,6 +649,7 @@ impl DeliverySink for Storage {
         match self.apply_all(delivery) {
             Ok(()) => {
                 self.note_success();
+                self.blocked.is_waiting.store(false, Ordering::Relaxed);
                 Ok(())
             }
             Err(error) => {
@@ -652,6 +658,12 @@ impl DeliverySink for Storage {
                 Err(match error {
                     EngineError::Full { .. } | EngineError::Unavailable(_) => {
                         self.metrics.refused_writes.increment(1);
+                        ApplyError::Retry { reason }
+                    }
+                    EngineError::BadBlock { .. }
+                        if self.blocked.may_wait.load(Ordering::Relaxed) =>
+                    {
+                        self.blocked.is_waiting.store(true, Ordering::Relaxed);
                         ApplyError::Retry { reason }
                     }
                     _ => ApplyError::Fatal { reason },

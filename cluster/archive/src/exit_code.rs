@@ -17,7 +17,9 @@ impl From<Error> for Exit {
             | Error::Damaged { .. }
             | Error::Unrestorable { .. }
             | Error::Inconsistent(_)
-            | Error::Storage(EngineError::Corrupt(_)) => Code::Corrupt,
+            | Error::Storage(EngineError::Corrupt(_) | EngineError::BadBlock { .. }) => {
+                Code::Corrupt
+            }
             Error::Storage(EngineError::Full { .. }) => Code::DiskFull,
             Error::Storage(_) => Code::Failure,
         };

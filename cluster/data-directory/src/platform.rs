@@ -58,7 +58,7 @@ impl SystemPlatform {
 
     fn engine_failed(&self, folder: Folder, error: EngineError) -> NodeError {
         let kind = match error {
-            EngineError::Corrupt(_) => NodeError::Corrupt,
+            EngineError::Corrupt(_) | EngineError::BadBlock { .. } => NodeError::Corrupt,
             EngineError::Full { .. } => NodeError::DiskFull,
             EngineError::Locked | EngineError::Unavailable(_) | EngineError::Fatal(_) => {
                 NodeError::DataDirectory

@@ -23,6 +23,7 @@
 //! | choosing the nodes that store each slot | [`placer`] |
 //! | failure detection | [`heartbeat`], [`quorum`], [`fault_tolerance`], `stale_data_check`, [`disk`] |
 //! | log compaction | [`trimming`], [`resync`] |
+//! | bad blocks and differing replicas | [`repair`], [`comparison`] |
 //! | loss of quorum | [`recovery`] |
 //! | requests that cross nodes | [`commit`], [`remote_reads`] |
 //! | agreement on time and formats | [`clocks`], [`cluster_version`] |
@@ -41,6 +42,7 @@ pub mod clocks;
 pub mod cluster_version;
 pub mod commands;
 pub mod commit;
+pub mod comparison;
 pub mod disk;
 mod error;
 pub mod events;
@@ -62,6 +64,7 @@ pub mod quorum;
 pub mod record;
 pub mod recovery;
 pub mod remote_reads;
+pub mod repair;
 pub mod replacement;
 pub mod resync;
 mod snapshot;

@@ -19,6 +19,7 @@ use adjudicator::push::ClosedTimestampPusher;
 use crossbar::Crossbar;
 use futures::future::BoxFuture;
 use journal::Node as Journals;
+use parking_lot::Mutex;
 use protocol::adjudication::Commit;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
@@ -32,6 +33,7 @@ use self::startup::Startup;
 use crate::changes::MembershipChanges;
 use crate::clocks::{ClockStatus, ClockSync};
 use crate::cluster_version::Versions;
+use crate::comparison::{Comparison, Report};
 use crate::disk::DiskHealth;
 use crate::disk::monitor::DiskMonitor;
 use crate::heartbeat::Heartbeats;
@@ -43,6 +45,7 @@ use crate::placer::{self, Placer};
 use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
+use crate::repair::{Missing, RepairState};
 use crate::resync::Resync;
 use crate::{
     ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
@@ -120,6 +123,9 @@ pub(crate) struct Context {
     pub clock: Arc<dyn Clock>,
     pub platform: Arc<dyn Platform>,
     pub hooks: Arc<dyn Hooks>,
+    pub repair: Arc<RepairState>,
+    /// What the comparisons of replicas have found.
+    pub compared: Mutex<Report>,
 }
 
 impl Context {
@@ -234,6 +240,21 @@ impl Member {
     /// answered a clock probe recently.
     pub fn clock_status(&self, node: u32) -> Option<ClockStatus> {
         self.clock_sync.as_ref()?.status(node)
+    }
+
+    /// What this node has lost in bad blocks, and has tried in vain to repair.
+    pub fn missing_ranges(&self) -> Option<Missing> {
+        self.context.repair.missing.lock().clone()
+    }
+
+    /// Begins a comparison of all replicas. Fails if the cluster version does not allow one.
+    pub fn compare_replicas(&self) -> Result<Comparison, String> {
+        Comparison::new(self.context.clone())
+    }
+
+    /// The result of the comparisons that any node has run since this one started.
+    pub fn last_comparison(&self) -> Report {
+        self.context.compared.lock().clone()
     }
 
     /// A reader of all rows, local or remote.

@@ -126,6 +126,8 @@ features! {
         ConcurrentDdl: "A rename leaves its dependents unchanged, and concurrent changes of one table are merged.",
         WalRepair: "A node with a damaged WAL keeps its id, and storage records the last commit of each journal.",
         InheritedCollations: "An index records that its functions ran with the collation of their arguments.",
+        RangeRepair: "A node fetches the rows of a bad block from other nodes.",
+        ReplicaComparison: "Nodes compare hashes of their rows.",
     }
 }
 

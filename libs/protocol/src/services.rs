@@ -61,6 +61,10 @@ pub enum ServiceId {
     RecoveryPreview = 52,
     /// Copies the rows of hash slots to a running node.
     SlotTransfer = 60,
+    /// Sends a key range to a node that has lost it in a bad block.
+    Repair = 61,
+    /// Hashes of rows, and the results of comparing them.
+    Comparison = 62,
     /// Announcements, journal streams and reads for the nodes that keep no log of a journal.
     JournalStream = 65,
     /// Replication between clusters. A node of another cluster reaches no other service.
@@ -108,6 +112,8 @@ mod tests {
             (ServiceId::RecoveryOrder, 51),
             (ServiceId::RecoveryPreview, 52),
             (ServiceId::SlotTransfer, 60),
+            (ServiceId::Repair, 61),
+            (ServiceId::Comparison, 62),
             (ServiceId::OtherClusters, 0xFFFE),
             (ServiceId::Relay, 0xFFFF),
         ];

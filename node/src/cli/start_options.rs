@@ -241,6 +241,10 @@ pub struct StartOptions {
     /// Further memory for cached pages, in addition to --cache.
     #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub row_cache: u64,
+    /// Pause between the background passes that verify the storage files and compare the replicas;
+    /// at least 1s, or "never".
+    #[arg(long, env = "QUORATE_SCRUB_INTERVAL", default_value = "6h", value_parser = scrub_interval, value_name = "TIME", help_heading = "Tuning")]
+    pub scrub_interval: Duration,
     /// Refuse commits (53100) when free disk space falls below this; reads continue.
     #[arg(long, env = "QUORATE_DISK_RESERVE", default_value = "512MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub disk_reserve: u64,
@@ -330,6 +334,13 @@ fn repair_delay(text: &str) -> Result<Duration, String> {
     (delay >= Duration::from_secs(3))
         .then_some(delay)
         .ok_or_else(|| "expected at least 3s, or never".to_owned())
+}
+
+fn scrub_interval(text: &str) -> Result<Duration, String> {
+    let interval = parse_delay(text).map_err(|error| error.to_string())?;
+    (interval >= Duration::from_secs(1))
+        .then_some(interval)
+        .ok_or_else(|| "expected at least 1s, or never".to_owned())
 }
 
 /// Parses a region name or a tag.

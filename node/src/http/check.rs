@@ -14,15 +14,18 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use membership::comparison::{Differences, DifferingKey};
 use membership::record::Role;
 use query_processor::Services;
-use query_processor::check::{self, Reporter, Request};
-use storage::{EngineError, Storage};
+use query_processor::check::{self, Event, Problem, ProblemKind, Reporter, Request};
+use storage::EngineError;
+use storage::engine::{KeyRange, Space};
 use tokio::sync::{Semaphore, mpsc};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
+use crate::server::scrub;
 
 /// The maximum number of concurrent `quorate check` runs. Each keeps one thread busy.
 const MAXIMUM_CHECKS: usize = 8;
@@ -58,7 +61,10 @@ impl CheckService {
     fn run(&self, mut request: Request, reporter: &mut Reporter) -> SqlResult<()> {
         let is_whole = request.database.is_none() && request.table.is_none();
         if is_whole {
-            verify_files(self.status.member.storage(), reporter)?;
+            verify_files(&self.status, reporter)?;
+        }
+        if request.replicas {
+            compare_replicas(&self.status, reporter)?;
         }
         let Some(services) = self.services.get() else {
             let reason = "this node serves no SQL; check tables on a full node or a gateway";
@@ -76,10 +82,10 @@ impl CheckService {
     }
 }
 
-fn verify_files(storage: &Storage, reporter: &mut Reporter) -> SqlResult<()> {
+fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
     const OBJECT: &str = "storage files";
     let mut progress = reporter.progress(OBJECT);
-    let verified = storage.verify(&mut |bytes| {
+    let verified = scrub::verify(status, &mut |bytes| {
         reporter.totals().storage_bytes += bytes;
         progress = reporter.progress(OBJECT);
         progress.is_ok()
@@ -90,7 +96,51 @@ fn verify_files(storage: &Storage, reporter: &mut Reporter) -> SqlResult<()> {
         Err(EngineError::Corrupt(reason)) => reporter.corrupt_storage(OBJECT, &reason),
         Err(error) => return Err(SqlError::new(sqlstate::IO_ERROR, error.to_string())),
     }
+    if let Some(missing) = status.member.missing_ranges() {
+        let names = status.key_names();
+        for KeyRange { start, end, .. } in
+            missing.ranges.iter().filter(|it| it.space == Space::Latest)
+        {
+            let tables = names.tables_in(start, end.as_deref()).join(", ");
+            let (start, end) =
+                (names.key(start), end.as_ref().map_or("the end".to_owned(), |end| names.key(end)));
+            reporter
+                .corrupt_storage(OBJECT, &format!("missing from {start} up to {end}: {tables}"));
+        }
+    }
     reporter.flush()
+}
+
+/// Fails, after it has reported the differences, if a node could not take part.
+fn compare_replicas(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
+    let incomplete = |why: String| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, why);
+    let mut comparison = status.member.compare_replicas().map_err(incomplete)?;
+    let runtime = tokio::runtime::Handle::current();
+    reporter.totals().replica_bytes = Some(0);
+    while runtime.block_on(comparison.step()).is_some() {
+        reporter.totals().replica_bytes = Some(comparison.report().bytes);
+        reporter.progress("replicas")?;
+    }
+    let (report, names) = (runtime.block_on(comparison.finish()), status.key_names());
+    for (table, Differences { count, examples }) in report.tables {
+        let describe = |one: &DifferingKey| format!("{}: {}", names.key(&one.key), one.holders());
+        let ((database, object), examples) =
+            (names.object(table), examples.iter().map(describe).collect());
+        let repair = "decide which nodes are right, and replace the others".to_owned();
+        let kind = ProblemKind::ReplicasDiffer;
+        reporter.send(Event::Problem(Problem {
+            database,
+            object,
+            kind,
+            count,
+            examples,
+            repair,
+        }))?;
+    }
+    let absent =
+        report.absent.iter().map(|(node, why)| format!("node {node} was not compared: {why}"));
+    let absent: Vec<String> = absent.collect();
+    if absent.is_empty() { Ok(()) } else { Err(incomplete(absent.join("; "))) }
 }
 
 async fn start(

@@ -68,7 +68,9 @@ fn compact(storage: &Storage, proceed: &mut dyn FnMut() -> bool) -> CompactionOu
     let reason = error.to_string();
     match error {
         EngineError::Full { .. } => CompactionOutcome::DiskFull { reason },
-        EngineError::Corrupt(_) => CompactionOutcome::Corrupt { reason },
+        EngineError::Corrupt(_) | EngineError::BadBlock { .. } => {
+            CompactionOutcome::Corrupt { reason }
+        }
         _ => CompactionOutcome::Failed { reason },
     }
 }

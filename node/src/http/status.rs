@@ -2,8 +2,9 @@
 
 mod disk;
 mod health_metrics;
+mod scrub;
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -75,6 +76,8 @@ pub struct NodeStatus {
     pub access: Arc<Access>,
     pub space: Arc<SpaceGuard>,
     pub disk: DiskSamples,
+    /// When the last complete pass over the storage files has ended; zero before the first.
+    pub files_verified_at: AtomicU64,
     pub sessions: Arc<CancelRegistry>,
     /// Set when the node starts to serve SQL.
     pub processors: OnceLock<Arc<Processors>>,
@@ -98,7 +101,7 @@ impl NodeStatus {
     }
 
     fn condition(&self) -> String {
-        if self.member.storage().corruption().is_some() {
+        if self.member.storage().corruption().is_some() || self.member.missing_ranges().is_some() {
             return CORRUPT.to_owned();
         }
         if self.space.is_full() {
@@ -122,9 +125,7 @@ impl NodeStatus {
             Phase::Starting => Some("starting".to_owned()),
             Phase::Draining => Some("draining".to_owned()),
             Phase::Drained => Some("drained".to_owned()),
-            Phase::Serving if self.member.storage().corruption().is_some() => {
-                Some(CORRUPT.to_owned())
-            }
+            Phase::Serving if self.is_too_damaged() => Some(CORRUPT.to_owned()),
             Phase::Serving => match self.member.disk_health() {
                 health if is_unusable(health) && self.has_working_peer() => {
                     Some(format!("on a {} disk", health.name()))
@@ -346,9 +347,7 @@ impl NodeStatus {
         messages.extend(self.access.warnings());
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
-        messages.extend(self.member.storage().corruption().map(|reason| {
-            format!("Storage is corrupt ({reason}): replace this node, or restore from a backup.")
-        }));
+        messages.extend(self.damage_messages());
         let mut disk = self.disk_status();
         if condition == "full" && !is_unusable(disk.health) {
             disk.health = DiskHealth::Full;
@@ -373,6 +372,7 @@ impl NodeStatus {
         messages.extend_from_slice(&placement_waits);
         // `/readyz` ignores missing rows: no other node could serve them, and the other rows are readable.
         let serving = if unreachable_slots > 0 { MISSING_ROWS } else { "ready" };
+        let serving = if condition == CORRUPT { CORRUPT } else { serving };
         let settings = self.member.membership().settings();
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| serving.to_owned()),
@@ -391,6 +391,7 @@ impl NodeStatus {
             data_dir: self.data_dir.clone(),
             sessions: self.sessions.len(),
             processors,
+            scrub: self.scrub_status(),
             storage: StorageStatus {
                 condition,
                 size_bytes: self.disk.storage_bytes(),
@@ -506,7 +507,7 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     metrics::gauge!("quorate_journals_led").set(led.count() as f64);
     metrics::gauge!("quorate_journals_leaderless").set(leaderless.count() as f64);
     metrics::gauge!("quorate_storage_size_bytes").set(document.storage.size_bytes as f64);
-    let is_corrupt = status.member.storage().corruption().is_some();
+    let is_corrupt = document.storage.condition == CORRUPT;
     metrics::gauge!("quorate_storage_corrupt").set(f64::from(is_corrupt));
     let lag =
         status.member.clock().now().latest.0.saturating_sub(status.member.storage().watermark().0);

@@ -108,6 +108,7 @@ impl Server {
             disk: http::DiskSamples::start(space.clone(), member.storage())?,
             space,
             sessions: Arc::default(),
+            files_verified_at: Default::default(),
             processors: std::sync::OnceLock::new(),
             installed: Installed::new(options.qp_binary.as_deref()),
             prometheus,

@@ -17,6 +17,7 @@ mod constraints;
 mod domains;
 mod hidden_functions;
 mod indexes;
+mod key_names;
 mod large_values;
 mod references;
 mod report;
@@ -34,6 +35,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
 
+pub use key_names::KeyNames;
 pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Totals};
 
 /// The scope and options of a check.
@@ -49,6 +51,9 @@ pub struct Request {
     pub snapshot_age: Duration,
     /// Whether to recreate schemas and roles that are missing but still referenced.
     pub restore_missing: bool,
+    /// Whether the node also compares the replicas.
+    #[serde(default)]
+    pub replicas: bool,
 }
 
 /// Runs the check. Call it on a thread that may block. Any damage that it finds goes to `reporter`.

@@ -48,6 +48,9 @@ pub struct Totals {
     pub rows: u64,
     pub indexes: u64,
     pub index_entries: u64,
+    /// The bytes of rows that all replicas together have compared; `None` without a comparison.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_bytes: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,6 +69,7 @@ pub enum ProblemKind {
     PartitionViolation,
     CorruptRow,
     ExpressionError,
+    ReplicasDiffer,
 }
 
 impl ProblemKind {
@@ -84,6 +88,7 @@ impl ProblemKind {
             ProblemKind::PartitionViolation => "rows outside the partition bounds",
             ProblemKind::CorruptRow => "rows that are unreadable or stored under a wrong key",
             ProblemKind::ExpressionError => "expressions that could not be evaluated",
+            ProblemKind::ReplicasDiffer => "keys on which the replicas differ",
         }
     }
 }
@@ -146,7 +151,7 @@ impl Reporter {
         self.totals.databases += 1;
     }
 
-    pub(super) fn send(&mut self, event: Event) -> SqlResult<()> {
+    pub fn send(&mut self, event: Event) -> SqlResult<()> {
         match (self.sink)(event) {
             true => Ok(()),
             false => Err(SqlError::new(sqlstate::QUERY_CANCELED, "the check was canceled")),
@@ -208,7 +213,7 @@ impl Reporter {
     }
 
     pub fn corrupt_storage(&mut self, object: &str, reason: &str) {
-        let repair = "replace the node, or restore its data directory from a copy";
+        let repair = "check again after the automatic repair; otherwise replace the node, or restore a backup";
         self.violation(object, ProblemKind::CorruptStorage, repair, reason);
     }
 

@@ -1,43 +1,61 @@
-//! Detects and remembers corruption of the disk engine's files.
+//! Remembers which files of the disk engine are damaged, and verifies files.
 //!
-//! The first corrupt block that any reader meets is recorded in memory and in a marker file, so
-//! that a restart does not make the node look healthy. An engine that opens with the marker
-//! verifies its files, and removes the marker if they are intact.
+//! A file in which any reader has met a bad block is *suspect* until a [repair](crate::repair) has
+//! replaced it. If no other node can help with that, storage also counts as *corrupt*. That is
+//! recorded in a marker file, so that a restart does not make the node look healthy. An engine that
+//! opens with the marker verifies its files, and removes the marker if they are intact.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use lsm_tree::Table;
+use lsm_tree::{Table, TableId};
+use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::EngineError;
+use super::disk::is_damage;
 
 const MARKER: &str = "corrupt";
 const READ_BYTES: usize = 1 << 20;
+/// The alignment of the buffer for direct I/O.
+const SECTOR_BYTES: usize = 4 << 10;
+
+/// Is called for each bad block. Returns whether other nodes can supply what the block held.
+pub type DamageListener = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// The corruption that was recorded for the engine in `folder`, which need not be open.
 pub fn recorded_corruption(folder: &Path) -> Option<String> {
     std::fs::read_to_string(folder.join(MARKER)).ok()
 }
 
-/// The first corruption found since the engine was opened.
-pub(super) struct CorruptionLatch {
+#[derive(Default)]
+struct State {
+    /// The first error of each suspect file.
+    suspects: BTreeMap<TableId, String>,
+    /// Why storage counts as corrupt.
+    reason: Option<String>,
+}
+
+/// The damage that was found and is not repaired yet.
+pub(crate) struct CorruptionLatch {
     marker: PathBuf,
-    reason: OnceLock<String>,
+    state: Mutex<State>,
+    listener: OnceLock<DamageListener>,
 }
 
 impl CorruptionLatch {
     pub fn open(folder: &Path, tables: Vec<Table>) -> Result<CorruptionLatch, EngineError> {
-        let latch = CorruptionLatch { marker: folder.join(MARKER), reason: OnceLock::new() };
+        let (state, listener) = Default::default();
+        let latch = CorruptionLatch { marker: folder.join(MARKER), state, listener };
         if latch.marker.exists() {
             tracing::warn!("storage was corrupt before this start: verifying its files");
-            match verify_files(tables, &mut |_| true) {
-                Ok(()) => {
-                    std::fs::remove_file(&latch.marker).map_err(|e| fatal(&latch.marker, &e))?
-                }
-                Err(error @ EngineError::Corrupt(_)) => latch.observe(&error),
+            match latch.verify(tables.into_iter(), &mut |_| true) {
+                Ok(()) => latch.remove_marker(),
+                Err(EngineError::Corrupt(_)) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -45,49 +63,127 @@ impl CorruptionLatch {
     }
 
     pub fn reason(&self) -> Option<String> {
-        self.reason.get().cloned()
+        self.state.lock().reason.clone()
+    }
+
+    pub fn suspects(&self) -> BTreeMap<TableId, String> {
+        self.state.lock().suspects.clone()
+    }
+
+    /// Describes some damage that is not repaired yet.
+    pub fn damage(&self) -> Option<String> {
+        let state = self.state.lock();
+        state.reason.as_ref().or(state.suspects.values().next()).cloned()
+    }
+
+    /// Sets the listener, which also decides about the bad blocks that were met before.
+    pub fn listen(&self, listener: DamageListener) {
+        let listener = self.listener.get_or_init(|| listener);
+        if !self.suspects().is_empty() && listener() {
+            self.clear(&mut self.state.lock());
+        }
     }
 
     pub fn observe(&self, error: &EngineError) {
-        if let EngineError::Corrupt(reason) = error
-            && self.reason.set(reason.clone()).is_ok()
-        {
+        if let EngineError::BadBlock { file, reason } = error {
+            self.state.lock().suspects.entry(*file).or_insert_with(|| {
+                tracing::warn!(reason, "found a bad block");
+                reason.clone()
+            });
+            if !self.listener.get().is_some_and(|listener| listener()) {
+                let mut state = self.state.lock();
+                // The repair that the listener has started may be over already.
+                if state.suspects.contains_key(file) {
+                    self.record(&mut state, reason);
+                }
+            }
+        } else if let EngineError::Corrupt(reason) = error {
+            self.record(&mut self.state.lock(), reason);
+        }
+    }
+
+    /// Notes that the tree no longer has `file`.
+    pub fn forget(&self, file: TableId) {
+        let mut state = self.state.lock();
+        if state.suspects.remove(&file).is_some() && state.suspects.is_empty() {
+            self.clear(&mut state);
+        }
+    }
+
+    fn record(&self, state: &mut State, reason: &str) {
+        if state.reason.is_none() {
+            state.reason = Some(reason.to_owned());
             tracing::error!(reason, "storage is corrupt");
             if let Err(error) = std::fs::write(&self.marker, reason) {
                 tracing::error!(%error, "could not record the corruption for the next start");
             }
         }
     }
-}
 
-/// Compares each SSTable with the checksum in the manifest, bypassing the block cache. See
-/// [`super::KvEngine::verify`].
-pub(super) fn verify_files(
-    tables: Vec<Table>,
-    proceed: &mut dyn FnMut(u64) -> bool,
-) -> Result<(), EngineError> {
-    let mut buffer = vec![0; READ_BYTES];
-    for table in tables {
-        let path = table.path.as_path();
-        let corrupt = |what| EngineError::Corrupt(format!("{} {what}", path.display()));
-        let mut file = File::open(path).map_err(|error| match error.kind() {
-            ErrorKind::NotFound => corrupt("is missing"),
-            _ => fatal(path, &error),
-        })?;
-        let mut hasher = Xxh3Default::new();
-        while let length @ 1.. = file.read(&mut buffer).map_err(|error| fatal(path, &error))? {
-            hasher.update(&buffer[..length]);
-            if !proceed(length as u64) {
-                return Ok(());
-            }
-        }
-        if hasher.digest128() != table.checksum().into_u128() {
-            return Err(corrupt("does not match its checksum"));
+    fn clear(&self, state: &mut State) {
+        if state.reason.take().is_some() {
+            self.remove_marker();
         }
     }
-    Ok(())
+
+    fn remove_marker(&self) {
+        if let Err(error) = std::fs::remove_file(&self.marker) {
+            tracing::error!(%error, "could not remove {}", self.marker.display());
+        }
+    }
+
+    /// Compares each file with its checksum in the manifest. Those that differ become suspect, and
+    /// the first is reported as [`EngineError::Corrupt`]. See [`super::KvEngine::verify`].
+    pub fn verify(
+        &self,
+        tables: impl Iterator<Item = Table>,
+        proceed: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<(), EngineError> {
+        let mut first = Ok(());
+        for table in tables {
+            // Direct I/O reads the disk instead of the kernel's cache, and evicts nothing from that.
+            let checksum = match checksum_of(&table.path, OFlags::DIRECT, proceed) {
+                Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                    checksum_of(&table.path, OFlags::empty(), proceed)
+                }
+                checksum => checksum,
+            };
+            let path = table.path.display();
+            let reason = match checksum {
+                Ok(None) => break,
+                Ok(Some(checksum)) if checksum == table.checksum().into_u128() => continue,
+                Ok(Some(_)) => format!("{path} does not match its checksum"),
+                Err(error) if error.kind() == ErrorKind::NotFound => format!("{path} is missing"),
+                Err(error) if is_damage(&error) => format!("{path} cannot be read: {error}"),
+                Err(error) => return Err(EngineError::Fatal(format!("{path}: {error}"))),
+            };
+            self.observe(&EngineError::BadBlock { file: table.id(), reason: reason.clone() });
+            first = first.and(Err(EngineError::Corrupt(reason)));
+        }
+        first
+    }
 }
 
-fn fatal(path: &Path, error: &std::io::Error) -> EngineError {
-    EngineError::Fatal(format!("{}: {error}", path.display()))
+/// The checksum of a whole file; `None` if `proceed` has stopped the reading.
+fn checksum_of(
+    path: &Path,
+    flags: OFlags,
+    proceed: &mut dyn FnMut(u64) -> bool,
+) -> io::Result<Option<u128>> {
+    let flags = flags | OFlags::RDONLY | OFlags::CLOEXEC;
+    let mut file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut buffer = vec![0_u8; READ_BYTES + SECTOR_BYTES];
+    let padding = buffer.as_ptr().align_offset(SECTOR_BYTES);
+    let buffer = &mut buffer[padding..][..READ_BYTES];
+    let (mut hasher, mut unread) = (Xxh3Default::new(), file.metadata()?.len());
+    while unread > 0
+        && let length @ 1.. = file.read(buffer)?
+    {
+        hasher.update(&buffer[..length]);
+        unread = unread.saturating_sub(length as u64);
+        if !proceed(length as u64) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(hasher.digest128()))
 }

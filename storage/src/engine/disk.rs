@@ -17,7 +17,8 @@
 //! 2. Files never change. A new set of files takes effect with the [`manifest`] that lists it.
 //! 3. A replaced file is deleted as soon as no view refers to it.
 //! 4. A flush or a step of a merge that finds no room changes nothing, and is tried again. Any other
-//!    failure is permanent, because the state of the disk is then unknown.
+//!    failed write is permanent, because the state of the disk is then unknown.
+//! 5. A run with a bad block joins no merge until its [`damage`] is repaired.
 //!
 //! Example: the power fails after a merge has written a file, and before its manifest is in effect.
 //! The previous manifest lists the merge's inputs, which are still there. The next start deletes the
@@ -26,6 +27,7 @@
 //! Locks are taken in the order `flushing`, `writing`, the merges, the cleanup, the manifest, the tree.
 
 mod compaction;
+mod damage;
 mod flush;
 mod folder;
 mod garbage;
@@ -33,6 +35,7 @@ mod library;
 mod manifest;
 mod merge;
 mod output;
+mod salvage;
 mod store;
 mod table_file;
 #[cfg(test)]
@@ -52,9 +55,9 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use self::compaction::{CONGESTED_RUNS, Compactor};
+pub(crate) use self::damage::Damage;
 use self::store::Store;
 use self::view::DiskView;
-use super::corruption::verify_files;
 use super::{EngineError, KvEngine, KvView, PartSource, Space, WriteBatch, long_keys};
 
 /// Free space is checked after this many bytes are written, and on every write while the disk is
@@ -169,7 +172,7 @@ pub(crate) fn guarded<T>(
 
 fn translate(error: lsm_tree::Error) -> EngineError {
     match error {
-        lsm_tree::Error::Io(error) => translate_io(error),
+        lsm_tree::Error::Io(error) => error.downcast().unwrap_or_else(translate_io),
         _ => EngineError::Corrupt(error.to_string()),
     }
 }
@@ -280,14 +283,19 @@ impl KvEngine for DiskEngine {
         self.store.free_bytes()
     }
 
+    fn as_disk(&self) -> Option<&DiskEngine> {
+        Some(self)
+    }
+
     fn corruption(&self) -> Option<String> {
         self.store.corruption.reason()
     }
 
     fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
-        let files = self.store.tree().files().cloned().collect();
-        guarded(|| verify_files(files, proceed))
-            .inspect_err(|error| self.store.corruption.observe(error))
+        // Only one file is held at a time, so that a slow pass keeps no replaced files on disk.
+        let ids: Vec<_> = self.store.tree().files().map(|file| file.id()).collect();
+        let find = |id| self.store.tree().files().find(|file| file.id() == id).cloned();
+        guarded(|| self.store.corruption.verify(ids.into_iter().filter_map(find), proceed))
     }
 
     fn name(&self) -> &'static str {

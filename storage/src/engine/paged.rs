@@ -33,6 +33,7 @@ mod node;
 mod page;
 mod range_drop;
 mod records;
+mod repair;
 mod scan;
 #[cfg(test)]
 mod scattered_tests;
@@ -52,10 +53,13 @@ use protocol::threshold::Threshold;
 use self::areas::Areas;
 use self::cache::{Admission, Cache};
 use self::node::{Child, Epoch, Node, Tree};
+use self::page::entry_bytes;
 use self::records::Loader;
+use self::repair::LostNode;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
+use super::disk::DiskEngine;
 use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
 /// A batch with at most this many writes is applied in place while readers wait. A larger one is
@@ -153,6 +157,8 @@ struct Roots {
     /// The last checkpoint that the state includes.
     stored: Epoch,
     frozen: Option<FrozenBase>,
+    /// The nodes that wait for a [`repair`]. Their ranges refuse writes.
+    lost: Vec<Arc<LostNode>>,
 }
 
 impl Roots {
@@ -319,7 +325,8 @@ impl PagedEngine {
         }
         let current = self.current.read();
         let mut updater = self.updater(&current, &writer);
-        let is_small = batch.len() <= IN_PLACE_WRITES.get() && has_ordinary_leaves(&current, batch);
+        let is_small =
+            batch.len() <= IN_PLACE_WRITES.get() && fits_in_place(&current, batch, &self.options);
         drop(current);
         if is_small {
             writer.is_torn = true;
@@ -339,13 +346,26 @@ impl PagedEngine {
     }
 }
 
-/// Whether the rows of `batch` go to leaves that are in memory and hold several pairs. Each write then
-/// takes at most about a page of memory.
-fn has_ordinary_leaves(roots: &Roots, batch: &WriteBatch) -> bool {
-    let Some(tree) = &roots.trees[Space::Latest.index()] else { return true };
-    let is_ordinary = |leaf: &Node| Some(leaf.page_entries() > 1);
-    let mut rows = batch.writes().filter(|write| write.space == Space::Latest);
-    rows.all(|row| tree.root.with_leaf(row.key, &is_ordinary) == Some(true))
+/// Whether `batch` loads no page, so that no bad block can leave it half applied, and its rows go to
+/// leaves that hold several pairs. Each write then takes at most about a page of memory.
+fn fits_in_place(roots: &Roots, batch: &WriteBatch, options: &PageOptions) -> bool {
+    let mut totals = [(0, 0); Space::ALL.len()];
+    for write in batch.writes() {
+        let (count, bytes) = &mut totals[write.space.index()];
+        (*count, *bytes) = (*count + 1, *bytes + entry_bytes(&(write.key, write.value)));
+    }
+    let fits = |space: Space, leaf: &Node| {
+        let (count, bytes) = totals[space.index()];
+        let fits_delta = leaf.delta.bytes().len() + bytes <= options.delta_bytes
+            && 2 * (leaf.delta.len() + count) < leaf.page_entries();
+        let has_page = || leaf.separate.as_ref().is_none_or(|page| page.slot.node().is_some());
+        (fits_delta || has_page()) && (space != Space::Latest || leaf.page_entries() > 1)
+    };
+    roots.lost.is_empty()
+        && batch.writes().all(|write| {
+            let Some(tree) = &roots.trees[write.space.index()] else { return true };
+            tree.root.with_leaf(write.key, &|leaf| Some(fits(write.space, leaf))) == Some(true)
+        })
 }
 
 impl KvEngine for PagedEngine {
@@ -454,6 +474,14 @@ impl KvEngine for PagedEngine {
 
     fn free_bytes(&self) -> Option<u64> {
         self.shared.base.free_bytes()
+    }
+
+    fn as_disk(&self) -> Option<&DiskEngine> {
+        self.shared.base.as_disk()
+    }
+
+    fn as_paged(&self) -> Option<&PagedEngine> {
+        Some(self)
     }
 
     fn corruption(&self) -> Option<String> {

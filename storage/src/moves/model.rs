@@ -7,7 +7,7 @@
 //!
 //! Checks: I2, P1
 
-mod history;
+pub(crate) mod history;
 mod replica;
 
 use std::panic::catch_unwind;

@@ -132,7 +132,7 @@ pub(super) fn answer(
     for key in keys.into_iter().filter(|key| wanted.has(key)) {
         let row = match storage.get(&key, tau) {
             Ok(Some(row)) => projected(&key, row, columns),
-            Ok(None) | Err(ReadError::NotHeld) => continue,
+            Ok(None) | Err(ReadError::NotHeld | ReadError::Corrupt(_)) => continue,
             Err(error) => return Err(error),
         };
         let Some(left) = room.checked_sub(key.len() + row.len()) else { break };

@@ -1,8 +1,9 @@
 //! The replicas that one read may still try. The map of their slots is corrected by their answers.
 
+use protocol::key::table_of;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadError;
-use protocol::{Feature, Timestamp};
+use protocol::{Feature, TableId, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{LATE, ReplicaResponse, Scattered};
@@ -25,6 +26,8 @@ pub struct Candidates<'a> {
     failed: Vec<u32>,
     searches: u32,
     failure: Option<ReadError>,
+    table: Option<TableId>,
+    pub has_met_damage: bool,
 }
 
 impl Candidates<'_> {
@@ -34,7 +37,18 @@ impl Candidates<'_> {
         let mut holders = rows.replicas.holders(seed);
         holders.insert(0, (HERE, rows.here.slots().held_at(tau)));
         let (late, failed) = Default::default();
-        Candidates { rows, tau, seed, holders, late, failed, searches: 0, failure: None }
+        Candidates {
+            rows,
+            tau,
+            seed,
+            holders,
+            late,
+            failed,
+            searches: 0,
+            failure: None,
+            table: table_of(key),
+            has_met_damage: false,
+        }
     }
 
     pub fn holder_of(&mut self, slot: u8) -> Result<u32, ReadError> {
@@ -83,6 +97,16 @@ impl Candidates<'_> {
                 if since > self.tau {
                     self.failure.get_or_insert(ReadError::TooOld { oldest: since });
                 }
+            }
+            Err(ReadError::Corrupt(reason)) => {
+                let known = self.holders.iter_mut().filter(|(holder, _)| *holder == node);
+                known.for_each(|(_, slots)| *slots -= asked);
+                self.has_met_damage = true;
+                let table = self.table.map_or(0, |table| table.0);
+                self.failure = Some(ReadError::Corrupt(format!(
+                    "no reachable node has an intact copy of some rows (storage id {table}; \
+                     quorate check names the table and the keys): {reason}"
+                )));
             }
             Err(ReadError::Unreachable(reason)) if reason == LATE && !self.late.contains(&node) => {
                 // Keep the slow replica as a last resort, in case the others are down.

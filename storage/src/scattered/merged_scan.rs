@@ -218,7 +218,10 @@ impl PageSource for MergedScan {
         if self.is_reduced || here.slots().held().is_empty() {
             return Ok(Vec::new());
         }
-        here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(parts as usize)
+        match here.open_scan(rest.clone(), SlotSet::NONE)?.split_keys(parts as usize) {
+            Err(ReadError::Corrupt(_)) => Ok(Vec::new()),
+            keys => keys,
+        }
     }
 
     fn duplicate(&self) -> MergedScan {

@@ -114,7 +114,10 @@ impl Storage {
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
         let (mut values, mut bytes) = (Vec::new(), 0);
         while let Some(key) = keys.get(values.len()).filter(|_| bytes < PAGE_BYTES.get()) {
-            let value = self.get(key, tau)?.map(|value| attached::projected(key, value, columns));
+            let value = match self.get(key, tau) {
+                Err(ReadError::Corrupt(_)) if !values.is_empty() => break,
+                value => value?.map(|value| attached::projected(key, value, columns)),
+            };
             bytes += value.as_ref().map_or(0, Bytes::len);
             values.push(value);
         }
@@ -152,7 +155,11 @@ impl Storage {
         let SlotScan { start, end, direction, slots, rows, .. } = scan.clone();
         let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
         let bounds = PageBounds { slots, rows: (rows as usize).max(1), examined };
-        let page = evaluate(pushdown, &mut self.open_scan(request, slots)?, bounds)?;
+        let page = match evaluate(pushdown, &mut self.open_scan(request, slots)?, bounds) {
+            // A plain scan returns the rows before the bad block.
+            Err(ReadError::Corrupt(_)) => None,
+            page => page?,
+        };
         match page {
             Some(page) => Ok(ReplicaResponse::Evaluated(page)),
             None => {
@@ -175,11 +182,12 @@ impl Storage {
         let mut filter = ReplicaFilter::new(slots, tests)?;
         let (mut bytes, mut last) = (BytesMut::new(), None);
         let (mut left, mut examined) = ((rows as usize).max(1), 0);
-        let (mut more, mut looked_at) = (true, 0);
+        let (mut more, mut looked_at, mut seen) = (true, 0, Vec::new());
         while more && last.is_none() {
             let visited = cursor.visit(STEP, &mut |key, value| {
                 if last.is_none() {
                     examined += 1;
+                    key.clone_into(&mut seen);
                     if filter.keeps(key, value) {
                         Page::encode_row(key, value, &mut bytes);
                         left -= 1;
@@ -189,7 +197,14 @@ impl Storage {
                         (is_full || examined >= examined_max).then(|| Bytes::copy_from_slice(key));
                 }
                 Ok(())
-            })?;
+            });
+            // The page ends before a bad block. One without a limit must not end without a row.
+            let has_progressed = !bytes.is_empty() || examined > 0 && examined_max < usize::MAX;
+            if matches!(visited, Err(ReadError::Corrupt(_))) && has_progressed {
+                last = Some(seen.into());
+                break;
+            }
+            let visited = visited?;
             (more, looked_at) = (visited.more, looked_at + visited.looked_at);
             if more && last.is_none() && looked_at >= examined_max {
                 last = cursor.last_examined().map(Bytes::copy_from_slice);

@@ -111,20 +111,29 @@ impl Storage {
 
     /// Answers the request of a replica that gains slots. The watermark must have reached its timestamp.
     pub fn read_page(&self, request: &PageRequest) -> Result<SlotPage, ReadError> {
-        let (tau, watermark) = (request.tau, ReadStorage::watermark(self));
+        self.donate(request.slots, request.tau, |donor| donor.page(request))
+    }
+
+    /// Calls `read` with a snapshot that has `slots` at `tau`.
+    pub(super) fn donate<T>(
+        &self,
+        slots: SlotSet,
+        tau: Timestamp,
+        read: impl FnOnce(Donor<'_>) -> Result<T, EngineError>,
+    ) -> Result<T, ReadError> {
+        let watermark = ReadStorage::watermark(self);
         if tau > watermark {
             return Err(ReadError::NotYet { watermark });
         }
         let open = || {
             let (deletions, view) = (self.deletions.current(), self.engine.view());
-            Ok((deletions, view, self.horizon.get().max(self.slots().since_of(request.slots))))
+            Ok((deletions, view, self.horizon.get().max(self.slots().since_of(slots))))
         };
-        let (deletions, view, since) =
-            self.slots.read(tau, |held| held.includes(request.slots), open)?;
+        let (deletions, view, since) = self.slots.read(tau, |held| held.includes(slots), open)?;
         if tau < since {
             return Err(ReadError::TooOld { oldest: since });
         }
-        Ok(Donor { view: view.as_ref(), deletions: deletions.as_deref(), since }.page(request)?)
+        Ok(read(Donor { view: view.as_ref(), deletions: deletions.as_deref(), since })?)
     }
 
     /// Stores the answer to the latest [`Storage::request_page`], and returns the bytes written.

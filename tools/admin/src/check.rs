@@ -44,12 +44,16 @@ pub struct CheckOptions {
     /// lost_role_OID.
     #[arg(long, conflicts_with = "table")]
     restore_missing: bool,
+    /// Also compare the rows of all nodes with each other.
+    #[arg(long, conflicts_with_all = ["database", "table"])]
+    replicas: bool,
 }
 
 pub async fn run(options: CheckOptions) -> Result<(), Exit> {
     let mut output = Output::new(&options);
-    let CheckOptions { node, database, table, snapshot_age, restore_missing, .. } = options;
-    let request = Request { database, table, snapshot_age, restore_missing };
+    let CheckOptions { node, database, table, snapshot_age, restore_missing, replicas, .. } =
+        options;
+    let request = Request { database, table, snapshot_age, restore_missing, replicas };
     let result = follow(&node, &request, &mut output).await;
     output.finish(result)
 }
@@ -76,7 +80,12 @@ async fn follow(node: &LocalNode, request: &Request, output: &mut Output) -> Res
             output.show(&event);
             if let Event::Failed { sqlstate, message, .. } = event {
                 return Err(Exit::new(exit_code(&sqlstate), message));
-            } else if let Event::Finished(_) = event {
+            } else if let Event::Finished(totals) = event {
+                if request.replicas && totals.replica_bytes.is_none() {
+                    return Err(Exit::failure(
+                        "the node runs a version without --replicas: upgrade it",
+                    ));
+                }
                 return Ok(());
             }
         }

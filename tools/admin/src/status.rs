@@ -194,6 +194,7 @@ fn show(document: &StatusDocument, json: bool) {
         "storage        {}, {} bytes",
         document.storage.condition, document.storage.size_bytes
     );
+    println!("scrub          {}", document.scrub);
     let (disk, redundancy) = (&document.disk, &document.redundancy);
     // Nodes of earlier releases report neither disk usage nor redundancy, so those fields are zero.
     if disk.size_bytes > 0 {

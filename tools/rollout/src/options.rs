@@ -80,6 +80,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("repair-after", Class::Tuning),
     ("copy-after", Class::Tuning),
     ("row-cache", Class::Tuning),
+    ("scrub-interval", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("statement-threads", Class::Tuning),
     ("transaction-memory", Class::Tuning),

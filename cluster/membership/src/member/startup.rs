@@ -33,6 +33,7 @@ use crate::clocks::ClockSync;
 use crate::cluster_version::{VersionService, Versions};
 use crate::commit::CommitService;
 use crate::commit::deliveries::{AwaitedCommits, NotifyingSink};
+use crate::comparison::ComparisonService;
 use crate::disk::forwarding::DrainService;
 use crate::disk::monitor::DiskMonitor;
 use crate::handover::HandoverService;
@@ -45,6 +46,7 @@ use crate::platform::{Folder, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::RecoveryService;
 use crate::remote_reads::ReadService;
+use crate::repair::{RepairService, RepairState, Repairer};
 use crate::replacement::ReleaseService;
 use crate::resync::{self, Resync};
 use crate::snapshot::{ResumableSnapshotService, SnapshotService};
@@ -68,6 +70,7 @@ pub(super) struct Startup {
     clock: Arc<dyn Clock>,
     clock_sync: Option<Arc<ClockSync>>,
     heartbeats: Arc<Heartbeats>,
+    repair: Arc<RepairState>,
     adjudicators: Arc<DeferredAdjudicators>,
     awaited_commits: Arc<AwaitedCommits>,
     has_remote_readers: watch::Sender<bool>,
@@ -129,6 +132,7 @@ impl Startup {
         );
         services.register(ServiceId::Heartbeat, heartbeats.clone());
         Ok(Startup {
+            repair: RepairState::listen(&storage, &membership, identity.role),
             config,
             storage,
             positions,
@@ -266,6 +270,8 @@ impl Startup {
             clock: clock.clone(),
             platform: config.platform.clone(),
             hooks: config.hooks.clone(),
+            repair: self.repair.clone(),
+            compared: Default::default(),
         });
         let logs = context.journal_ids().map(|id| journals.journal(id).expect("opened")).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
@@ -360,6 +366,8 @@ impl Startup {
         rpc.register(ServiceId::QuorumRecovery, Arc::new(RecoveryService(context.clone())));
         let release = ReleaseService { context: context.clone(), changes: changes.clone() };
         rpc.register(ServiceId::Replacement, Arc::new(release));
+        rpc.register(ServiceId::Repair, Arc::new(RepairService(context.clone())));
+        rpc.register(ServiceId::Comparison, Arc::new(ComparisonService(context.clone())));
         rpc.register(ServiceId::RemoteRead, Arc::new(reads));
         rpc.register(ServiceId::SlotTransfer, Arc::new(TransferService(context.clone())));
         rpc.register(ServiceId::StaleDataCheck, Arc::new(stale_data));
@@ -370,6 +378,7 @@ impl Startup {
         runtime::spawn(self.heartbeats.clone().run());
         runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
+        runtime::spawn(Repairer::new(member.context.clone()).run());
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();

@@ -13,12 +13,14 @@ use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::storage_shard::StorageShard;
 use storage::copy::{CopyOut, Label};
+use storage::repair::Repair;
 use tokio::time::Instant;
 use transport::{Caller, Service, Stream};
 
 use super::{MEMBERSHIP_ONLY, Request, WANTED_SLOTS};
 use crate::member::Context;
 use crate::platform::blocking;
+use crate::repair::Repairer;
 use crate::{NodeState, Role, wire};
 
 const NOT_STORED: &str = "this node does not store the requested rows";
@@ -35,7 +37,7 @@ impl Service for SnapshotService {
     fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
         let context = self.0.clone();
         logged(caller, async move {
-            send(&context, begin(&context, caller, &body).await?, stream, || {}).await
+            send(&context, begin(&context, caller, &body).await?, stream, || {}, || {}).await
         })
     }
 }
@@ -100,8 +102,15 @@ impl ResumableSnapshotService {
         let touch = || {
             self.kept.lock().entry(node).and_modify(|known| known.used_at = Instant::now());
         };
-        send(context, chunks, stream, touch).await?;
-        self.kept.lock().retain(|_, known| known.label != label);
+        let forget = || self.kept.lock().retain(|_, known| known.label != label);
+        // After a repair, only the kept snapshot has the bad block, so a new one will do.
+        let when_unreadable = || {
+            if Repair::of(&context.storage).is_some_and(|repair| repair.damage().is_none()) {
+                forget();
+            }
+        };
+        send(context, chunks, stream, touch, when_unreadable).await?;
+        forget();
         Ok(())
     }
 }
@@ -180,18 +189,38 @@ fn wanted_slots(context: &Context, caller: Caller) -> Result<SlotSet, String> {
     }
 }
 
+/// Gets the range at which `snapshot` has met a bad block from other nodes.
+async fn restore(context: &Arc<Context>, snapshot: CopyOut) -> Result<CopyOut, String> {
+    let platform = &*context.platform;
+    let (fetch, mut snapshot) =
+        blocking(platform, move || (snapshot.fetch_lost(), snapshot)).await?;
+    let mut fetch = fetch.map_err(|error| error.to_string())?.ok_or("the copy cannot continue")?;
+    Repairer::new(context.clone()).complete(&mut fetch).await.map_err(|error| error.to_string())?;
+    let restored = blocking(platform, move || snapshot.restore(fetch).map(|()| snapshot)).await?;
+    restored.map_err(|error| error.to_string())
+}
+
 /// Streams the storage snapshot to the node that requested it. Returns when that node has received
 /// all of it.
 async fn send(
-    context: &Context,
+    context: &Arc<Context>,
     mut snapshot: CopyOut,
     mut stream: Stream,
     after_chunk: impl Fn(),
+    when_unreadable: impl Fn(),
 ) -> Result<(), String> {
     loop {
         let read = move || (snapshot.next_chunk(CHUNK_BYTES), snapshot);
         let (chunk, rest) = blocking(&*context.platform, read).await?;
-        let Some(chunk) = chunk.map_err(|error| error.to_string())? else { break };
+        let chunk = match chunk {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => break,
+            Err(error) => {
+                let restored = restore(context, rest).await.inspect_err(|_| when_unreadable());
+                snapshot = restored.map_err(|reason| format!("{error}; {reason}"))?;
+                continue;
+            }
+        };
         metrics::counter!("quorate_snapshot_sent_bytes_total").increment(chunk.len() as u64);
         stream.sender.send(chunk.into()).await.map_err(|ended| ended.reason)?;
         after_chunk();

@@ -15,6 +15,7 @@ fn register_counters() {
         "quorate_query_processor_memory_kills_total",
         "quorate_session_panics_total",
         "quorate_slow_statements_total",
+        "quorate_storage_repaired_files_total",
     ] {
         counter!(name).increment(0);
     }
@@ -43,6 +44,10 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
     gauge!("quorate_cluster_rebalancing").set(f64::from(document.is_rebalancing));
     let to_copy: usize = document.nodes.iter().map(|node| node.slots_to_copy).sum();
     gauge!("quorate_cluster_slots_to_copy").set(to_copy as f64);
+    let (scrub, seconds) = (document.scrub, |at: Option<u64>| at.unwrap_or(0) as f64 / 1e9);
+    gauge!("quorate_scrub_files_timestamp_seconds").set(seconds(scrub.files_verified_at));
+    gauge!("quorate_scrub_replicas_timestamp_seconds").set(seconds(scrub.replicas_compared_at));
+    gauge!("quorate_scrub_differing_keys").set(scrub.differing_keys as f64);
     let disk = document.disk;
     for health in [DiskHealth::LowSpace, DiskHealth::Full, DiskHealth::Stalled, DiskHealth::Slow] {
         gauge!("quorate_disk_condition", "condition" => health.name())

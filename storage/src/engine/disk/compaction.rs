@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use lsm_tree::{Table, TableId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::merge::Merge;
@@ -100,14 +101,14 @@ impl Compactor {
     /// Merges all runs on the calling thread. If `proceed` returns `false` after a step, the
     /// compaction thread finishes the merge.
     pub fn merge_all(&self, proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
-        if let Some(reason) = self.shared.store.corruption.reason() {
-            return Err(EngineError::Corrupt(reason));
-        }
         let mut merges = self.shared.merges.lock();
         merges.running.clear();
         // The second merge drops the tombstones that the first one leaves.
         let ended = merges.deepest_ended + 2;
         while merges.deepest_ended < ended {
+            if let Some(reason) = self.shared.store.corruption.damage() {
+                return Err(EngineError::Corrupt(reason));
+            }
             self.shared.begin_full_merge(&mut merges);
             self.shared.step(merges)?;
             if !proceed() {
@@ -116,6 +117,22 @@ impl Compactor {
             }
             merges = self.shared.merges.lock();
         }
+        Ok(())
+    }
+
+    /// Puts `new` in the place of the file `old`, if the tree still has it.
+    pub fn replace_file(&self, old: TableId, new: &[Table]) -> Result<(), EngineError> {
+        let (store, mut merges) = (&self.shared.store, self.shared.merges.lock());
+        let replace = |runs: &mut Vec<Run>| {
+            for run in runs {
+                if let Some(at) = run.files.iter().position(|file| file.id() == old) {
+                    merges.running.retain(|merge| !merge.involves(run));
+                    *run = Run::new(run.id, [&run.files[..at], new, &run.files[at + 1..]].concat());
+                }
+            }
+        };
+        store.change(|| store.install(false, replace))?;
+        self.note_flush(0);
         Ok(())
     }
 
@@ -201,8 +218,7 @@ impl Shared {
     /// Begins a merge of all runs if there is too much garbage.
     fn limit_garbage(&self, recent_bytes: u64, round: u64) {
         let (store, mut merges) = (&self.store, self.merges.lock());
-        // Only the merges that writes need may stop the node at a corrupt block.
-        if merges.has_deepest() || store.corruption.reason().is_some() {
+        if merges.has_deepest() || store.corruption.damage().is_some() {
             return;
         }
         let tree = store.tree();
@@ -238,7 +254,11 @@ impl Shared {
         let store = &self.store;
         let has_stepped = store.change(|| {
             let tree = store.tree();
-            let idle_bytes = |run: &Run| (!merges.involve(run)).then_some(run.bytes);
+            let suspects = store.corruption.suspects();
+            let is_intact =
+                |run: &Run| run.files.iter().all(|file| !suspects.contains_key(&file.id()));
+            let idle_bytes =
+                |run: &Run| (!merges.involve(run) && is_intact(run)).then_some(run.bytes);
             if let Some(range) = choose(&tree.runs.iter().map(idle_bytes).collect::<Vec<_>>()) {
                 let is_deepest = range.end == tree.runs.len();
                 merges.running.push_back(Merge::new(store, &tree.runs[range], is_deepest));
@@ -256,7 +276,11 @@ impl Shared {
             Ok(true)
         });
         MutexGuard::unlock_fair(merges);
-        has_stepped
+        match has_stepped {
+            // The merge is given up, and later ones leave the damaged run out.
+            Err(EngineError::BadBlock { .. }) => Ok(true),
+            other => other,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::ops::Range;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Slice, Table};
 
+use super::salvage::in_file;
 use super::tree::{Run, file_bytes, find};
 
 /// With this many samples, the standard error is at most 3 % of the files' size.
@@ -30,7 +31,8 @@ pub(super) fn estimate(runs: &[Run], round: u64) -> lsm_tree::Result<u64> {
             let bytes = file_bytes(file);
             garbage += tombstone_bytes(file);
             while offset < bytes {
-                if depth > 0 && find(&runs[..depth], &key_at(file, offset)?)?.is_some() {
+                let key = || key_at(file, offset).map_err(|error| in_file(file, error));
+                if depth > 0 && find(&runs[..depth], &key()?)?.is_some() {
                     garbage += stride;
                 }
                 offset += stride;

@@ -15,6 +15,7 @@ use lsm_tree::{CompressionType, InternalValue, Table, TableId};
 
 use super::garbage::tombstone_bytes;
 use super::output::{Layout, Output};
+use super::salvage::in_file;
 use super::store::Store;
 use super::translate;
 use super::tree::{Run, file_bytes, first_key, last_key};
@@ -50,6 +51,10 @@ impl Input {
 
     /// Takes the entry of [`Input::next_key`]. If it is the last of its file, adds that to `read`.
     fn take(&mut self, read: &mut HashSet<TableId>) -> lsm_tree::Result<InternalValue> {
+        self.read_entry(read).map_err(|error| in_file(&self.files[0], error))
+    }
+
+    fn read_entry(&mut self, read: &mut HashSet<TableId>) -> lsm_tree::Result<InternalValue> {
         let (entry, mut rest) = match self.reading.take() {
             Some(reading) => reading,
             None => {

@@ -100,15 +100,16 @@ impl Store {
         assert!(before <= seqno, "batches become visible in the order of their sequence numbers");
     }
 
-    /// Runs an action that changes the tree. After any failure but a full disk, none runs again.
+    /// Runs an action that changes the tree. After any failure but a full disk or a bad block, none
+    /// runs again.
     pub fn change<T>(
         &self,
         action: impl FnOnce() -> Result<T, EngineError>,
     ) -> Result<T, EngineError> {
         self.check_failure()?;
         guarded(action).inspect_err(|error| {
+            self.corruption.observe(error);
             if matches!(error, EngineError::Corrupt(_) | EngineError::Fatal(_)) {
-                self.corruption.observe(error);
                 self.failure.get_or_init(|| error.clone());
             }
         })

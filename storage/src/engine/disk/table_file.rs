@@ -76,11 +76,20 @@ pub(super) fn check_smallest<'a>(
         if total > CHECKED_BYTES {
             break;
         }
-        // A read of the affected block meets the same error, and reports it.
-        let Ok(bytes) = std::fs::read(&*file.path) else { continue };
-        if xxh3_128(&bytes) != file.checksum().into_u128() && verify_blocks(&bytes).is_some() {
-            return Err(damaged(&file.path, "does not match its checksum in the manifest"));
-        }
+        check_identity(file)?;
+    }
+    Ok(())
+}
+
+/// Fails if `file` differs from the listed one although all its blocks are intact.
+pub(super) fn check_identity(file: &Table) -> Result<(), EngineError> {
+    // A read of the affected block meets the same error, and reports it.
+    let Ok(bytes) = std::fs::read(&*file.path) else { return Ok(()) };
+    if xxh3_128(&bytes) != file.checksum().into_u128()
+        && check_section_list(&file.path).is_ok()
+        && verify_blocks(&bytes).is_some()
+    {
+        return Err(damaged(&file.path, "does not match its checksum in the manifest"));
     }
     Ok(())
 }

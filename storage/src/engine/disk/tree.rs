@@ -8,6 +8,8 @@ use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{BoxedIterator, InternalValue, Memtable, SeqNo, Slice, Table};
 
+use super::salvage::in_file;
+
 pub(super) type Bounds = (Bound<Slice>, Bound<Slice>);
 
 /// Files with disjoint key ranges, in key order.
@@ -45,7 +47,12 @@ impl Run {
             Bound::Unbounded => true,
         });
         let (files, bounds) = (Arc::clone(&self.files), bounds.clone());
-        Box::new((first..end).flat_map(move |index| files[index].range(bounds.clone())))
+        Box::new((first..end).flat_map(move |index| {
+            let file = files[index].clone();
+            files[index]
+                .range(bounds.clone())
+                .map(move |entry| entry.map_err(|error| in_file(&file, error)))
+        }))
     }
 }
 
@@ -67,7 +74,8 @@ pub(super) fn find(runs: &[Run], key: &[u8]) -> lsm_tree::Result<Option<Internal
     for run in runs {
         let file = run.files.get(run.files.partition_point(|file| last_key(file) < key));
         if let Some(file) = file.filter(|file| first_key(file) <= key)
-            && let Some(entry) = file.get(key, SeqNo::MAX, hash)?
+            && let Some(entry) =
+                file.get(key, SeqNo::MAX, hash).map_err(|error| in_file(file, error))?
         {
             return Ok(Some(entry));
         }
@@ -86,7 +94,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
+    pub fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         std::iter::once(&self.active).chain(&self.sealed)
     }
 

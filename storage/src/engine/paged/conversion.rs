@@ -49,7 +49,7 @@ impl PagedEngine {
     /// engine reports the corruption.
     pub(super) fn convert(&self) -> Result<bool, EngineError> {
         match self.convert_steps() {
-            Err(EngineError::Corrupt(_)) if self.shared.base.corruption().is_some() => Ok(false),
+            Err(EngineError::BadBlock { .. }) => Ok(false),
             other => other,
         }
     }

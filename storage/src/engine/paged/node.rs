@@ -9,7 +9,7 @@ use protocol::Timestamp;
 use super::cache::Slot;
 use super::filter::KeyFilter;
 use super::page::{Entry, Page, merge};
-use crate::engine::Space;
+use crate::engine::{KeyRange, Space};
 
 /// The number of a checkpoint. A change belongs to the epoch of the checkpoint that will store it.
 pub(super) type Epoch = u64;
@@ -81,6 +81,13 @@ impl Node {
     /// its name.
     pub fn child_at(&self, key: &[u8]) -> usize {
         self.page.search(key).unwrap_or_else(|after| after.saturating_sub(1))
+    }
+
+    /// The range of the child `index`, if this node has the range `own`.
+    pub fn range_of(&self, index: usize, own: &KeyRange) -> KeyRange {
+        let start = if index == 0 { own.start.clone() } else { self.page.shared_key(index) };
+        let next = (index + 1 < self.page.len()).then(|| self.page.shared_key(index + 1));
+        KeyRange { space: own.space, start, end: next.or_else(|| own.end.clone()) }
     }
 
     /// The value of `key` in a leaf. Returns `None` if the page would have to be loaded.

@@ -16,17 +16,19 @@
 //! record is that of the checkpoint that wrote it. If its top bit is set, the page is stored as its
 //! size (4) and an LZ4 block.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use protocol::key::prefix_end;
 
 use super::areas::{Area, Areas};
 use super::cache::{Admission, Slot};
 use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
 use super::{Roots, Shared, Stage};
-use crate::engine::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
+use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Space, ValueSink, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
 const FORMAT: u8 = 2;
@@ -51,6 +53,16 @@ pub(super) fn page_key(area: Area, place: Place<'_>) -> Vec<u8> {
 
 pub(super) fn delta_key(place: Place<'_>) -> Vec<u8> {
     [&[place.space as u8, 0], place.name].concat()
+}
+
+/// The keys of the records that the nodes within `range` may have, up to `height`. Deltas come last.
+pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item = Range<Vec<u8>>> {
+    (0..=1 + height).chain([SECOND_AREA]).rev().map(move |kind| {
+        let prefix = [range.space as u8, kind];
+        let key = |name: &Bytes| [&prefix, &name[..]].concat();
+        let end = range.end.as_ref().map(key).or_else(|| prefix_end(&prefix));
+        key(&range.start)..end.expect("no space has the last byte")
+    })
 }
 
 /// Adds the records of one checkpoint to a batch.
@@ -115,7 +127,10 @@ pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
 
 /// Reads the root record. An engine without one has the row layout.
 pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
-    let stored = base.get(Space::Meta, APPLIED_KEY)?.unwrap_or_default();
+    let stored = match base.get(Space::Meta, APPLIED_KEY) {
+        Err(EngineError::BadBlock { reason, .. }) => return Err(EngineError::Corrupt(reason)),
+        stored => stored?.unwrap_or_default(),
+    };
     let Some(rest) = stored.strip_prefix(&[FORMAT]) else { return Ok(Roots::default()) };
     let invalid = || EngineError::Corrupt("invalid root record".to_owned());
     let (epoch, rest) = rest.split_first_chunk().ok_or_else(invalid)?;

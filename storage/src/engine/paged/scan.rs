@@ -10,7 +10,7 @@ use protocol::storage::Direction;
 use super::cache::Admission;
 use super::node::{Child, Leaf, Node, Place};
 use super::view::Snapshot;
-use crate::engine::{EngineError, Pair, PairStream, Space};
+use crate::engine::{EngineError, KeyRange, Pair, PairStream, Space};
 use crate::layout::deleted_at;
 
 /// A scan is long once it has passed this many leaves.
@@ -53,6 +53,7 @@ pub(super) struct TreeScan {
     /// The entries of the leaf's page and of its delta that remain to be scanned.
     page: Range<usize>,
     delta: Range<usize>,
+    unread: Option<KeyRange>,
 }
 
 #[inline]
@@ -91,6 +92,7 @@ impl TreeScan {
             passed_leaves: 0,
             page,
             delta,
+            unread: None,
         }
     }
 
@@ -168,6 +170,16 @@ impl TreeScan {
         Ok(false)
     }
 
+    /// Ends the scan at the node that [`TreeScan::next_leaf`] could not load.
+    fn fail(&mut self) {
+        let below = |range, Frame { node, rest, .. }| match self.direction {
+            Direction::Ascending => node.range_of(rest.start - 1, &range),
+            Direction::Descending => node.range_of(rest.end, &range),
+        };
+        let range = self.path.drain(..).fold(KeyRange::all(self.space), below);
+        self.unread = Some(range.within(&self.start, self.end.as_deref()));
+    }
+
     /// Takes the next entry of the current leaf that the scan returns.
     #[inline]
     fn next_entry(&mut self) -> Option<At> {
@@ -210,12 +222,16 @@ fn pair_at(leaf: &Leaf, at: At) -> Option<Pair<'_>> {
 }
 
 impl PairStream for TreeScan {
+    fn unread(&self) -> Option<KeyRange> {
+        self.unread.clone()
+    }
+
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
         loop {
             if let Some(at) = self.next_entry() {
                 return Ok(self.leaf.as_ref().and_then(|leaf| pair_at(leaf, at)));
             }
-            if !self.next_leaf().inspect_err(|_| self.path.clear())? {
+            if !self.next_leaf().inspect_err(|_| self.fail())? {
                 return Ok(None);
             }
         }

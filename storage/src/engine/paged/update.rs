@@ -1,10 +1,13 @@
 //! Changes the page trees in memory. A node that a view still refers to is copied first.
 
+mod replace;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::threshold::Threshold;
 
+pub(super) use self::replace::Renewal;
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
 use super::page::{Entry, Page, entry_bytes, merge};
 use super::records::{Loader, delta_key, page_key};
@@ -110,6 +113,7 @@ impl Updater<'_> {
         if entries.is_empty() {
             return Ok(());
         }
+        roots.lost.iter().try_for_each(|node| node.refuse(space, entries))?;
         self.changes.written_bytes += entries.iter().map(entry_bytes).sum::<usize>();
         let stored = &mut roots.trees[space.index()];
         let tree =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
+use protocol::delivery::{ApplyError, DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
 use protocol::key::{prefix, range_deletion_key};
 use protocol::storage::{ReadStorage, StoredRow};
@@ -143,18 +143,42 @@ impl History {
         self.rounds.push((tau, commits));
     }
 
+    /// Commits rows that lie between the others, and spread them over many blocks.
+    pub fn commit_wide_rows(&mut self, random: &mut StdRng) {
+        let (tau, mut rows) = (self.now().next(), BTreeMap::<Bytes, Option<Bytes>>::new());
+        for _ in 0..100 {
+            let key = [&History::random_key(random)[..], &[random.random_range(0..3)]].concat();
+            rows.insert(key.into(), Some(Bytes::copy_from_slice(&random.random::<[u8; 400]>())));
+        }
+        rows.iter().for_each(|(key, value)| self.set(key.clone(), tau, value.clone()));
+        let writes: Vec<_> =
+            rows.into_iter().map(|(key, value)| DecidedWrite { key, value }).collect();
+        let commit = DecidedTransaction {
+            id: TransactionId(uuid::Uuid::from_u128(u128::from(tau.0) * 4)),
+            tau_start: tau.previous(),
+            tau_commit: tau,
+            writes: writes.into(),
+            row_deltas: Vec::new(),
+        };
+        self.rounds.push((tau, vec![commit]));
+    }
+
     /// Delivers the next `count` rounds.
     pub fn deliver(&self, storage: &Storage, count: usize) {
+        self.try_deliver(storage, count).expect("applied");
+    }
+
+    pub fn try_deliver(&self, storage: &Storage, count: usize) -> Result<(), ApplyError> {
         let next = self.rounds.partition_point(|(tau, _)| *tau <= storage.watermark());
         let rounds = self.rounds[next..].iter().take(count);
-        let Some((watermark, _)) = rounds.clone().next_back() else { return };
+        let Some((watermark, _)) = rounds.clone().next_back() else { return Ok(()) };
         let delivered = |commit: &DecidedTransaction| {
             let entry = Arc::new(JournalEntry::Transactions(vec![commit.clone()]));
             DeliveredTransaction::new(JournalId(0), entry, 0)
         };
         let transactions = rounds.flat_map(|(_, commits)| commits).filter_map(delivered).collect();
         let delivery = Delivery { transactions, watermark: *watermark, positions: Vec::new() };
-        storage.apply(&delivery).expect("applied");
+        storage.apply(&delivery)
     }
 
     pub fn catch_up(&self, storage: &Storage, tau: Timestamp) {

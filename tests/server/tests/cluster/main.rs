@@ -20,6 +20,7 @@ mod remote_sql;
 mod repair;
 mod rollout;
 mod rust_driver;
+mod scrub;
 mod shared_state;
 mod standby;
 mod streams;

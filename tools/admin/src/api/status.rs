@@ -46,6 +46,8 @@ pub struct StatusDocument {
     pub processors: Vec<ProcessorEntry>,
     pub storage: StorageStatus,
     #[serde(default)]
+    pub scrub: ScrubStatus,
+    #[serde(default)]
     pub disk: DiskStatus,
     #[serde(default)]
     pub backup: backup::Status,
@@ -156,6 +158,30 @@ pub struct StorageStatus {
     pub size_bytes: u64,
     /// The storage's watermark, in nanoseconds since the Unix epoch.
     pub watermark: u64,
+}
+
+/// The last complete passes since the node started. Times are in nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct ScrubStatus {
+    pub files_verified_at: Option<u64>,
+    pub replicas_compared_at: Option<u64>,
+    pub differing_keys: u64,
+    /// Whether a file has a bad block that is not repaired yet.
+    pub is_repairing: bool,
+}
+
+impl std::fmt::Display for ScrubStatus {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let when = |done: &str, at: Option<u64>| match at {
+            Some(nanos) => format!("{done} {} s ago", now.saturating_sub(nanos / 1_000_000_000)),
+            None => format!("not {done} yet"),
+        };
+        let files = when("verified", self.files_verified_at);
+        let replicas = when("compared", self.replicas_compared_at);
+        let repair = if self.is_repairing { ", repairing a bad block" } else { "" };
+        write!(formatter, "files {files}, replicas {replicas}{repair}")
+    }
 }
 
 /// The file of `--qp-binary`, or else the one from which the node was started, as it is now.

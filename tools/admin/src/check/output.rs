@@ -89,7 +89,7 @@ impl Output {
         self.document.checked = *totals;
         let Totals { tables, rows, index_entries, storage_bytes, .. } = totals;
         let done = match totals.databases {
-            0 => indicatif::HumanBytes(*storage_bytes).to_string(),
+            0 => indicatif::HumanBytes(totals.replica_bytes.unwrap_or(*storage_bytes)).to_string(),
             _ => format!("{tables}/{expected_tables} tables, {rows} rows, {index_entries} entries"),
         };
         let text = printable(&format!("[{done}] checking {activity}"));
@@ -119,6 +119,9 @@ impl Output {
         if self.json {
             print(&serde_json::to_string(&self.document).expect("plain data"));
         } else if result.is_ok() {
+            if let Some(bytes) = self.document.checked.replica_bytes {
+                print(&format!("compared replicas: {}", indicatif::HumanBytes(bytes)));
+            }
             let Totals { databases, tables, rows, indexes, .. } = self.document.checked;
             print(&format!(
                 "checked databases: {databases}, tables: {tables}, rows: {rows}, \

@@ -1,0 +1,84 @@
+//! Verifies this node's storage files and compares the replicas, slowly and in the background.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use exit::Exit;
+use membership::Member;
+use storage::EngineError;
+
+use crate::http::NodeStatus;
+
+/// After each piece of work, a pass pauses this many times as long. So each of the two kinds takes less
+/// than 1 % of a core and of the disk's time.
+const PAUSE_PER_WORK: u32 = 120;
+/// Limits the pause after a piece that has stalled.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// When the first passes begin, unless the interval is shorter.
+const FIRST_VERIFICATION: Duration = Duration::from_secs(60);
+const FIRST_COMPARISON: Duration = Duration::from_secs(600);
+
+fn pause_after(work: Duration) -> Duration {
+    work.saturating_mul(PAUSE_PER_WORK).min(PAUSE_MAX)
+}
+
+/// Starts the passes, which run until the process ends. `interval` is [`Duration::MAX`] for never.
+pub fn start(status: Arc<NodeStatus>, interval: Duration) -> Result<(), Exit> {
+    if interval == Duration::MAX {
+        return Ok(());
+    }
+    runtime::spawn(compare_replicas(status.member.clone(), interval));
+    let thread = std::thread::Builder::new().name("scrub".to_owned());
+    let started = thread.spawn(move || verify_files(&status, interval));
+    started.map(drop).map_err(|error| Exit::failure(format!("could not start a thread: {error}")))
+}
+
+fn verify_files(status: &NodeStatus, interval: Duration) {
+    std::thread::sleep(interval.min(FIRST_VERIFICATION));
+    loop {
+        let mut resumed = Instant::now();
+        let verified = verify(status, &mut |bytes| {
+            metrics::counter!("quorate_scrub_read_bytes_total").increment(bytes);
+            std::thread::sleep(pause_after(resumed.elapsed()));
+            resumed = Instant::now();
+            true
+        });
+        // Storage has reported any damage itself.
+        if let Err(EngineError::Fatal(reason)) = verified {
+            tracing::warn!(reason, "could not verify the storage files");
+        }
+        std::thread::sleep(interval);
+    }
+}
+
+/// Like [`storage::Storage::verify`], and records the time of a complete pass.
+pub fn verify(
+    status: &NodeStatus,
+    proceed: &mut dyn FnMut(u64) -> bool,
+) -> Result<(), EngineError> {
+    let mut is_complete = true;
+    let verified = status.member.storage().verify(&mut |bytes| {
+        is_complete = proceed(bytes);
+        is_complete
+    });
+    if is_complete && matches!(verified, Ok(()) | Err(EngineError::Corrupt(_))) {
+        status.files_verified_at.store(status.member.clock().now().earliest.0, Ordering::Relaxed);
+    }
+    verified
+}
+
+async fn compare_replicas(member: Arc<Member>, interval: Duration) {
+    tokio::time::sleep(interval.min(FIRST_COMPARISON)).await;
+    loop {
+        if let Ok(mut comparison) = member.compare_replicas()
+            && comparison.is_due_here()
+        {
+            while let Some(work) = comparison.step().await {
+                tokio::time::sleep(pause_after(work)).await;
+            }
+            comparison.finish().await;
+        }
+        tokio::time::sleep(interval).await;
+    }
+}

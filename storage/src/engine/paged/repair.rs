@@ -1,0 +1,193 @@
+//! Finds the nodes whose records are in bad blocks, and gives them new records.
+//!
+//! A node that a cache still has is stored again. Any other is *lost*: its key range refuses writes
+//! until the caller [restores](PagedEngine::restore) its pairs. Once no node needs a bad block, the
+//! base engine discards those blocks.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::node::{Child, Place};
+use super::page::Entry;
+use super::records::{Loader, delta_key, page_key, put_root, record_ranges};
+use super::update::Renewal;
+use super::{PagedEngine, Roots, Stage};
+use crate::engine::disk::Damage;
+use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
+use crate::layout::APPLIED_KEY;
+
+/// With more lost nodes than this, copying the whole replica is cheaper.
+const LOST_NODES_MAX: usize = 16 << 10;
+
+#[derive(Clone)]
+pub(super) struct LostNode {
+    range: KeyRange,
+    height: u8,
+    name: Bytes,
+    error: EngineError,
+}
+
+impl LostNode {
+    /// Fails if one of the ascending `writes` to `space` is within the node's range.
+    pub fn refuse(&self, space: Space, writes: &[Entry<'_>]) -> Result<(), EngineError> {
+        let first = writes.get(writes.partition_point(|(key, _)| **key < self.range.start[..]));
+        match space == self.range.space && first.is_some_and(|(key, _)| self.range.contains(key)) {
+            true => Err(self.error.clone()),
+            false => Ok(()),
+        }
+    }
+}
+
+/// One search of the trees for the nodes with lost records.
+struct Search<'a> {
+    engine: &'a PagedEngine,
+    damage: &'a Damage<'a>,
+    loader: Loader<'a>,
+    lost: Vec<LostNode>,
+}
+
+impl Search<'_> {
+    fn visit(
+        &mut self,
+        child: &Child,
+        place: Place<'_>,
+        range: KeyRange,
+    ) -> Result<(), EngineError> {
+        if !record_ranges(&range, place.height)
+            .any(|keys| self.damage.overlaps(Space::Pages, &keys))
+        {
+            return Ok(());
+        }
+        let inner = (place.height > 0).then(|| self.loader.node(child, place)).transpose();
+        let is_lost = |key: Vec<u8>| self.damage.is_lost(Space::Pages, &key) != Ok(false);
+        if is_lost(page_key(self.loader.areas.of(place), place))
+            || place.height == 0 && is_lost(delta_key(place))
+        {
+            match self.engine.renew(place, Renewal::Rewrite, Vec::new()) {
+                Err(EngineError::BadBlock { .. }) if self.lost.len() == LOST_NODES_MAX => {
+                    return Err(EngineError::Corrupt("too many pages are lost".to_owned()));
+                }
+                Err(error @ EngineError::BadBlock { .. }) => {
+                    let (height, name) = (place.height, Bytes::copy_from_slice(place.name));
+                    self.lost.push(LostNode { range, height, name, error });
+                    return Ok(());
+                }
+                rewritten => rewritten?,
+            };
+        }
+        let Some(node) = inner? else { return Ok(()) };
+        node.children.iter().enumerate().try_for_each(|(index, child)| {
+            self.visit(child, place.child(node.page.key(index)), node.range_of(index, &range))
+        })
+    }
+}
+
+impl PagedEngine {
+    fn survey(&self) -> Result<Damage<'_>, EngineError> {
+        self.as_disk().expect("only an engine with files is repaired").survey()
+    }
+
+    /// Repairs all that needs no other replica, and returns the ranges of the lost nodes. If there are
+    /// none, the damaged files have been replaced. [`EngineError::Corrupt`] means that this cannot work.
+    pub(crate) fn repair(&self) -> Result<Vec<KeyRange>, EngineError> {
+        let damage = self.survey()?;
+        let snapshot = self.snapshot();
+        if !damage.is_empty() && snapshot.roots.stage != Stage::Pages {
+            return Err(EngineError::Corrupt("the rows are not converted to pages yet".to_owned()));
+        }
+        let mut search =
+            Search { engine: self, damage: &damage, loader: snapshot.loader(), lost: Vec::new() };
+        for (space, tree) in Space::ALL.into_iter().zip(&snapshot.roots.trees) {
+            if let Some(tree) = tree {
+                search.visit(&tree.root, tree.place(space), KeyRange::all(space))?;
+            }
+        }
+        let lost = search.lost;
+        let ranges: Vec<KeyRange> = lost.iter().map(|node| node.range.clone()).collect();
+        let writer = self.writer.lock();
+        self.publish(Roots {
+            lost: lost.into_iter().map(Into::into).collect(),
+            ..Roots::clone(&self.roots())
+        });
+        drop(writer);
+        if damage.is_empty() {
+            return Ok(ranges);
+        }
+        let unused = if ranges.is_empty() { damage.lost_keys()? } else { Vec::new() };
+        self.store_without(&damage, unused)?;
+        if ranges.is_empty() {
+            damage.discard()?
+        } else {
+            self.shared.base.persist()?
+        }
+        Ok(ranges)
+    }
+
+    /// Runs a checkpoint, and then removes those of `unused` that are still lost. A later leaf with the
+    /// same name would otherwise find an old delta whose removal was in a bad block.
+    fn store_without(
+        &self,
+        damage: &Damage<'_>,
+        unused: Vec<(Space, Vec<u8>)>,
+    ) -> Result<(), EngineError> {
+        let checkpointing = self.checkpointing.lock();
+        let (stored, mut batch) = (self.checkpoint(&checkpointing)?, WriteBatch::new());
+        // The pages sort after the deltas, and must go first; see `Loader::read`.
+        for (space, key) in unused.into_iter().rev() {
+            if (space, &key[..]) != (Space::Meta, APPLIED_KEY) && damage.is_lost(space, &key)? {
+                batch.remove(space, &key);
+            }
+        }
+        if damage.is_lost(Space::Meta, APPLIED_KEY) != Ok(false) {
+            put_root(&stored, self.roots().stored, &mut batch);
+        }
+        if batch.is_empty() { Ok(()) } else { self.shared.base.write(&batch) }
+    }
+
+    /// Gives a range that [`PagedEngine::repair`] has returned its pairs back. Returns `false`, and
+    /// changes nothing, if the lost node has another range by now.
+    pub(crate) fn restore(
+        &self,
+        range: &KeyRange,
+        pairs: &BTreeMap<Bytes, Bytes>,
+    ) -> Result<bool, EngineError> {
+        let lost = self.roots().lost.iter().find(|node| node.range == *range).cloned();
+        let Some(lost) = lost else { return Ok(false) };
+        let mut descendants = Vec::new();
+        if let Some(height) = lost.height.checked_sub(1) {
+            let damage = self.survey()?;
+            for keys in record_ranges(range, height) {
+                descendants.extend(damage.stored_keys(Space::Pages, &keys)?);
+            }
+        }
+        assert!(pairs.keys().all(|key| range.contains(key)), "a node gets only keys of its range");
+        let pairs: Vec<_> = pairs.iter().map(|(key, value)| (&key[..], Some(&value[..]))).collect();
+        let place = Place { space: range.space, height: lost.height, name: &lost.name };
+        self.renew(place, Renewal::Replace(range, &pairs), descendants)
+    }
+
+    /// Renews the node at `place` if it exists, and then also removes the records `freed`.
+    fn renew(
+        &self,
+        place: Place<'_>,
+        renewal: Renewal<'_>,
+        freed: Vec<Vec<u8>>,
+    ) -> Result<bool, EngineError> {
+        self.limit_dirty_bytes()?;
+        let mut writer = self.writer.lock();
+        writer.check()?;
+        let mut roots = Roots::clone(&self.roots());
+        let mut updater = self.updater(&roots, &writer);
+        if !updater.renew(&mut roots, place, renewal)? {
+            return Ok(false);
+        }
+        if let Renewal::Replace(range, _) = renewal {
+            roots.lost.retain(|node| node.range != *range);
+        }
+        updater.changes.freed.extend(freed);
+        self.publish(roots);
+        self.record(&mut writer, updater.changes);
+        Ok(true)
+    }
+}

@@ -1,0 +1,109 @@
+//! The steps by which a [`Storage`] is repaired. [`crate::repair`] gives the rules.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use protocol::storage::{ReadError, SnapshotPin};
+
+use super::Storage;
+use crate::engine::corruption::{CorruptionLatch, DamageListener};
+use crate::engine::disk::guarded;
+use crate::engine::paged::PagedEngine;
+use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
+use crate::horizon::PinOwner;
+use crate::layout::{HORIZON_KEY, encode_timestamp};
+use crate::repair::{Fetch, RangePart, RangeRequest, donor};
+
+/// What happens to a commit that needs a bad block.
+#[derive(Default)]
+pub(super) struct BlockedApply {
+    /// Whether a repair is expected. Otherwise such a commit is fatal.
+    pub may_wait: AtomicBool,
+    pub is_waiting: AtomicBool,
+}
+
+/// A storage that keeps its own pages in files, and so can be repaired.
+pub struct Repair<'a> {
+    storage: &'a Storage,
+    pages: &'a PagedEngine,
+    latch: &'a CorruptionLatch,
+}
+
+impl Repair<'_> {
+    /// `None` for storage in memory, and for a clone.
+    pub fn of(storage: &Storage) -> Option<Repair<'_>> {
+        let pages = storage.engine.as_paged()?;
+        Some(Repair { storage, pages, latch: pages.as_disk()?.latch() })
+    }
+
+    /// Promises that [`Repair::lost_ranges`] is called after each call of `listener`.
+    pub fn listen(&self, listener: DamageListener) {
+        self.storage.blocked.may_wait.store(true, Ordering::Relaxed);
+        self.latch.listen(listener);
+    }
+
+    /// Describes some damage that is not repaired yet.
+    pub fn damage(&self) -> Option<String> {
+        self.latch.damage()
+    }
+
+    /// Whether no commit is applied until a bad block is repaired.
+    pub fn is_apply_blocked(&self) -> bool {
+        self.storage.blocked.is_waiting.load(Ordering::Relaxed)
+    }
+
+    /// Makes storage count as corrupt, until a later repair succeeds.
+    pub fn give_up(&self, why: &str) {
+        if let Some(damage) = self.damage() {
+            self.latch.observe(&EngineError::Corrupt(format!("{damage}, and {why}")));
+            self.storage.blocked.may_wait.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Repairs all that needs no other replica, and returns the ranges that must be restored before the
+    /// next call. [`EngineError::Corrupt`] means that no repair can work.
+    pub fn lost_ranges(&self) -> Result<Vec<KeyRange>, EngineError> {
+        let lost = guarded(|| self.pages.repair())?;
+        if lost.is_empty() {
+            self.storage.blocked.may_wait.store(true, Ordering::Relaxed);
+        }
+        Ok(lost)
+    }
+
+    /// Begins to fetch a lost range. The pin must be kept until it is restored, so that no range
+    /// tombstone that the donors leave out is purged meanwhile.
+    pub fn fetch(&self, range: KeyRange) -> Result<(Fetch, SnapshotPin), EngineError> {
+        let Storage { writer, horizon, deletions, .. } = self.storage;
+        let writer = writer.lock();
+        let (tau, deletions) = (writer.applied.watermark, deletions.current());
+        let fetch = Fetch::new(
+            self.pages.view().as_ref(),
+            range,
+            (horizon.get(), tau),
+            &writer.slots,
+            deletions.as_deref(),
+        )?;
+        Ok((fetch, horizon.pin(PinOwner::Local, tau)))
+    }
+
+    /// Stores a complete range. Returns `false` if the lost ranges have changed meanwhile.
+    pub fn restore(&self, mut fetch: Fetch) -> Result<bool, EngineError> {
+        let storage = self.storage;
+        storage.fail_on_panic(|| {
+            let (writer, range) = (storage.writer.lock(), fetch.range.clone());
+            fetch.since = storage.horizon.raise(fetch.since);
+            let mut batch = WriteBatch::new();
+            batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(fetch.since)]);
+            self.pages.write(&batch)?;
+            storage.mark_dirty();
+            let pairs = fetch.into_pairs(&writer.slots, storage.deletions.current().as_deref())?;
+            self.pages.restore(&range, &pairs)
+        })
+    }
+}
+
+impl RangeRequest {
+    /// Answers the request. The watermark of `storage` must have reached its timestamp.
+    pub fn answer(&self, storage: &Storage) -> Result<RangePart, ReadError> {
+        storage.donate(self.slots, self.tau, |source| donor::read(&source, self))
+    }
+}

@@ -1,0 +1,232 @@
+//! Bad blocks in a cluster: reads go to another replica, the range is fetched again, and replicas are
+//! compared.
+//!
+//! Checks: D1
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use memchr::memmem;
+use tests::bank::connect_soon;
+use tests::command::{check, run};
+use tests::connect::{failure, rows};
+use tests::server::{http_get, metric};
+use tests::wait::poll;
+use tests::{Options, Server, forming};
+use xxhash_rust::xxh3::xxh3_128;
+
+const LIMIT: Duration = Duration::from_secs(90);
+/// Each is a thousand bytes that do not compress, so a part of one can be found in the files.
+const VALUE: &str =
+    "(select string_agg(sha512(int4send(id * 16 + part)), '') from generate_series(0, 15) part)";
+const SUMMARY: &str = "select count(*), md5(string_agg(md5(v), '' order by id)) from t";
+
+/// Three stopped nodes, with two megabytes of rows.
+struct Fixture {
+    servers: Vec<Server>,
+    summary: Vec<String>,
+}
+
+fn part_of_row(id: i32) -> Vec<u8> {
+    <sha2::Sha512 as sha2::Digest>::digest((id * 16 + 8).to_be_bytes())[..16].to_vec()
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = folder.read_dir().expect("listed").map(|file| file.expect("listed").path());
+    paths.filter(|path| path.is_file()).collect()
+}
+
+/// Flips a bit in every stored copy of the row, or flips it back.
+fn flip_bit(server: &Server, id: i32) {
+    let (part, mut flipped) = (part_of_row(id), 0);
+    let folder = server.data_directory().join("storage/keyspaces/1/tables");
+    for path in files(&folder) {
+        let bytes = std::fs::read(&path).expect("read");
+        for at in memmem::find_iter(&bytes, &part).map(|at| at + part.len()) {
+            let file = File::options().write(true).open(&path).expect("opened");
+            file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("written");
+            flipped += 1;
+        }
+    }
+    assert!(flipped > 0, "row {id} is in no file");
+}
+
+fn wait_for(server: &Server, what: &str, holds: impl Fn(&serde_json::Value) -> bool) {
+    let reached = poll(LIMIT, || holds(&forming::status(server)).then_some(()));
+    assert!(reached.is_some(), "not {what}: {:#}\n{}", forming::status(server), server.log());
+}
+
+fn wait_repaired(server: &Server) {
+    let has_repaired = || metric(server, "quorate_storage_repaired_files_total") >= Some(1.0);
+    wait_for(server, "repaired", |status| {
+        status["scrub"]["is_repairing"] == false && status["state"] == "ready" && has_repaired()
+    });
+    assert!(!server.data_directory().join("damaged").exists(), "the node was replaced");
+}
+
+impl Fixture {
+    async fn new() -> Fixture {
+        let servers = forming::nodes(3, &Options::adjudicators(1));
+        let client = connect_soon(&servers[0]).await;
+        rows(&client, "create table t (id int primary key, v bytea)").await;
+        rows(
+            &client,
+            &format!("insert into t select id, {VALUE} from generate_series(1, 1900) id"),
+        )
+        .await;
+        rows(&client, "analyze t").await;
+        let mut fixture = Fixture { summary: rows(&client, SUMMARY).await, servers };
+        drop(client);
+        fixture.assert_rows().await;
+        fixture.stop();
+        fixture
+    }
+
+    fn stop(&mut self) {
+        std::thread::scope(|scope| {
+            self.servers.iter_mut().for_each(|server| drop(scope.spawn(|| server.stop())))
+        });
+    }
+
+    fn start(&mut self, scrub_interval: &str) {
+        for server in &mut self.servers {
+            let more = &mut server.options_mut().more;
+            more.retain(|option| !option.starts_with("--scrub-interval"));
+            more.push(format!("--scrub-interval={scrub_interval}"));
+            server.spawn();
+        }
+        self.servers
+            .iter()
+            .for_each(|one| wait_for(one, "ready", |status| status["state"] == "ready"));
+    }
+
+    async fn assert_rows(&self) {
+        for server in &self.servers {
+            assert_eq!(rows(&connect_soon(server).await, SUMMARY).await, self.summary);
+        }
+    }
+
+    fn assert_equal(&self) {
+        for server in &self.servers {
+            let report = check(server, &["--replicas"]);
+            assert_eq!(report["ok"], true, "{report:#}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_with_a_different_bad_block_each_answer_every_query_and_end_repaired() {
+    let mut fixture = Fixture::new().await;
+    // The blocks are so close that one page of a remote scan spans all three.
+    fixture.servers.iter().zip([900, 960, 1020]).for_each(|(server, id)| flip_bit(server, id));
+    fixture.start("never");
+    let client = connect_soon(&fixture.servers[0]).await;
+    let lookup =
+        format!("select id from t where id in (900, 960, 1020) and v = {VALUE} order by id");
+    assert_eq!(rows(&connect_soon(&fixture.servers[1]).await, SUMMARY).await, fixture.summary);
+    assert_eq!(rows(&client, &lookup).await, ["900", "960", "1020"]);
+    rows(&client, "update t set v = v where id in (900, 960, 1020)").await;
+    fixture.assert_rows().await;
+    for server in &fixture.servers {
+        wait_repaired(server);
+        let received = metric(server, "quorate_storage_repair_received_bytes_total");
+        assert!(received > Some(0.0) && received < Some(100_000.0), "{received:?}");
+    }
+    fixture.assert_equal();
+    drop(client);
+
+    // No query reads these blocks. One row is changed behind the back of the journals.
+    fixture.stop();
+    change_row(&fixture.servers[2], 1500);
+    fixture.servers.iter().zip([300, 400, 500]).for_each(|(server, id)| flip_bit(server, id));
+    fixture.start("1s");
+    fixture.servers.iter().for_each(wait_repaired);
+    let second = &fixture.servers[1];
+    wait_for(second, "compared", |status| {
+        status["scrub"]["differing_keys"] == 1 && status["scrub"]["files_verified_at"].is_u64()
+    });
+    assert!(forming::status(second)["messages"].to_string().contains("table public.t"));
+    assert_eq!(metric(second, "quorate_scrub_differing_keys"), Some(1.0));
+    let problem = &check(second, &["--replicas"])["problems"][0];
+    assert_eq!([&problem["kind"], &problem["object"]], ["replicas_differ", "table public.t"]);
+    assert_eq!(
+        problem["examples"][0],
+        "row (id)=(1500): one value on nodes 1, 2; another on node 3"
+    );
+    rows(&connect_soon(second).await, "delete from t where id = 1500").await;
+    assert_eq!(check(second, &["--replicas"])["ok"], true);
+    wait_for(&fixture.servers[2], "cleared", |status| status["scrub"]["differing_keys"] == 0);
+}
+
+/// Changes a byte of the row in the files of a stopped node, and makes all checksums fit.
+fn change_row(server: &Server, id: i32) {
+    let tree = server.data_directory().join("storage/keyspaces/1");
+    for path in files(&tree.join("tables")) {
+        let mut bytes = std::fs::read(&path).expect("read");
+        let Some(at) = memmem::rfind(&bytes, &part_of_row(id)) else { continue };
+        bytes[at] ^= 1;
+        // A block's header: magic (4), type (1), checksum (16), two lengths (4 each), own checksum (4).
+        let start = memmem::rfind(&bytes[..at], b"LSM\x03").expect("a block");
+        let (header, data) = bytes[start..].split_at_mut(33);
+        let length = u32::from_le_bytes(header[21..25].try_into().expect("four bytes"));
+        header[5..21].copy_from_slice(&xxh3_128(&data[..length as usize]).to_le_bytes());
+        let own = xxh3_128(&header[..29]).to_le_bytes();
+        header[29..].copy_from_slice(&own[..4]);
+        replace_file(&tree, &path, &bytes);
+    }
+}
+
+/// Writes a file, and updates its checksum in the manifests in `tree`.
+fn replace_file(tree: &Path, path: &Path, bytes: &[u8]) {
+    let old = xxh3_128(&std::fs::read(path).expect("read")).to_le_bytes();
+    std::fs::write(path, bytes).expect("written");
+    for manifest in files(tree) {
+        let mut contents = std::fs::read(&manifest).expect("read");
+        if let Some(at) = memmem::find(&contents, &old) {
+            contents[at..][..old.len()].copy_from_slice(&xxh3_128(bytes).to_le_bytes());
+            replace_file(tree, &manifest, &contents);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_joins_although_every_donor_has_a_bad_block() {
+    let mut fixture = Fixture::new().await;
+    fixture.servers.iter().zip([1500, 1600, 1700]).for_each(|(server, id)| flip_bit(server, id));
+    fixture.start("never");
+    let reader = Options::default().with(&["--role", "reader"]);
+    let joined = forming::join(&fixture.servers[0], vec![reader]);
+    assert!(fixture.servers.iter().any(|one| one.log().contains("found a bad block")));
+    assert!(
+        !fixture.servers.iter().any(|one| one.log().contains("could not send a storage snapshot"))
+    );
+    assert_eq!(rows(&connect_soon(&joined[0]).await, SUMMARY).await, fixture.summary);
+    assert_eq!(check(&joined[0], &["--replicas"])["ok"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_without_an_intact_copy_are_refused_and_named_until_one_returns() {
+    let mut fixture = Fixture::new().await;
+    fixture.servers.iter().for_each(|server| flip_bit(server, 900));
+    fixture.start("never");
+    let first = &fixture.servers[0];
+    let client = connect_soon(first).await;
+    assert_eq!(failure(&client, SUMMARY).await, "XX001");
+    assert_eq!(failure(&client, "select v from t where id = 900").await, "XX001");
+    wait_for(first, "reported", |status| {
+        status["messages"].to_string().contains("Rows of table public.t")
+    });
+    assert_eq!(run(&first.data_directory(), &["status"]).code, Some(8));
+    assert!(matches!(http_get(first.http_address(), "/readyz"), Ok((200, _))));
+    let problems = check(first, &[])["problems"].to_string();
+    assert!(problems.contains("missing from row (id)=(8"), "{problems}");
+    rows(&client, "update t set v = v where id = 7").await;
+    assert_eq!(rows(&client, "select count(v) from t where id > 1000").await, ["900"]);
+
+    flip_bit(&fixture.servers[2], 900);
+    fixture.servers.iter().for_each(wait_repaired);
+    fixture.assert_rows().await;
+    fixture.assert_equal();
+}
