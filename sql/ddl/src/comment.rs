@@ -2,7 +2,7 @@
 
 use catalog::Descriptor;
 use catalog::pg_catalog::routines::AVAILABLE_EXTENSIONS;
-use syntax::ast::{Comment, ObjectName, ObjectReference, ObjectType};
+use syntax::ast::{Comment, ObjectReference, ObjectType};
 use types::{SqlResult, sqlstate};
 
 use crate::context::DdlContext;
@@ -19,8 +19,7 @@ pub(crate) fn set_comment(ddl: &mut DdlContext<'_>, comment: &Comment) -> SqlRes
     ddl.effects_mut().set_tag("COMMENT");
     let text = comment.text.clone().filter(|text| !text.is_empty());
     if let ObjectReference::OnDomain { name, domain } = &comment.object {
-        let domain = ObjectName { parts: domain.names.clone(), location: domain.location };
-        return user_type::comment_type_part(ddl, &domain, name, text);
+        return user_type::comment_type_part(ddl, domain, name, text);
     }
     match comment.object_type {
         ObjectType::Table

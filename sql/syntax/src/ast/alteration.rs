@@ -78,7 +78,7 @@ pub enum ObjectReference {
     },
     OnDomain {
         name: String,
-        domain: TypeName,
+        domain: ObjectName,
     },
     /// An operator class or family with its access method.
     UsingMethod {

@@ -21,7 +21,7 @@ impl Parser<'_> {
             };
             return Ok(Statement::AlterSystem(setting));
         }
-        if self.at_any(&["role", "user", "group"]) && !self.at_words(&["user", "mapping"]) {
+        if self.at_any(&["role", "user", "group"]) && !self.at_user_mapping() {
             return self.alter_role(location);
         }
         let object_type = self.object_type()?;
@@ -107,7 +107,7 @@ impl Parser<'_> {
             }
             return Ok(Some(statement));
         }
-        if self.accept_words(&["set", "schema"]) {
+        if !self.is_setting_name(1) && self.accept_words(&["set", "schema"]) {
             let schema = self.column_name()?;
             return Ok(Some(Statement::AlterSchema(AlterObjectSchema {
                 object_type,
@@ -384,7 +384,7 @@ impl Parser<'_> {
         {
             return Ok(statement);
         }
-        if self.accept_words(&["set", "tablespace"]) {
+        if !self.is_setting_name(1) && self.accept_words(&["set", "tablespace"]) {
             let value = Some(OptionValue::Word(self.column_name()?));
             let options = vec![super::data::option("tablespace", value, location)];
             return Ok(Statement::AlterDatabase(AlterDatabase { name, options }));
@@ -399,10 +399,19 @@ impl Parser<'_> {
     }
 
     fn alter_relation(&mut self, object_type: ObjectType, location: Location) -> Parse<Statement> {
+        // If an action follows at once, `async` is the table's name.
+        let is_action = |ahead| {
+            [
+                "add", "alter", "drop", "set", "rename", "validate", "owner", "enable", "disable",
+                "attach", "detach",
+            ]
+            .iter()
+            .any(|word| self.at_ahead(ahead, word))
+        };
         let asynchronous = object_type == ObjectType::Table
             && self.token().text == "async"
             && (self.is_column_name(1) || self.at_ahead(1, "only"))
-            && !self.at_any(&["add", "alter", "drop", "set", "rename"]);
+            && (!is_action(1) || is_action(2) || self.symbol_ahead(2, "."));
         if asynchronous {
             self.skip(1);
         }

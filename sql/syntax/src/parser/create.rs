@@ -172,11 +172,9 @@ impl Parser<'_> {
             }
         };
         let collation = if self.accept("collate") { Some(self.object_name()?) } else { None };
-        let operator_class = if self.is_column_name(0) && !self.at("nulls") && !self.at("include") {
-            Some(self.object_name()?)
-        } else {
-            None
-        };
+        let is_order = self.at_words(&["nulls", "first"]) || self.at_words(&["nulls", "last"]);
+        let operator_class =
+            if self.is_column_name(0) && !is_order { Some(self.object_name()?) } else { None };
         let operator_class_options = if operator_class.is_some() && self.at_symbol("(") {
             self.definition_list()?
         } else {
@@ -238,12 +236,7 @@ impl Parser<'_> {
             },
             Some("owned") => {
                 self.expect("by")?;
-                SequenceOption::OwnedBy(if self.at("none") {
-                    let location = self.location();
-                    ObjectName { parts: vec![self.take_text()], location }
-                } else {
-                    self.object_name()?
-                })
+                SequenceOption::OwnedBy(self.object_name()?)
             }
             Some("sequence") => {
                 self.expect("name")?;

@@ -29,7 +29,7 @@ impl Parser<'_> {
                 Err(self.unsupported(&format!("CREATE {}", word.to_uppercase()), location))
             }
             _ if or_replace => Err(self.unexpected()),
-            "role" | "user" | "group" if !self.at_words(&["user", "mapping"]) => self.create_role(),
+            "role" | "user" | "group" if !self.at_user_mapping() => self.create_role(),
             "extension" => self.create_extension(),
             "database" => {
                 self.skip(1);
@@ -40,7 +40,10 @@ impl Parser<'_> {
             }
             "policy" => self.create_policy(location),
             "statistics" => self.create_statistics(location),
-            "operator" if self.at_ahead(1, "class") || self.at_ahead(1, "family") => {
+            "operator"
+                if (self.at_ahead(1, "class") || self.at_ahead(1, "family"))
+                    && !self.symbol_ahead(2, ".") =>
+            {
                 Err(self.unsupported("CREATE OPERATOR CLASS or FAMILY", location))
             }
             "operator" => self.create_definition(ObjectType::Operator, false, location),
@@ -156,9 +159,8 @@ impl Parser<'_> {
                 TokenKind::Symbol => !matches!(&*token.text, "::"),
                 TokenKind::Operator | TokenKind::End => true,
                 TokenKind::Keyword => {
-                    matches!(&*token.text, "default" | "array" | "order" | "with" | "without")
+                    matches!(&*token.text, "default" | "array" | "order" | "with")
                         || token.text == "precision" && parser.at_ahead(ahead - 1, "double")
-                        || token.text == "varying"
                 }
                 _ => false,
             }

@@ -55,7 +55,7 @@ impl Parser<'_> {
             (&["view"], View),
         ];
         for (words, object_type) in KINDS {
-            if self.accept_words(words) {
+            if !self.symbol_ahead(words.len(), ".") && self.accept_words(words) {
                 return Ok(*object_type);
             }
         }
@@ -94,8 +94,8 @@ impl Parser<'_> {
             Constraint => {
                 let name = self.column_name()?;
                 self.expect("on")?;
-                if self.accept("domain") {
-                    return Ok(ObjectReference::OnDomain { name, domain: self.type_name()? });
+                if self.accept_before_name(&["domain"]).is_some() {
+                    return Ok(ObjectReference::OnDomain { name, domain: self.object_name()? });
                 }
                 Ok(ObjectReference::OnTable { name, table: self.object_name()? })
             }
@@ -142,7 +142,7 @@ impl Parser<'_> {
             let roles = self.comma_list(Self::role)?;
             return Ok(Statement::DropOwned(DropOwned { roles, behavior: self.drop_behavior() }));
         }
-        if self.at_any(&["role", "user", "group"]) && !self.at_words(&["user", "mapping"]) {
+        if self.at_any(&["role", "user", "group"]) && !self.at_user_mapping() {
             self.skip(1);
             let if_exists = self.if_exists();
             return Ok(Statement::DropRole(DropRole {

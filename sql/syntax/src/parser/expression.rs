@@ -1,7 +1,7 @@
 //! Parses the operands of expressions: constants, columns, parentheses, CASE, ARRAY and ROW.
 
 use super::infix::Grammar;
-use super::{Parse, Parser, starts_query};
+use super::{Parse, Parser};
 use crate::ast::*;
 use crate::lexer::TokenKind;
 
@@ -77,7 +77,7 @@ impl Parser<'_> {
         self.expect_symbol("(")?;
         let first = if !ambiguous {
             self.expression()?
-        } else if starts_query(self.token()) {
+        } else if self.starts_query(0) {
             let query = self.query()?;
             self.expect_symbol(")")?;
             self.leave();

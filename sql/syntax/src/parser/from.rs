@@ -1,6 +1,6 @@
 //! Parses the FROM clause: tables, functions, subqueries and joins.
 
-use super::{Parse, Parser, starts_query};
+use super::{Parse, Parser};
 use crate::ast::*;
 
 /// The contents of a pair of parentheses in FROM.
@@ -152,10 +152,12 @@ impl Parser<'_> {
 
     pub(super) fn function_expression(&mut self) -> Parse<Expr> {
         let location = self.location();
+        let outer = self.windowless_depth.replace(self.depth);
         let expr = self.primary()?;
+        self.windowless_depth = outer;
         match &expr {
-            Expr::Function(call) if call.over.is_none() && call.filter.is_none() => Ok(expr),
-            Expr::SqlValue { .. }
+            Expr::Function(_)
+            | Expr::SqlValue { .. }
             | Expr::Coalesce { .. }
             | Expr::MinMax { .. }
             | Expr::NullIf(_)
@@ -249,7 +251,7 @@ impl Parser<'_> {
         self.enter()?;
         let may_be_query = self.parentheses_open_query();
         self.expect_symbol("(")?;
-        let inside = if may_be_query && starts_query(self.token()) {
+        let inside = if may_be_query && self.starts_query(0) {
             Inside::Query(self.query()?)
         } else if self.at_symbol("(") {
             let location = self.location();

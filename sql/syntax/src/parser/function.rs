@@ -90,6 +90,9 @@ impl Parser<'_> {
     }
 
     pub fn filter_and_over(&mut self) -> Parse<(Option<Expr>, Option<Over>)> {
+        if self.windowless_depth == Some(self.depth) {
+            return Ok((None, None));
+        }
         let mut filter = None;
         let mut over = None;
         if self.at("filter") && self.symbol_ahead(1, "(") {

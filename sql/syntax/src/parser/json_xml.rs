@@ -102,8 +102,8 @@ impl Parser<'_> {
         let location = self.location();
         self.skip(2);
         let mut json = JsonExpr { function: word.to_owned(), location, ..JsonExpr::default() };
-        let ends = self.at_symbol(")") || self.at_any(&["returning", "absent"]);
-        if word == "json_array" && super::starts_query(self.token()) {
+        let ends = self.at_symbol(")") || self.at("returning") || self.at_words(&["absent", "on"]);
+        if word == "json_array" && self.starts_query(0) {
             json.query = Some(self.query()?);
             if self.accept_words(&["format", "json"]) {
                 json.modifiers.push("format json".to_owned());

@@ -59,6 +59,8 @@ pub struct Parser<'a> {
     /// The token range of the most recently examined sequence of consecutive `(`. It is cached so
     /// that each such sequence is scanned only once.
     parenthesis_run: (usize, usize),
+    /// The depth of a call in FROM, after which FILTER and OVER are aliases.
+    windowless_depth: Option<u32>,
 }
 
 impl<'a> Parser<'a> {
@@ -72,6 +74,7 @@ impl<'a> Parser<'a> {
             depth: 0,
             height: 0,
             parenthesis_run: (0, 0),
+            windowless_depth: None,
         }
     }
 
@@ -310,12 +313,12 @@ impl<'a> Parser<'a> {
             }
             self.parenthesis_run = (self.position, end);
         }
-        let first = &self.tokens[self.parenthesis_run.1.min(self.tokens.len() - 1)];
-        self.parenthesis_run.1 > self.position && starts_query(first)
+        self.parenthesis_run.1 > self.position
+            && self.starts_query(self.parenthesis_run.1 - self.position)
     }
-}
 
-pub fn starts_query(token: &Token<'_>) -> bool {
-    token.kind == TokenKind::Keyword
-        && matches!(&*token.text, "select" | "values" | "with" | "table")
+    pub fn starts_query(&self, ahead: usize) -> bool {
+        ["select", "with", "table"].iter().any(|word| self.at_ahead(ahead, word))
+            || self.at_ahead(ahead, "values") && self.symbol_ahead(ahead + 1, "(")
+    }
 }

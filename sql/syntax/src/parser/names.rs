@@ -47,6 +47,28 @@ impl<'a> Parser<'a> {
         if self.is_column_name(0) { Ok(self.take_text()) } else { Err(self.unexpected()) }
     }
 
+    /// Accepts an optional, unreserved keyword that precedes a name or TABLE. If neither follows,
+    /// the word is itself the name.
+    pub fn accept_before_name(&mut self, words: &[&'static str]) -> Option<&'static str> {
+        if self.is_column_name(1) || self.at_ahead(1, "table") {
+            self.accept_any(words)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the token at offset `ahead` starts the name of a setting, even if it is a keyword.
+    pub fn is_setting_name(&self, ahead: usize) -> bool {
+        self.symbol_ahead(ahead + 1, "=")
+            || self.symbol_ahead(ahead + 1, ".")
+            || self.at_ahead(ahead + 1, "to")
+    }
+
+    /// Whether `USER MAPPING` follows, and not a user of that name.
+    pub fn at_user_mapping(&self) -> bool {
+        self.at_words(&["user", "mapping", "for"]) || self.at_words(&["user", "mapping", "if"])
+    }
+
     pub fn take_text(&mut self) -> String {
         self.advance().text.into_owned()
     }
@@ -270,7 +292,7 @@ impl<'a> Parser<'a> {
         if self.kind() == TokenKind::Operator {
             return Ok(OptionValue::Operator(self.any_operator()?));
         }
-        if self.accept_words(&["operator"]) {
+        if self.symbol_ahead(1, "(") && self.accept("operator") {
             return Ok(OptionValue::Operator(self.parenthesized(Self::any_operator)?));
         }
         let reserved =

@@ -14,7 +14,7 @@ impl Parser<'_> {
     }
 
     pub fn query_after_with(&mut self, with: Option<With>, location: Location) -> Parse<Query> {
-        if !super::starts_query(self.token()) && !self.at_symbol("(") || self.at("with") {
+        if !self.at_any(&["select", "values", "table"]) && !self.at_symbol("(") {
             return Err(self.unexpected());
         }
         let body = self.set_operand()?;
@@ -103,7 +103,8 @@ impl Parser<'_> {
         self.expect("fetch")?;
         self.expect_any(&["first", "next"])?;
         let location = self.location();
-        let count = if self.at_any(&["row", "rows"]) {
+        let has_unit = self.at_ahead(1, "row") || self.at_ahead(1, "rows");
+        let count = if self.at_any(&["row", "rows"]) && !has_unit {
             super::expression::literal(LiteralValue::Integer(1), location)
         } else {
             let negative = self.accept_symbol("-");
@@ -332,8 +333,8 @@ impl Parser<'_> {
     }
 
     fn into_target(&mut self) -> Parse<IntoTarget> {
-        self.accept_any(&["local", "global"]);
-        let persistence = match self.accept_any(&["temporary", "temp", "unlogged"]) {
+        self.accept_before_name(&["local", "global"]);
+        let persistence = match self.accept_before_name(&["temporary", "temp", "unlogged"]) {
             Some("unlogged") => Persistence::Unlogged,
             Some(_) => Persistence::Temporary,
             None => Persistence::Permanent,
@@ -387,7 +388,7 @@ impl Parser<'_> {
         if !self.accept("with") {
             return Ok(None);
         }
-        let recursive = self.accept("recursive");
+        let recursive = self.accept_before_name(&["recursive"]).is_some();
         let tables = self.comma_list(Self::common_table)?;
         Ok(Some(With { recursive, tables, location }))
     }

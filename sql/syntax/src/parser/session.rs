@@ -27,7 +27,7 @@ impl Parser<'_> {
             "rollback" | "abort" => {
                 self.accept_any(&["work", "transaction"]);
                 if word == "rollback" && self.accept("to") {
-                    self.accept("savepoint");
+                    self.accept_before_name(&["savepoint"]);
                     let location = self.location();
                     Transaction::RollbackTo { name: self.column_name()?, location }
                 } else {
@@ -36,7 +36,7 @@ impl Parser<'_> {
             }
             "savepoint" => Transaction::Savepoint { name: self.column_name()?, location },
             "release" => {
-                self.accept("savepoint");
+                self.accept_before_name(&["savepoint"]);
                 let location = self.location();
                 Transaction::Release { name: self.column_name()?, location }
             }
@@ -100,7 +100,7 @@ impl Parser<'_> {
 
     pub fn set_statement(&mut self) -> Parse<Statement> {
         self.expect("set")?;
-        if self.accept("constraints") {
+        if !self.is_setting_name(0) && self.accept("constraints") {
             let constraints =
                 if self.accept("all") { None } else { Some(self.comma_list(Self::object_name)?) };
             let deferred = self.expect_any(&["deferred", "immediate"])? == "deferred";
@@ -112,17 +112,14 @@ impl Parser<'_> {
             let modes = self.some_transaction_modes()?;
             return Ok(Statement::Transaction(Transaction::SetSessionCharacteristics(modes)));
         }
-        let local = self.at("local") && !self.symbol_ahead(1, "=") && !self.at_ahead(1, "to");
-        let session = self.at("session")
-            && !self.symbol_ahead(1, "=")
-            && !self.at_ahead(1, "to")
-            && !self.at_ahead(1, "authorization")
-            || self.at_words(&["session", "session", "authorization"]);
+        let local = self.at("local") && !self.is_setting_name(0);
+        let session =
+            self.at("session") && !self.is_setting_name(0) && !self.at_ahead(1, "authorization")
+                || self.at_words(&["session", "session", "authorization"]);
         if local || session {
             self.skip(1);
         }
-        if !local && self.at("transaction") && !self.symbol_ahead(1, "=") && !self.at_ahead(1, "to")
-        {
+        if !local && self.at("transaction") && !self.is_setting_name(0) {
             self.skip(1);
             if self.accept("snapshot") {
                 return Ok(Statement::Transaction(Transaction::SetSnapshot(self.string()?)));
@@ -186,10 +183,10 @@ impl Parser<'_> {
         } else if self.at("schema") && self.token_at(1).kind == TokenKind::String {
             self.skip(1);
             Some("search_path")
-        } else if self.at("names") && !self.symbol_ahead(1, "=") && !self.at_ahead(1, "to") {
+        } else if self.at("names") && !self.is_setting_name(0) {
             self.skip(1);
             Some("client_encoding")
-        } else if self.at("role") && !self.symbol_ahead(1, "=") && !self.at_ahead(1, "to") {
+        } else if self.at("role") && !self.is_setting_name(0) {
             self.skip(1);
             Some("role")
         } else if self.at_words(&["xml", "option"]) {

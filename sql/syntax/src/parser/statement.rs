@@ -31,7 +31,13 @@ impl Parser<'_> {
             "reassign" => self.reassign_owned(),
             "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint"
             | "release" => self.transaction(),
-            "prepare" if self.at_ahead(1, "transaction") => self.transaction(),
+            "prepare"
+                if self.at_ahead(1, "transaction")
+                    && !self.at_ahead(2, "as")
+                    && !self.symbol_ahead(2, "(") =>
+            {
+                self.transaction()
+            }
             "set" => self.set_statement(),
             "reset" => {
                 let setting = self.reset()?;
