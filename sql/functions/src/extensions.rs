@@ -62,6 +62,11 @@ pub fn is_in_sys(name: &str) -> bool {
     )
 }
 
+/// Whether the function is that of an operator of `citext_pattern_ops`, which nodes know from cluster version 5.
+pub fn is_citext_pattern(function: Oid) -> bool {
+    matches!(function, 9_910..=9_913)
+}
+
 /// Whether the function is one of Aurora DSQL's that nodes know from cluster version 5.
 pub fn is_of_dsql(function: Oid) -> bool {
     matches!(function, 9_030..=9_032)

@@ -86,6 +86,17 @@ pub(crate) fn require_decodable(
         environment
             .require_version(Feature::DsqlFunctions, "this function in a stored definition")?;
     }
+    if bound
+        .properties
+        .functions
+        .iter()
+        .any(|one| functions::extensions::is_citext_pattern(one.oid))
+    {
+        environment.require_version(
+            Feature::TextClassesOnCitext,
+            "this operator on citext in a stored definition",
+        )?;
+    }
     match bound.properties.has_newer_sql {
         true => environment.require_version(Feature::NewerSql, "this SQL in a stored definition"),
         false => Ok(()),

@@ -120,7 +120,15 @@ impl OperatorClass {
 
     /// Looks up an operator class by access method and name. A schema in `name` is ignored.
     pub fn named(method: &str, name: &str) -> Option<&'static OperatorClass> {
-        let name = name.rsplit('.').next().unwrap_or(name);
+        // PostgreSQL has these further classes, which store the same entries.
+        let name = match (method, name.rsplit('.').next().unwrap_or(name)) {
+            ("gin", "cidr_ops") => "inet_ops",
+            ("gin", "varchar_ops") => "text_ops",
+            ("gist", "gist_cash_ops") => "gist_money_ops",
+            ("gist", "gist_cidr_ops") => "gist_inet_ops",
+            ("gist", "gist_vbit_ops") => "gist_varbit_ops",
+            (_, name) => name,
+        };
         ALL.iter().find(|class| class.method == method && class.name == name)
     }
 

@@ -49,6 +49,10 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(9907, "replace", &[CITEXT, CITEXT, CITEXT], TEXT, STRICT, I, Scalar(bodies::replace)),
     row(9908, "split_part", &[CITEXT, CITEXT, INT4], TEXT, STRICT, I, Scalar(bodies::split_part)),
     row(9909, "translate", &[CITEXT, CITEXT, TEXT], TEXT, STRICT, I, Scalar(bodies::translate)),
+    row(9910, "citext_pattern_lt", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_lt)),
+    row(9911, "citext_pattern_le", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_le)),
+    row(9912, "citext_pattern_gt", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_gt)),
+    row(9913, "citext_pattern_ge", &[CITEXT, CITEXT], BOOL, STRICT, I, Scalar(bodies::citext_ge)),
 ];
 
 #[rustfmt::skip]
@@ -75,6 +79,10 @@ pub(super) static OPERATORS: &[OperatorDef] = &[
     operator(9963, "!~~", CITEXT, TEXT, BOOL, 9893, 0, 9962, false, false),
     operator(9964, "~~*", CITEXT, TEXT, BOOL, 9892, 0, 9965, false, false),
     operator(9965, "!~~*", CITEXT, TEXT, BOOL, 9893, 0, 9964, false, false),
+    operator(9966, "~<~", CITEXT, CITEXT, BOOL, 9910, 9968, 9969, false, false),
+    operator(9967, "~<=~", CITEXT, CITEXT, BOOL, 9911, 9969, 9968, false, false),
+    operator(9968, "~>~", CITEXT, CITEXT, BOOL, 9912, 9966, 9967, false, false),
+    operator(9969, "~>=~", CITEXT, CITEXT, BOOL, 9913, 9967, 9966, false, false),
 ];
 
 const FROM_TEXT: CastMethod =
