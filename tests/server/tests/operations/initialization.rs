@@ -44,7 +44,9 @@ fn init_on_a_wiped_first_node_creates_no_second_cluster() {
     let mut servers = with_one_join_list();
     servers.iter_mut().for_each(Server::spawn);
     wait_for_log(&servers[0], "has not joined a cluster yet", 3);
+    wait_for_log(&servers[0], "run on one node: quorate init", 1);
     let first = servers[0].data_directory();
+    assert!(run(&first, &["status"]).stderr.contains("is waiting to join a cluster"));
     assert_eq!(run(&first, &INIT).code, Some(0));
     servers.iter().for_each(wait_ready);
     wait_formed(&servers[1], 3);

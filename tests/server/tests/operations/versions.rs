@@ -146,6 +146,33 @@ async fn newer_sql_is_not_stored_until_version_4() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn sql_extensions_and_dsql_functions_are_not_stored_until_version_5() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for name in ["empty.control", "empty--1.sql"] {
+        std::fs::write(folder.path().join(name), "").expect("writable");
+    }
+    let mut node = start_at(4);
+    node.kill();
+    node.options_mut().more.push(format!("--extension-dir={}", folder.path().display()));
+    node.restart();
+    let client = connect(&node).await;
+    rows(&client, "CREATE EXTENSION citext; CREATE TABLE t (a citext)").await;
+    let statements = [
+        "CREATE EXTENSION empty VERSION '1'",
+        "CREATE INDEX ON t USING gin (a gin_trgm_ops)",
+        "CREATE VIEW w AS SELECT a ~<~ a FROM t",
+        "CREATE VIEW v AS SELECT sys.current_session_id()",
+    ];
+    for statement in statements {
+        assert_eq!(failure(&client, statement).await, "55000", "{statement}");
+    }
+    assert!(cluster(&node, "finalize").status.success());
+    for statement in statements {
+        rows(&client, statement).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn logical_replication_and_new_extensions_are_refused_until_version_3() {
     let node = start_at(2);
     let client = connect(&node).await;

@@ -1,4 +1,4 @@
-//! Tests the extensions intarray, moddatetime and tablefunc. The expected results are those of
+//! Tests the extensions pg_trgm, intarray, moddatetime and tablefunc. The expected results are those of
 //! PostgreSQL 16.
 
 use tests::connect::connect;
@@ -119,4 +119,27 @@ const TABLEFUNC: &[Case] = &[
 async fn tablefunc_matches_postgresql() {
     let server = Server::start(Options::default());
     check_cases(&connect(&server).await, TABLEFUNC).await;
+}
+
+#[rustfmt::skip]
+const TEXT_CLASSES: &[Case] = &[
+    ("create extension citext; create extension pg_trgm; create extension btree_gin", ""),
+    ("create table person (mail citext, exclude (mail with =)); insert into person values ('Ann@Example.org'), ('ΟΔΟΣ')", ""),
+    ("create index trigrams on person using gin (mail gin_trgm_ops); create index on person using gin (mail)", ""),
+    ("insert into person values ('bob@other.org'); set enable_seqscan = off; set enable_indexscan = off", ""),
+    ("select mail from person where mail like '%EXAMPLE%' or mail ~ '^BOB' order by 1", "Ann@Example.org ; bob@other.org"),
+    ("select mail from person where mail = 'οδοσ'", "ΟΔΟΣ"),
+    ("select mail from person where mail::text < 'B' or mail::text like '%OTHER%'", "Ann@Example.org"),
+    ("select mail from person where mail % 'ann@exampel.org'", "Ann@Example.org"),
+    ("select a ~<~ b, a ~<=~ b, a ~>~ b, a ~>=~ b from (values ('a'::citext, 'B'::citext)) t (a, b)", "t|t|f|f"),
+    ("set local search_path = ''; select pg_get_constraintdef(oid) from pg_constraint where contype = 'x'", "EXCLUDE USING btree (mail WITH OPERATOR(public.=))"),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operator_classes_for_text_accept_citext() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    check_cases(&client, TEXT_CLASSES).await;
+    let plan = tests::connect::rows(&client, "explain select from person where mail % 'ann'").await;
+    assert!(plan.concat().contains("on trigrams"), "{plan:?}");
 }
