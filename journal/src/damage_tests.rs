@@ -213,7 +213,11 @@ impl Cluster {
             cluster.wait_for(number).await;
         }
         within(first.change_voters(FIRST, [1, 2, 3].into())).await.expect("votes");
-        let has_all = |(node, _): &(Node, _)| node.last_index(FIRST) == first.last_index(FIRST);
+        let last = first.last_index(FIRST).expect("it has entries");
+        let has_all = |(node, _): &(Node, _)| {
+            let durable = node.log.shared.state.lock().groups[&0].last_written();
+            durable.is_some_and(|id| id.index == last)
+        };
         until("all logs are equal", || cluster.running.iter().all(has_all)).await;
         cluster
     }
@@ -289,4 +293,31 @@ async fn power_loss_at_any_step_of_a_repair_forgets_no_missing_entry() {
         );
         log.close();
     }
+}
+
+/// Two nodes return to old copies of all their files, which they cannot notice.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_stops_if_the_leader_has_replaced_its_committed_entries() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    let copies = [1, 2].map(|index| {
+        let copy = SimulatedFiles::new();
+        for (path, bytes) in segments(&cluster.disks[index]) {
+            copy.create(&path).and_then(|file| file.write_at(&bytes, 0)).expect("copied");
+        }
+        copy
+    });
+    for number in 21..=25 {
+        let appended = journal(&cluster.running[0].0, FIRST).append(ceiling(BASE + number));
+        within(appended).await.expect("appended");
+    }
+    cluster.stop().await;
+    cluster.disks[1..].clone_from_slice(&copies);
+    cluster.start(2, 0).await;
+    cluster.start(3, 0).await;
+    let leads = cluster.running.iter().map(|(node, _)| journal(node, FIRST).lead());
+    assert!(within(futures::future::select_ok(leads)).await.is_ok());
+    cluster.start(1, 0).await;
+    let failure = cluster.running[2].0.failure();
+    until("the node stops", || matches!(*failure.borrow(), Some(LogFailure::Mismatch(_)))).await;
+    cluster.stop().await;
 }

@@ -33,6 +33,7 @@ use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
 use super::state_machine::StateMachine;
 use super::types::{JournalTypes, SnapshotMeta, Vote};
+use crate::error::Mismatch;
 use crate::log::Log;
 use crate::log::space::Reservation;
 
@@ -141,6 +142,7 @@ impl Receiver {
         match request {
             GroupRequest::Append(mut request) => {
                 self.note_leader(journal, &request.vote);
+                self.check_committed(journal, &request)?;
                 self.reserve_wal_space(&mut request).await?;
                 let response = raft.append_entries(request).await;
                 response.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
@@ -180,6 +182,27 @@ impl Receiver {
         let mut announced = self.announced.lock();
         let known = announced.entry(journal).or_default();
         *known = (*known).max((vote.leader_id.term, vote.leader_id.voted_for));
+    }
+
+    /// Stops the journals if the leader has replaced an entry that is committed here, which means that
+    /// other nodes have lost it unnoticed. openraft would take the leader's entry for the local one.
+    pub(crate) fn check_committed(
+        &self,
+        journal: JournalId,
+        request: &AppendEntriesRequest<JournalTypes>,
+    ) -> Result<(), TransportError> {
+        let Some(committed) = self.log.committed(journal.0) else { return Ok(()) };
+        let sent = request.prev_log_id.iter().chain(request.entries.iter().map(|one| &one.log_id));
+        let mut overlap = sent.take_while(|id| id.index <= committed.index);
+        let is_deposed =
+            || self.log.vote(journal.0).is_some_and(|own| own.term > request.vote.leader_id.term);
+        if overlap.all(|id| id.leader_id.term <= committed.term) || is_deposed() {
+            return Ok(());
+        }
+        let problem =
+            format!("the leader lacks the committed entry with index {}", committed.index);
+        let error = self.log.stop_for(Mismatch { journal: journal.0, problem });
+        Err(TransportError { reason: error.to_string() })
     }
 
     /// Reserves WAL space for the entries before Raft sees them, because a failed log write would

@@ -16,7 +16,7 @@ use super::types::{
     Entry, JournalTypes, LogId, Vote, entry_id, from_log_entry, log_id, stored_vote, to_log_entry,
     vote,
 };
-use crate::error::{LogFailure, Mismatch};
+use crate::error::LogFailure;
 use crate::log::{Completion, Log};
 
 /// The approximate maximum size of one read from the WAL.
@@ -182,11 +182,10 @@ impl RaftLogStorage<JournalTypes> for GroupLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let committed = self.log.committed(self.group).map(|id| id.index);
-        if let Some(index) = committed.filter(|_| committed > last.map(|id| id.index)) {
-            let problem = format!("the leader lacks the committed entry with index {index}");
-            return Err(self.log.stop_for(Mismatch { journal: self.group, problem }));
-        }
+        debug_assert!(
+            self.log.committed(self.group).map(|id| id.index) <= last.map(|id| id.index),
+            "a committed entry is never truncated"
+        );
         Ok(self.log.truncate(self.group, last.as_ref().map(entry_id))?)
     }
 

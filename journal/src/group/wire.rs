@@ -253,12 +253,14 @@ async fn serve_appends(
     let early_commit = receiver.early_commit.clone();
     // End the stream if an append cannot be decoded, or if no WAL space can be reserved for it. The
     // leader then opens a new stream.
-    let appends = futures::stream::unfold((messages, receiver), |(mut messages, receiver)| async {
-        let message = messages.next().await.ok()??;
-        let mut append = postcard::from_bytes(&message).ok()?;
-        receiver.reserve_wal_space(&mut append).await.ok()?;
-        Some((append, (messages, receiver)))
-    });
+    let appends =
+        futures::stream::unfold((messages, receiver), move |(mut messages, receiver)| async move {
+            let message = messages.next().await.ok()??;
+            let mut append = postcard::from_bytes(&message).ok()?;
+            receiver.check_committed(journal, &append).ok()?;
+            receiver.reserve_wal_space(&mut append).await.ok()?;
+            Some((append, (messages, receiver)))
+        });
     let mut responses =
         std::pin::pin!(raft.stream_append(appends).ready_chunks(RESPONSE_BATCH_MAX));
     let mut acknowledged = None;

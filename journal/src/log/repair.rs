@@ -70,6 +70,11 @@ pub(super) fn recover_or_repair(
             *own = Some(*vote);
         }
     }
+    // openraft ends a restarted leader's term only if the log still lists the node as a member.
+    let short = recovered.groups.iter_mut().filter(|(group, _)| missing.contains_key(group));
+    for vote in short.filter_map(|(_, found)| found.metadata.vote.as_mut()) {
+        vote.committed &= vote.node != config.node;
+    }
     let groups = recovered.groups.iter();
     let votes = groups.filter_map(|(group, found)| Some((*group, found.metadata.vote?))).collect();
     files

@@ -238,7 +238,11 @@ fn simulator_detects_each_omitted_rule_of_wal_recovery() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
         // The search begins at a seed that is known to detect the bug.
         let first = match mutant {
-            Mutant::Journal(_) => 0,
+            Mutant::Journal(journal::Mutation::DoubtForever) => 14,
+            Mutant::Journal(journal::Mutation::ForgetLostVote) => 11,
+            Mutant::Journal(journal::Mutation::TrustEndFile) => 8,
+            Mutant::Journal(journal::Mutation::SkipStorageCheck) => 3,
+            Mutant::Journal(_) => 2,
             _ => continue,
         };
         let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
