@@ -20,6 +20,8 @@ use self::play::{Client, Database};
 use self::schedule::{Mode, Schedule, Vocabulary};
 use crate::servers::{Instance, VERIFY_PLANS};
 
+/// PostgreSQL's catalog is vacuumed after this many schedules, because its scans slow down.
+const VACUUM_SCHEDULES: u64 = 50;
 /// A run of at least this many schedules fails if over a tenth of them cannot be compared.
 const SCHEDULES_FOR_A_SHARE: u64 = 100;
 
@@ -58,7 +60,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let server = Instance::start_postgres_with(&["jit=off"])?;
     let open = || Database::open(&server.address, &vocabulary);
     let mut postgres = [open()?, open()?];
-    let (mut rounds, mut waits, mut conflicts, mut skipped, mut findings) = (0, 0, 0, 0, 0);
+    let (mut rounds, mut waits, mut conflicts, mut skipped, mut findings) = (0_u64, 0, 0, 0, 0);
     while rounds < options.rounds && findings < options.findings {
         let seed = options.seed.wrapping_add(rounds);
         let layout = if options.cluster { " --cluster" } else { "" };
@@ -74,6 +76,9 @@ pub fn run(options: &Options) -> Result<(), String> {
                 Err(damage) => Verdict::Wrong(damage),
             };
         rounds += 1;
+        if rounds.is_multiple_of(VACUUM_SCHEDULES) {
+            postgres[0].query("vacuum")?;
+        }
         waits +=
             history.iter().filter(|one| one.has_waited && schedule.mode == Mode::Locking).count();
         conflicts += history.iter().filter(|one| one.is_conflict()).count();

@@ -30,11 +30,12 @@ pub fn judge(
     }
     match schedule.mode {
         Mode::Locking => {
+            postgres[0].query(&schedule.setup)?;
             let verdict = replay(history, state, postgres);
             postgres.iter_mut().try_for_each(|session| session.query("rollback").map(drop))?;
             verdict
         }
-        Mode::Optimistic => find_serial_order(history, state, &mut postgres[0]),
+        Mode::Optimistic => find_serial_order(&schedule.setup, history, state, &mut postgres[0]),
     }
 }
 
@@ -64,7 +65,6 @@ fn replay(
     state: &[String],
     postgres: &mut [Database<'_>; 2],
 ) -> Result<Verdict, String> {
-    postgres[0].reset()?;
     postgres.iter_mut().try_for_each(|session| session.query("set lock_timeout = 20").map(drop))?;
     for event in history {
         let session = &mut postgres[event.session];
@@ -125,6 +125,7 @@ fn committed(history: &[Event]) -> Vec<(usize, String)> {
 /// The first session has one transaction. Tries it at each position among those of the second,
 /// starting with that of its commit.
 fn find_serial_order(
+    setup: &str,
     history: &[Event],
     state: &[String],
     postgres: &mut Database<'_>,
@@ -140,7 +141,7 @@ fn find_serial_order(
     }
     let mut reasons = Vec::new();
     for order in orders {
-        postgres.reset()?;
+        postgres.query(setup)?;
         let failure = order.iter().find_map(|(_, sql)| postgres.query(sql).err());
         let Some(reason) = failure.or(difference(state, &postgres.state()?)) else {
             return Ok(Verdict::Right);

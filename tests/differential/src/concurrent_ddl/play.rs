@@ -71,12 +71,6 @@ impl<'v> Database<'v> {
             .map_or_else(|| Ok(rows(&answer)), |error| Err(format!("{sql}: {error}")))
     }
 
-    /// Replaces the schema by the one that every schedule starts from.
-    pub fn reset(&mut self) -> Result<(), String> {
-        self.query("drop schema if exists s cascade")?;
-        self.query(&self.vocabulary.text("setup")).map(drop)
-    }
-
     /// All definitions, and the rows of all tables and views.
     pub fn state(&mut self) -> Result<Vec<String>, String> {
         let relations = self.query(
@@ -129,7 +123,7 @@ pub fn run(
     observer: &mut Database<'_>,
     clients: &mut [Client; 2],
 ) -> Result<Vec<Event>, String> {
-    observer.reset()?;
+    observer.query(&schedule.setup)?;
     for client in clients.iter_mut() {
         client.session.send(&format!("set quorate.concurrency = {}", schedule.mode.name()))?;
         client.session.answer()?;

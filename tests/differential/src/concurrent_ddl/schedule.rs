@@ -26,6 +26,15 @@ impl Vocabulary {
     pub fn text(&self, section: &str) -> String {
         self.0[section].join("\n")
     }
+
+    /// Each statement of the setup, after the word for its object.
+    fn setup(&self) -> Vec<(&str, &str)> {
+        self.0["setup"].iter().filter_map(|line| line.split_once(':')).collect()
+    }
+}
+
+fn has_word(sql: &str, word: &str) -> bool {
+    sql.split(|letter: char| !letter.is_alphabetic()).any(|one| one == word)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +56,8 @@ pub struct Schedule {
     pub mode: Mode,
     /// Whether all operations commute.
     pub is_independent: bool,
+    /// Replaces the schema by one with the objects that the statements use.
+    pub setup: String,
     pub statements: [Vec<String>; 2],
     /// The session that sends each statement. A session that waits leaves its turn to the other.
     pub turns: Vec<usize>,
@@ -57,17 +68,25 @@ impl Schedule {
         let mode = if seed % 2 == 1 { Mode::Locking } else { Mode::Optimistic };
         let mut random = StdRng::seed_from_u64(seed);
         let is_independent = random.random_bool(0.3);
-        let mut generator = Generator { vocabulary, random, is_independent, operations: 0 };
+        let objects = vocabulary.setup();
+        let (subject, _) = objects[random.random_range(0..objects.len())];
+        let mut generator =
+            Generator { vocabulary, subject, random, is_independent, operations: 0 };
         let statements = [generator.block(0), generator.transactions(1)];
         // The first session's block has begun and taken its snapshot before the second starts.
         let mut turns = [vec![0; statements[0].len()], vec![1; statements[1].len()]].concat();
         turns[2..].shuffle(&mut generator.random);
-        Schedule { mode, is_independent, statements, turns }
+        let mut setup = vec!["drop schema if exists s cascade; create schema s"];
+        let is_used = |word| statements.iter().flatten().any(|sql| has_word(sql, word));
+        setup.extend(objects.iter().filter(|(word, _)| is_used(*word)).map(|(_, sql)| *sql));
+        Schedule { mode, is_independent, setup: setup.join(";"), statements, turns }
     }
 }
 
 struct Generator<'v> {
     vocabulary: &'v Vocabulary,
+    /// The word that most operations have.
+    subject: &'v str,
     random: StdRng,
     is_independent: bool,
     operations: usize,
@@ -106,8 +125,13 @@ impl Generator<'_> {
 
     fn operation_from(&mut self, section: &str, session: usize) -> Vec<String> {
         self.operations += 1;
-        let line =
-            self.vocabulary.0[section].choose(&mut self.random).expect("a section has lines");
+        let all = &self.vocabulary.0[section];
+        let related: Vec<&String> =
+            all.iter().filter(|line| has_word(line, self.subject)).collect();
+        let line = match related.choose(&mut self.random) {
+            Some(line) if self.random.random_bool(0.8) => *line,
+            _ => &all[self.random.random_range(0..all.len())],
+        };
         let (number, session) = ((10 + self.operations).to_string(), (session + 1).to_string());
         let mut line = line.replace('%', &number).replace('@', &session);
         while let Some((before, rest)) = line.split_once('{')
