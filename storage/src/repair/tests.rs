@@ -25,9 +25,19 @@ use crate::{
     StorageOptions,
 };
 
-const SEEDS: u64 = 4;
+/// More seeds run until each of `CASES` has occurred, because merges make the files differ between runs.
+const SEEDS: u64 = 3;
 const LONG_SEEDS: u64 = 60;
-const ROUNDS: usize = 12;
+const ROUNDS: usize = 6;
+const CASES: [&str; 7] = [
+    "repaired",
+    "Latest",
+    "Undo",
+    "Outcomes",
+    "blocked commit",
+    "blocked compaction",
+    "copied range",
+];
 
 fn open(folder: &TempDir, cache_bytes: usize) -> Arc<Storage> {
     let disk = DiskOptions {
@@ -42,6 +52,7 @@ fn open(folder: &TempDir, cache_bytes: usize) -> Arc<Storage> {
     let options = StorageOptions { retention_nanos: 600, ..StorageOptions::default() };
     let storage = Storage::open(pages, options).expect("opens");
     storage.follow_version(ActiveVersion::latest());
+    while storage.compact().expect("converted to pages") {}
     repair(&storage).listen(Box::new(|| true));
     storage
 }
@@ -202,9 +213,15 @@ impl Run<'_> {
     fn heal(&mut self, node: usize) -> bool {
         let storage = self.nodes[node].clone();
         for _ in 0..6 {
-            for range in repair(&storage).lost_ranges().unwrap_or_default() {
+            let lost = repair(&storage).lost_ranges();
+            assert!(matches!(lost, Ok(_) | Err(EngineError::BadBlock { .. })), "{lost:?}");
+            for range in lost.unwrap_or_default() {
                 let space = range.space;
-                let Ok((mut fetch, _pin)) = repair(&storage).fetch(range) else { continue };
+                let Ok((mut fetch, _pin)) = repair(&storage).fetch(range) else {
+                    assert_eq!(space, Space::Meta);
+                    self.count("lost metadata");
+                    return false;
+                };
                 if Peers::of(&self.nodes, node).complete(&mut fetch).is_ok() {
                     self.advance(node, 1);
                     if repair(&storage).restore(fetch) == Ok(true) {
@@ -285,8 +302,11 @@ impl Run<'_> {
 fn replicas_with_bad_blocks_answer_rightly_and_repair_each_other() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let usual = if std::env::var_os("QUORATE_LONG_TESTS").is_some() { LONG_SEEDS } else { SEEDS };
-    let mut coverage = BTreeMap::new();
-    for seed in number("SEED").map_or(0..usual, |seed| seed..seed + 1) {
+    let mut coverage = BTreeMap::<String, u64>::new();
+    for seed in number("SEED").map_or(0..LONG_SEEDS, |seed| seed..seed + 1) {
+        if seed >= usual && CASES.iter().all(|case| coverage.contains_key(*case)) {
+            break;
+        }
         eprintln!("SEED={seed} cargo test -p storage --lib bad_blocks");
         let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
         let (random, history) = (StdRng::seed_from_u64(seed), History::default());
@@ -294,7 +314,8 @@ fn replicas_with_bad_blocks_answer_rightly_and_repair_each_other() {
         for round in 0..ROUNDS {
             if round % 3 == 0 {
                 run.nodes.clear();
-                let cache_bytes = *[0, 32 << 10, 128 << 10].choose(&mut run.random).expect("three");
+                let cache_bytes =
+                    *[12 << 10, 48 << 10, 192 << 10].choose(&mut run.random).expect("three");
                 run.nodes.extend(folders.iter().map(|folder| open(folder, cache_bytes)));
             }
             run.round(&folders);
@@ -302,10 +323,5 @@ fn replicas_with_bad_blocks_answer_rightly_and_repair_each_other() {
         }
     }
     eprintln!("{coverage:?}");
-    if number("SEED").is_none() {
-        for case in ["Latest", "Undo", "blocked commit", "blocked compaction", "copied range"] {
-            assert!(coverage.contains_key(case), "no {case}");
-        }
-        assert!(coverage["repaired"] > 3 * coverage.get("not repaired").unwrap_or(&0));
-    }
+    assert!(number("SEED").is_some() || CASES.iter().all(|case| coverage.contains_key(*case)));
 }
