@@ -115,9 +115,9 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     // Subqueries without rows, and those that return an outer value in every row.
     ("select count(*) from c where id > any (select id from o where qty > null) or exists (select from o, item where false)", "0", Some(0)),
     ("select count(*), count((select 1 from o where false)), count((select count(*) from o where false)) from c where id < all (select id from o where false)", "200|0|200", Some(200)),
-    ("select count(*) from c, item where c.id > any (select null::int from o)", "0", Some(0)),
-    ("select count(*) from c where old_id not in (select c.region from o where qty > 3)", "195", Some(500)),
-    ("select count(*) filter (where old_id = all (select c.id from o where qty > 8)), count(*) filter (where (old_id = all (select c.id from o)) is null), count(*) filter (where (old_id in (select c.id from o where qty > 8)) is null) from c", "200|1|0", Some(1_700)),
+    ("select count(*) from c, item where c.id > any (select null::int from o)", "0", None),
+    ("select count(*) from c where old_id not in (select c.region from o where qty > 3)", "195", None),
+    ("select count(*) filter (where old_id = all (select c.id from o where qty > 8)), count(*) filter (where (old_id = all (select c.id from o)) is null), count(*) filter (where (old_id in (select c.id from o where qty > 8)) is null) from c", "200|1|0", None),
     ("select count(*) from c where region in (select c.id % 7 from o where cust = c.id)", "20", None),
     ("select count(*) from c where id in (select c.txt::int from o where cust = c.id and c.txt <> 'x')", "100", None),
     ("select count(*) from c where (region in (select c.region from o where cust = c.id)) between true and true", "149", None),

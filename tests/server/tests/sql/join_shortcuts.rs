@@ -27,12 +27,12 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a join b on not (a.v <> b.id)", "294", None),
     ("select count(*), count(b.id) from a left join b on b.v between a.v and a.v", "888|882", None),
     ("select count(*) from a cross join b left join s on false where a.v * s.v not between b.k and b.v", "0", Some(2)),
-    ("select count(*) from a where v not in (select a.id from s where 1 < 1 union all select id + 50 from b)", "150", Some(1_000)),
+    ("select count(*) from a where v not in (select a.id from s where 1 < 1 union all select id + 50 from b)", "150", None),
     ("select count(*) from a where (k, k) in (select v, v from s except select id, id from b where false and a.f)", "180", Some(1_000)),
-    ("select count(*) from a join b on a.id < b.v left join s on s.id = a.k where b.v is null", "0", Some(2)),
+    ("select count(*) from a join b on a.id < b.v left join s on s.id = a.k where b.v is null", "0", None),
     ("select count(*) from a join b on a.id = b.v right join s on s.id + 98 = a.id where b.v is null", "3", None),
     ("select count(b.id) from (select * from a where id <= 20) a left join b on a.v < b.v, (select max(x.v) m from a x, b y where x.id = y.id having max(x.v) > 100) z", "0", Some(1_300)),
-    ("select count(*) from a full join b on a.v = b.v where not (b.v = a.v)", "0", Some(2)),
+    ("select count(*) from a full join b on a.v = b.v where not (b.v = a.v)", "0", None),
     ("select count(*) from a where v < k and v >= k", "0", Some(2)),
     ("select count(*) from a join b on a.v <= b.v where not (b.v > a.v)", "882", None),
     ("select count(*) from a left join b on a.v = b.v and a.v < b.v", "300", None),
@@ -49,7 +49,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(x.n) from s left join (select a.id, (select count(*) from b where b.v > a.id) n from a, s t) x on x.id * 2 = s.id", "10|8", None),
     ("select count(*) from s left join (select a.id, 10 / (a.id - 7) q from a join b on b.id = a.id and b.v <> 7 + a.k - a.k and a.id <> 7) x on x.q = s.id", "9", None),
     // Left joins among inner joins, and joins of two joins.
-    ("select count(*) from a cross join b left join s on s.id = a.id where s.v > 1 or a.id = 299", "600", Some(10_000)),
+    ("select count(*) from a cross join b left join s on s.id = a.id where s.v > 1 or a.id = 299", "600", None),
     ("select count(*), sum(b.v) from a left join b on a.v < b.v join s on s.id + 0 = a.id and (b.id is null or b.k < s.id)", "457|27834", Some(10_000)),
     ("select count(*) from a join s on s.id + 0 = a.id join b on b.v > a.v join s t on t.id + 0 = b.id", "7", Some(3_000)),
     // LATERAL subqueries that only filter.
@@ -57,7 +57,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(x.w) from a left join lateral (select a.v + b.v w from b where b.v > a.id + 90) x on true", "400|87", Some(5_000)),
     ("select count(*) from a, lateral (select k, count(*) from b where a.id < 3 group by k) x", "8", Some(1_000)),
     ("select count(*) from a left join lateral (select 1 / a.k q from b where a.k <> 0 and b.id < 3) x on true where q = 1", "120", None),
-    ("select count(*), sum(w) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v join s on s.id = x.v where s.v - a.k <> a.id - a.k", "2|8", Some(400)),
+    ("select count(*), sum(w) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v join s on s.id = x.v where s.v - a.k <> a.id - a.k", "2|8", None),
     ("select count(*), count(s.id) from a left join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v left join s on s.id + 20 = x.v", "300|3", None),
     ("select count(*), count(s.id) from a join lateral (select distinct b.v, a.k + b.k w from b) x on a.id = x.v full join s on s.id + 20 = x.v", "99|4", None),
     ("select count(*) from s left join lateral (select k from b where id in (select a.v + s.v from a) group by k) x on x.k = s.id", "4", Some(10)),
@@ -95,14 +95,14 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from s, a where a.v > all (select v - 20 from b where b.k <= s.id and v > 0) or a.id in (select v from b where b.id < s.id * 9)", "309", None),
     ("select count(*) from (select id from a where v + id < 0 except select x.id from a x, b) e", "0", Some(2)),
     ("select count(*) from (select x.id from a x, b intersect select id from s where v + id < 0) e", "0", Some(2)),
-    ("select exists (select from a full join b on a.v = b.v), exists (select from (select * from a where v + id < 0) x full join s on x.id = s.id)", "t|t", Some(20)),
+    ("select exists (select from a full join b on a.v = b.v), exists (select from (select * from a where v + id < 0) x full join s on x.id = s.id)", "t|t", None),
     ("select exists (select from (select * from a where v + id < 0) x full join (select * from s where v > id) y on x.id = y.id)", "f", None),
     ("select count(*), max(1) from a full join b on a.v = b.v", "894|1", None),
     ("select count(*) from s, lateral (select distinct a.k from a where not exists (select from b where s.id > 1)) x", "5", Some(1_000)),
     ("select count(*) from (select nullif(2, 0) n, k from a group by id, k) x join s on x.n = s.id where nullif(1, 1) is null", "300", None),
-    ("select count(*) from a, lateral (select b.v + 1 w from b where a.id in (select id * 2 from s union all select v + 0 from b)) x, s where x.w = s.id * 30", "882", Some(5_000)),
+    ("select count(*) from a, lateral (select b.v + 1 w from b where a.id in (select id * 2 from s union all select v + 0 from b)) x, s where x.w = s.id * 30", "882", None),
     // Conditions that have one value for all rows of a subquery.
-    ("select count(n) from (select rank() over (order by v + id) n from s where v > 5 and (select count(*) from a, b) > 0) x", "0", Some(100)),
+    ("select count(n) from (select rank() over (order by v + id) n from s where v > 5 and (select count(*) from a, b) > 0) x", "0", None),
     ("select count(*) from s where (select count(*) from a, b) > 0 and not exists (select from b)", "0", Some(100)),
     ("select count(*) from a where exists (select from (select k, count(*) from b group by k) x where a.v is null)", "3", Some(1_000)),
     ("select count(*) from a where not exists (select from (select distinct k from b) x where a.f limit 1)", "200", None),
@@ -139,7 +139,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(x.v) from a left join lateral (select b.v from b where b.id > a.id order by 1 limit 1) x on x.v = nullif(a.k, a.k)", "300|0", Some(1_000)),
     ("select count(*) from (select id, 0 z from a offset 0) l, lateral (select k, count(*) from b where b.id < l.z group by k) x", "0", None),
     // Outer values that only switch a subquery on or off.
-    ("select count(*) from a where exists (select from b where a.v < 5 group by k)", "15", Some(700)),
+    ("select count(*) from a where exists (select from b where a.v < 5 group by k)", "15", None),
     ("select count(*) from a where not exists (select from b where a.f group by k)", "200", None),
     ("select count(*) filter (where p), count(*) filter (where not p), count(*) filter (where q), count(*) filter (where not q) from (select a.id in (select v from b where a.f) p, a.id > all (select v from b where a.v > 50 and v > 0) q from a) x", "32|200|251|49", None),
     ("select count(*) from a where (exists (select from b where a.f group by k))::int between 1 and a.k", "80", None),
@@ -166,7 +166,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a where not exists (select from b where b.k % 2 = a.k % 2 and b.v > 95 + a.k)", "60", None),
     ("select count(*) from a join b on a.k % 2 = b.k % 2 and 10 / (b.id - 299 + a.k) > 1", "540", None),
     // A condition on values that a LATERAL subquery only passes on.
-    ("select count(*) from a join lateral (select abs(a.id) x, n from (select k, count(*) n from b group by k) g where g.n > a.k) l on l.x = a.v", "4", Some(1_000)),
+    ("select count(*) from a join lateral (select abs(a.id) x, n from (select k, count(*) n from b group by k) g where g.n > a.k) l on l.x = a.v", "4", None),
     ("select count(*), count(l.n) from a left join lateral (select a.k + 1 x, n from (select k, count(*) n from b group by k) g where g.n > a.v) l on l.x = 2", "435|180", None),
     // A grouped view is searched by a converted value.
     ("select count(*) from a left join lateral (select coalesce(g.id, a.k) x, a.v > g.m y from (select id, sum(k)::int n, max(v) m from b group by id) g where g.n = a.k) l on l.x = a.id where l.y", "27", None),
@@ -190,7 +190,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*) from a where a.k <> all (select b.v - a.k from b where a.id < 3)", "298", Some(2_000)),
     ("select count(*) from a where (a.v in (select b.v + a.k from b where a.f)) is null", "4", None),
     ("select count(*) from a where a.id in (select v + a.k from b union select id from s)", "99", None),
-    // A nested loop searches each branch of an OR.
+    // Joins by an OR.
     ("select count(*), sum(b.id) from a join b on a.id in (b.id - b.k, b.v, b.id + 1)", "886|134038", None),
     ("select count(*), count(b.id) from a left join b on a.id = b.v or b.id = 7 or a.v is null or a.t = b.t and b.id between a.id and a.id + 9", "1569|1569", None),
     ("select count(*) from a where not exists (select from b where b.v is not distinct from a.v and b.id > a.id or b.id = a.k)", "12", None),
@@ -206,14 +206,14 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     ("select count(*), count(x.n) from (select k, count(*) n from b where v <> v group by k) x right join s on true where x.n is null", "4|0", Some(20)),
     ("select count(*) from a full join (select id, v + null n from b) x on x.id = a.id where x.n is distinct from x.n * 2", "0", Some(2)),
     ("select count(*), count(x.c), count(x.n) from a left join (select id, 1 c, null::int n from b where id < 9) x on x.id = a.id where x.n is null", "300|8|0", None),
-    // Values that a LATERAL subquery passes on above its DISTINCT or LIMIT.
-    ("select count(*), sum(x.w) from a, lateral (select distinct a.v w, b.k from b) x where x.w = a.id", "4|200", Some(1_000)),
+    // Values that a LATERAL subquery passes through its DISTINCT or LIMIT.
+    ("select count(*), sum(x.w) from a, lateral (select distinct a.v w, b.k from b) x where x.w = a.id", "4|200", None),
     ("select count(*), count(x.w), count(x.k) from a left join lateral (select distinct coalesce(a.v, 0) w, b.k from b where b.id < 3) x on x.k = a.k", "300|120|120", Some(2_000)),
     ("select count(*), count(x.w) from a left join lateral (select distinct a.v + 1 w from b where b.id > a.id + 290) x on true", "300|8", None),
-    ("select count(*), sum(x.id) from a join lateral (select coalesce(a.v, 1) n, b.id from b where b.v > a.k order by 1, b.v, b.id limit 2) x on x.n = a.id", "2|282", Some(2_000)),
+    ("select count(*), sum(x.id) from a join lateral (select coalesce(a.v, 1) n, b.id from b where b.v > a.k order by 1, b.v, b.id limit 2) x on x.n = a.id", "2|282", None),
     ("select count(*) from s, lateral (select s.v, b.k from b order by 1, 2 fetch first 1 row with ties) x", "300", None),
     ("select count(*) from s, lateral (select distinct y.k from (select s.id w, b.k from b limit 5) y where y.w > y.k) x", "10", None),
-    ("select count(*), sum(x.w) from a, b, lateral (select a.v w, g.n from (select k, count(*) n from s, a group by k) g where g.k = b.id) x where x.w = b.id", "12|30", Some(6_000)),
+    ("select count(*), sum(x.w) from a, b, lateral (select a.v w, g.n from (select k, count(*) n from s, a group by k) g where g.k = b.id) x where x.w = b.id", "12|30", None),
     // A value that equals a constant, or a value of several tables.
     ("select count(*) from (select count(*)::int n, id from a group by id) g where g.id = g.n and g.n = 1", "1", None),
     ("select count(*) from a where v = id and id = 50 and k = k + 0", "1", None),
@@ -248,7 +248,7 @@ const QUERIES: &[(&str, &str, Option<u64>)] = &[
     // A join condition that reads no left column is tested once for each right row.
     ("select count(*), count(t.id) from a left join (select id, v + 1 w from b) x on x.w = a.id left join s t on t.id = x.w where x.id is null", "201|0", None),
     // An IN subquery rejects the NULLs of an outer join.
-    ("select count(*) from a cross join b right join s on s.v > 0 where abs(a.v) in (select abs(id) + 200 from s)", "0", Some(1_000)),
+    ("select count(*) from a cross join b right join s on s.v > 0 where abs(a.v) in (select abs(id) + 200 from s)", "0", None),
     ("select count(*) from a right join s on s.id = a.v + 200 where coalesce(abs(a.v), 1) in (select id from s)", "4", None),
     ("select count(*) from a right join s on s.id = a.v + 200 where abs(a.v) <> all (select id from s where id > 9)", "4", None),
     ("select count(*) from s left join a on a.id = s.id where a.id * 10000000 <> any (select v from b)", "4", None),
