@@ -84,7 +84,7 @@ fn contents(path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// The files of a data directory, relative to it. Of two numbered files, the newer one comes later.
+/// The regular files of a data directory, relative to it. Of two numbered files, the newer one comes later.
 pub fn files(directory: &Path) -> Vec<String> {
     let (mut found, mut rest) = (Vec::new(), vec![directory.to_owned()]);
     while let Some(path) = rest.pop() {
@@ -95,6 +95,7 @@ pub fn files(directory: &Path) -> Vec<String> {
             }
         }
     }
+    found.retain(|name| directory.join(name).is_file());
     found.sort_by_key(|name| (name.len(), name.clone()));
     found
 }
@@ -126,6 +127,13 @@ pub fn copy(from: &Path, to: &Path) {
     remove(to);
     let copied = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status();
     assert!(copied.expect("cp runs").success());
+}
+
+/// Replaces the contents of a data directory. The directory itself stays, or the node would record a move.
+pub fn restore(from: &Path, to: &Path) {
+    let entries = |folder: &Path| folder.read_dir().expect("a folder").flatten();
+    entries(to).for_each(|entry| remove(&entry.path()));
+    entries(from).for_each(|entry| copy(&entry.path(), &to.join(entry.file_name())));
 }
 
 /// Compiles the library for [`Damage::Unreadable`] into `folder`, unless it is there.

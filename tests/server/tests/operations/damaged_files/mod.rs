@@ -41,7 +41,7 @@ async fn sweep(nodes: usize, is_wanted: impl Fn(&str, Damage) -> bool) -> usize 
         }
         match subject.try_case(kind, damage, &mut random).await {
             Ok(outcome) => {
-                eprintln!("{case}: {}", outcome.unwrap_or("does not apply"));
+                eprintln!("{case}: {}", outcome.as_deref().unwrap_or("does not apply"));
                 cases += usize::from(outcome.is_some());
             }
             Err(finding) => {

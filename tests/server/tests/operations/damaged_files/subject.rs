@@ -234,7 +234,7 @@ impl Subject {
         kind: &str,
         damage: Damage,
         random: &mut StdRng,
-    ) -> Result<Option<&'static str>, String> {
+    ) -> Result<Option<String>, String> {
         let Some(name) = self.damage(kind, damage, random) else { return Ok(None) };
         let (before, rows, logged) = (self.listing(), self.rows, self.node.log().len());
         let _unreadable = self.spawn(Some(&*name).filter(|_| damage == Damage::Unreadable));
@@ -246,8 +246,9 @@ impl Subject {
         let log = self.node.log().split_off(logged);
         let has_only_copy = is_alone && holds_data(kind);
         let outcome = match result {
-            Ok(()) if log.contains("under a new id") => Ok("joined again"),
-            Ok(()) => Ok("served"),
+            Ok(()) => {
+                Ok(log.split('"').find(|text| text.contains("under a new id")).unwrap_or("served"))
+            }
             Err(Failure::Corrupt) if kind == TABLE => Ok("refused reads"),
             Err(Failure::Corrupt) => Err("reports corrupt storage".to_owned()),
             Err(Failure::Wrong(problem)) => Err(problem),
@@ -256,7 +257,21 @@ impl Subject {
                 let changed = Vec::from_iter(before.difference(&after).map(|file| &file.0));
                 // A node can meet a bad block after it has opened, and has written to its WAL.
                 let has_opened = kind == TABLE && after.iter().any(|it| it.0 == "storage/corrupt");
+                // A node learns from its WAL that storage is outdated, and begins a segment to open it.
+                let has_opened_wal =
+                    kind == "storage" && changed.iter().all(|it| it.starts_with("journal"));
                 match code {
+                    Some(8) if is_alone && has_opened_wal => {
+                        faults::copy(
+                            &self.copy("latest").join(kind),
+                            &self.node.data_directory().join(kind),
+                        );
+                        self.node.spawn();
+                        let result = self.verify(COMMITS_PER_CASE).await;
+                        result
+                            .map(|()| "exited")
+                            .map_err(|it| format!("with its storage back: {it:?}"))
+                    }
                     Some(8) if has_only_copy && (has_opened || changed.is_empty()) => Ok("exited"),
                     _ => Err(format!("exited with {code:?}, and changed or deleted {changed:?}")),
                 }
@@ -267,11 +282,11 @@ impl Subject {
             outcome.map_err(|it| format!("{name}: {it}\n  {}", last_lines.join("\n  ")))?;
         if has_only_copy {
             self.node.kill();
-            faults::copy(&self.copy("latest"), &self.node.data_directory());
+            faults::restore(&self.copy("latest"), &self.node.data_directory());
             self.rows = rows;
         } else {
             self.stop(random.random());
         }
-        Ok(Some(outcome))
+        Ok(Some(outcome.to_owned()))
     }
 }
