@@ -14,6 +14,7 @@ use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::self_contained::fires_self_contained_triggers;
+use crate::execution::routines::session_requests::reads_session_views;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
 use crate::services::Services;
@@ -238,8 +239,7 @@ async fn start_with(
             None => session.services.usage.counters(user, database, text),
         }
     });
-    let names = ["pg_prepared_statements", "pg_cursors"];
-    if plan.relations.iter().any(|used| names.contains(&used.relation.name.as_str())) {
+    if reads_session_views(&plan) {
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
     environment.transaction.tables.note_plan(&plan);

@@ -13,6 +13,7 @@ use crate::execution::locking::attempt::not_repeatable;
 use crate::execution::routines::session_requests::{Operation, Request, SessionMark};
 use crate::session::Session;
 use crate::session::block::{Block, BlockKind};
+use crate::session::prepared::publish_system_views;
 use crate::session::snapshot::{catch_up_with_locks, publish_change};
 use crate::settings::MODES;
 use crate::statements::cursors::{
@@ -34,6 +35,10 @@ pub fn serve_function_request(
         let result = match operation {
             Operation::CatchUp => catch_up_for_function(session).await.map(|()| Rows::default()),
             Operation::FollowAccess => publish_change(session).await.map(|()| Rows::default()),
+            Operation::PublishViews => {
+                publish_system_views(&session.cell, &session.prepared, &session.portals);
+                Ok(Rows::default())
+            }
             Operation::Run { statement, text, role } => {
                 run_for_function(session, &statement, &text, role).await
             }
@@ -141,7 +146,7 @@ fn rows_of(answer: UtilityResult) -> Rows {
             rows: rows.into(),
         },
         UtilityResult::Tag(tag) => {
-            let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok());
+            let count = tag.strip_prefix("SELECT ").and_then(|count| count.parse().ok());
             Rows { count: count.unwrap_or(0), ..Rows::default() }
         }
         UtilityResult::Planned { .. } => Rows::default(),

@@ -88,9 +88,11 @@ struct Step<'a> {
 
 impl<'a> Step<'a> {
     fn new(statement: &'a Statement, stored: &Response, is_known: bool) -> Step<'a> {
-        const TOP_LEVEL: &str = "abort begin checkpoint commit copy end release rollback savepoint \
+        const TOP_LEVEL: &str = "abort begin call checkpoint commit copy end release rollback savepoint \
                                  start vacuum";
-        const OWN_TRANSACTION: [&str; 6] = [
+        const OWN_TRANSACTION: [&str; 8] = [
+            " commit",
+            " rollback",
             "concurrently",
             " database ",
             " subscription ",
@@ -156,22 +158,19 @@ impl Context {
         let body = format!("declare result_ record; lines_ text[] := '{{}}'; begin {body} end;");
         let rows = format!("select * from {table} row_ order by row_::text limit 2");
         let each = format!("for new in {rows} loop {body} end loop;");
-        let (ty, work) = match self {
-            Context::Function => (format!("{table}%rowtype"), each),
-            Context::Procedure => ("record".to_owned(), format!("commit; {each}")),
-            Context::Trigger => (
-                "record".to_owned(),
-                format!(
-                    "create table contexts.copied (like {table});
+        let work = match self {
+            Context::Function => each,
+            Context::Procedure => format!("commit; {each}"),
+            Context::Trigger => format!(
+                "create table contexts.copied (like {table});
                      create function contexts.read() returns trigger language plpgsql
                        as $read$ begin {body} return null; end $read$;
                      create trigger read before insert on contexts.copied
                        for each row execute function contexts.read();
                      insert into contexts.copied {rows};"
-                ),
             ),
         };
-        format!("do $rows$ declare new {ty}; begin {work} rollback; end $rows$")
+        format!("do $rows$ declare new {table}%rowtype; begin {work} rollback; end $rows$")
     }
 
     /// One call for the first of `steps` and any that belong with it, and how many those are.

@@ -177,7 +177,8 @@ pub(super) fn compiled_routine(
     let variant = [called.argument_types, &[called.collation]].concat();
     plan_cache::routine(environment, routine.oid, &variant, || {
         let body = parse_body(environment, current(environment, routine))?;
-        Ok(Compiled { collation: called.collation, ..Compiled::new(environment, body) })
+        let collation = if routine.standard_body.is_some() { 0 } else { called.collation };
+        Ok(Compiled { collation, ..Compiled::new(environment, body) })
     })
 }
 

@@ -19,6 +19,7 @@ pub struct FunctionActivation {
     /// The function, with its polymorphic types resolved.
     routine: Routine,
     argument_types: Vec<Oid>,
+    collation: Oid,
     columns: Vec<SqlType>,
     /// Whether the caller expects the result as separate columns. It does if the call has a column
     /// definition list, or if the function has OUT parameters and is called in FROM.
@@ -100,6 +101,7 @@ impl FunctionActivation {
         Ok(Box::new(FunctionActivation {
             routine,
             argument_types: called.argument_types.to_vec(),
+            collation: called.collation,
             columns: called.columns.to_vec(),
             wants_fields,
             call,
@@ -110,7 +112,7 @@ impl FunctionActivation {
     pub fn serves(&self, called: &RoutineCall<'_>) -> bool {
         self.routine.oid == called.routine
             && self.argument_types == called.argument_types
-            && self.call.compiled.collation == called.collation
+            && self.collation == called.collation
             && self.columns == called.columns
     }
 

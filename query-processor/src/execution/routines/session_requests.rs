@@ -63,6 +63,8 @@ pub enum Operation {
     /// Refreshes the privileges that the running function sees, because another transaction may
     /// have changed them.
     FollowAccess,
+    /// Lists the prepared statements and cursors, for a plan that [`reads_session_views`].
+    PublishViews,
     /// Undoes the DDL since `mark` and closes the cursors that were opened since, for an exception
     /// handler or for the restart of a statement.
     Restore {
@@ -192,4 +194,13 @@ pub fn refuse_as_of(statement: &Statement) -> SqlResult<()> {
     let message = "AS OF SYSTEM TIME is not supported in functions";
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
         .hint("Put the clause on the statement that calls the function, or on BEGIN."))
+}
+
+/// Whether the plan reads a view whose rows only the session's task knows.
+pub fn reads_session_views(plan: &planner::plan::Statement) -> bool {
+    let names = ["pg_prepared_statements", "pg_cursors"];
+    plan.relations.iter().any(|used| {
+        used.relation.oid < types::oid::FIRST_USER_OID
+            && names.contains(&used.relation.name.as_str())
+    })
 }

@@ -511,6 +511,9 @@ impl Call {
         }
         audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
         environment.transaction.tables.note_plan(&plan);
+        if session_requests::reads_session_views(&plan) {
+            session_requests::send(&environment, session_requests::Operation::PublishViews)?;
+        }
         Query::start(environment, plan, parameters, fetching)
     }
 }

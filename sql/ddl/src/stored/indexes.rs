@@ -70,8 +70,17 @@ fn collation_reason(
     table: &Arc<Relation>,
     index: &Index,
 ) -> Option<String> {
-    let is_collated =
-        |part: &Expr| matches!(part, Expr::Call(call) if call.function.collation() != 0);
+    let catalog = session.catalog();
+    let has_collated_fields = |ty: &Oid| match catalog.relation_of_row_type(*ty) {
+        Some(row) => row.live_columns().any(|column| column.collation.is_some()),
+        None => catalog.user_type(*ty).is_some_and(|own| !own.collations.is_empty()),
+    };
+    let is_collated = |part: &Expr| {
+        let Expr::Call(call) = part else { return false };
+        call.function.collation() != 0
+            || call.function.oid >= oid::FIRST_USER_OID
+                && call.argument_types.iter().any(has_collated_fields)
+    };
     let passes_collation = |stored: Stored<'_>| {
         planner::bind_expression_for_relation(table, stored.text, None, session)
             .is_ok_and(|bound| planner::walk::any(&bound, &is_collated))

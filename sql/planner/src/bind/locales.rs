@@ -31,6 +31,9 @@ pub(super) fn locale_variant<'e>(
     let collation = || derive_collation(catalog, arguments).ok()?.applied();
     if matches!(function, FunctionRef::UserDefined(_)) {
         let own = collation().filter(|own| !matches!(*own, 0 | collations::DEFAULT));
+        // As in PostgreSQL, a `RETURN` or `BEGIN ATOMIC` body has its collations fixed at CREATE.
+        let routine = || catalog.catalog_snapshot().routine(function.oid);
+        let own = own.filter(|_| routine().is_some_and(|routine| routine.standard_body.is_none()));
         return own.map(|own| function.collated(own)).unwrap_or(function);
     }
     let Some(variant) = ascii::variant(&function) else { return function };

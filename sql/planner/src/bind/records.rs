@@ -58,7 +58,19 @@ pub(super) fn star_columns(
 /// over a composite type, or a record whose fields are known.
 pub(super) fn fields_of(catalog: &dyn CatalogView, row: &Expr) -> Option<Vec<(String, SqlType)>> {
     let base = functions::type_catalog::base_type(catalog.types(), type_of(row).oid);
-    composite_fields(catalog, base).or_else(|| anonymous_record_fields(row))
+    let Some(mut fields) = composite_fields(catalog, base) else {
+        return anonymous_record_fields(row);
+    };
+    // The fields of a function's row variable also have the collations that order by bytes.
+    if matches!(row, Expr::Parameter { .. })
+        && let Some(declared) = catalog.user_type_by_oid(base)
+    {
+        for (name, ty) in &mut fields {
+            let own = declared.collation_of(name).and_then(functions::collations::by_name);
+            ty.collation = own.map_or(ty.collation, types::Collation::Implicit);
+        }
+    }
+    Some(fields)
 }
 
 pub(super) fn all_fields(
