@@ -21,7 +21,7 @@ use crate::revalidation::Revalidation;
 use crate::{CommitFailure, Mutation};
 
 /// The maximum number of times that a commit is submitted. `LEADER_TRIES` applies instead if the
-/// last submission was refused because a shard had no leader.
+/// last submission was refused because a shard had no leader, or because of a fence.
 pub(crate) const TRIES: usize = 6;
 /// The maximum number of times that a commit is submitted in locking mode. Applications that use
 /// this mode do not retry transactions, so this limit is high enough to keep retrying through
@@ -35,8 +35,10 @@ const LEADER_TRIES: usize = 8;
 /// pause doubles for each later submission.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a commit that met another transaction's fence is submitted for the second time.
-/// Each later pause is four times as long, so that the last one outlasts a vote across regions.
+/// Each later pause is four times as long, up to `FENCE_PAUSE_MAX`. Together they outlast a vote that
+/// gets no decision, which fences its keys for over a second.
 const FENCE_PAUSE: Duration = Duration::from_millis(1);
+const FENCE_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause before resubmitting a commit that conflicted with its own earlier submission. That
 /// happens while a shard's yes vote for the earlier submission still fences the keys. Such a vote
 /// expires after a little over a second.
@@ -88,7 +90,7 @@ fn pause(refusal: &Refusal, has_waited: bool, tries_made: u32) -> Option<Duratio
         // A fence does not prove a conflict. Its holder may only read the key, may abort, or may have
         // committed before the snapshot. The retry keeps its snapshot and so its age, which lets it
         // wait for the fences of transactions that began later.
-        Refusal::Fenced { .. } => Some(FENCE_PAUSE * 4_u32.pow(tries_made)),
+        Refusal::Fenced { .. } => Some(FENCE_PAUSE_MAX.min(FENCE_PAUSE * 4_u32.pow(tries_made))),
         Refusal::Unavailable { .. } if has_waited => None,
         Refusal::Unavailable { .. } => Some(PAUSE * (1 << tries_made)),
         _ => None,
@@ -139,8 +141,8 @@ pub(crate) async fn decide(
             Some(_) => Some(PAUSE * (1 << tries_made >> 1)),
             None => pause(&refusal, has_waited, tries_made),
         };
-        let has_tries =
-            matches!(refusal, Refusal::Unavailable { .. }) || (tries_made as usize + 1) < tries;
+        let has_tries = matches!(refusal, Refusal::Unavailable { .. } | Refusal::Fenced { .. })
+            || (tries_made as usize + 1) < tries;
         let Some((mut again, pause)) = again.zip(pause).filter(|_| has_tries) else {
             return Err(CommitFailure::Refused(refusal));
         };
@@ -265,12 +267,12 @@ mod tests {
         let fenced = Refusal::Fenced { table, key: key.clone(), holder };
         let committed = Outcome::Committed { tau_commit: Timestamp(7) };
         let begun = Instant::now();
-        let (result, attempts) = run(TRIES - 1, fenced.clone(), committed.clone()).await;
-        assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == TRIES);
-        assert!((300..400).contains(&begun.elapsed().as_millis()), "the clock is simulated");
-        let (result, attempts) = run(TRIES, fenced.clone(), committed).await;
+        let (result, attempts) = run(LEADER_TRIES - 1, fenced.clone(), committed.clone()).await;
+        assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == LEADER_TRIES);
+        assert!((2_000..2_500).contains(&begun.elapsed().as_millis()), "the clock is simulated");
+        let (result, attempts) = run(LEADER_TRIES, fenced.clone(), committed).await;
         assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == fenced));
-        assert_eq!(attempts.len(), TRIES);
+        assert_eq!(attempts.len(), LEADER_TRIES);
         let conflict = Refusal::Data { table, key, winner: Some(holder) };
         let (result, attempts) = run(1, fenced, Outcome::Refused(conflict.clone())).await;
         assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == conflict));
