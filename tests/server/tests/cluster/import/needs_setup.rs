@@ -594,3 +594,26 @@ async fn failed_switch_without_the_cluster_reopens_the_source_unless_another_has
     let quorate = connect(&nodes[0]).await;
     assert_eq!(rows(&quorate, "INSERT INTO t VALUES (3); SELECT count(*) FROM t").await, ["3"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn extension_is_imported_at_its_version_with_its_configuration() {
+    let script = "CREATE TABLE unit (id serial PRIMARY KEY); INSERT INTO unit VALUES (-1), (-2);";
+    let marks =
+        "SELECT pg_extension_config_dump('unit', ''), pg_extension_config_dump('unit_id_seq', '')";
+    let folder = TempDir::new().expect("a temporary directory");
+    std::fs::write(folder.path().join("units.control"), "default_version = 2").expect("writable");
+    std::fs::write(folder.path().join("units--1.sql"), [script, marks].concat()).expect("writable");
+    let options = Options::default().with(&["--extension-dir", &folder.path().to_string_lossy()]);
+    let (source, nodes) = (Postgres::start(&["wal_level=logical"]), [Server::start(options)]);
+    // PostgreSQL 16 reads extensions only from its installation, so this one is registered by hand.
+    let register = "INSERT INTO pg_extension VALUES
+          (99999, 'units', 10, 2200, false, '1', '{unit,unit_id_seq}'::regclass[]::oid[], ARRAY['', '']);
+        ALTER EXTENSION units ADD TABLE unit; ALTER EXTENSION units ADD SEQUENCE unit_id_seq;
+        DELETE FROM unit WHERE id = -2; INSERT INTO unit DEFAULT VALUES";
+    rows(&connect(&source.server).await, &[script, register].concat()).await;
+    let import = Importer::new(&source, &nodes);
+    import.run(&[], 0);
+    import.run(&["--cut-over"], 0);
+    let query = "INSERT INTO unit DEFAULT VALUES; SELECT id FROM unit ORDER BY id";
+    assert_eq!(rows(&connect(&nodes[0]).await, query).await, ["-1", "1", "2"]);
+}
