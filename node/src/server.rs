@@ -100,7 +100,10 @@ pub async fn run(mut options: StartOptions) -> Result<(), Exit> {
         ended = server.serve(sql, &mut stops) => ended,
     };
     let ended = match ended {
-        Err(exit) => Err(monitor.after_failure(exit, stops.wait()).await),
+        Err(exit) => {
+            let exit = scrub::restart_after_repair(&server.member, exit).await;
+            Err(monitor.after_failure(exit, stops.wait()).await)
+        }
         Ok(ended) => Ok(ended),
     };
     drop(monitor);

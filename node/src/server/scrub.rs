@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use exit::Exit;
+use exit::{Code, Exit};
 use membership::Member;
 use storage::EngineError;
+use storage::repair::Repair;
 
 use crate::http::NodeStatus;
 
@@ -18,6 +19,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// When the first passes begin, unless the interval is shorter.
 const FIRST_VERIFICATION: Duration = Duration::from_secs(60);
 const FIRST_COMPARISON: Duration = Duration::from_secs(600);
+/// How long a failed node waits for a repair, and how often it looks.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
+const REPAIR_POLL: Duration = Duration::from_millis(100);
 
 fn pause_after(work: Duration) -> Duration {
     work.saturating_mul(PAUSE_PER_WORK).min(PAUSE_MAX)
@@ -66,6 +70,23 @@ pub fn verify(
         status.files_verified_at.store(status.member.clock().now().earliest.0, Ordering::Relaxed);
     }
     verified
+}
+
+/// Turns a failure during the repair of a bad block into a restart after that repair. Some steps of a
+/// start read only this node's rows, and would fail in the same way each time.
+pub async fn restart_after_repair(member: &Member, exit: Exit) -> Exit {
+    let (storage, begun) = (member.storage(), Instant::now());
+    let is_repairing = || {
+        storage.corruption().is_none()
+            && Repair::of(storage).is_some_and(|it| it.damage().is_some())
+    };
+    if !matches!(exit.code, Code::Failure | Code::Corrupt) || !is_repairing() {
+        return exit;
+    }
+    while is_repairing() && begun.elapsed() < REPAIR_TIMEOUT {
+        tokio::time::sleep(REPAIR_POLL).await;
+    }
+    if storage.corruption().is_some() { exit } else { Exit::new(Code::Restart, exit.message) }
 }
 
 async fn compare_replicas(member: Arc<Member>, interval: Duration) {

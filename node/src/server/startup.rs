@@ -77,16 +77,13 @@ impl Server {
         recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
         let retention = Retention::new(member.journals().clone());
-        let replication = standby::start(
-            &options,
-            &directory,
-            &member,
-            &transport,
-            retention.clone(),
-            space.clone(),
-            reader_addr,
-            &rpc,
-        )?;
+        let (log, disk) = (retention.clone(), space.clone());
+        let replication =
+            standby::start(&options, &directory, &member, &transport, log, disk, reader_addr, &rpc);
+        let replication = match replication {
+            Ok(replication) => replication,
+            Err(exit) => return Err(super::scrub::restart_after_repair(&member, exit).await),
+        };
         access.set_replication(&replication);
         let slots = start_slots(&options, &directory, &member, &replication, &space, &retention);
         let status = Arc::new(NodeStatus {
