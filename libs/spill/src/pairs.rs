@@ -20,6 +20,10 @@ const WRITE_BYTES: usize = 256 << 10;
 /// The maximum number of sorted runs that are merged at once. It can be high, because all runs
 /// share one file and each costs only its read buffer.
 const FAN_IN: Threshold = Threshold::new(1_024, 2..=8);
+/// A merge holds one record of each run. With large records, it takes fewer runs to stay within this
+/// size, but not fewer than [`FAN_IN_MIN`].
+const MERGE_BYTES: usize = 32 << 20;
+const FAN_IN_MIN: usize = 8;
 
 #[inline]
 fn split_pair(record: &[u8]) -> (&[u8], &[u8]) {
@@ -56,6 +60,8 @@ pub struct PairSorter {
     /// The last key of the open run.
     last_spilled: Vec<u8>,
     runs: Vec<Run>,
+    /// The size of the largest record of each run, including the open one.
+    largest_records: Vec<usize>,
 }
 
 impl PairSorter {
@@ -63,7 +69,16 @@ impl PairSorter {
     /// `memory_bytes` must be far below 4 GiB, because offsets into the buffer have 32 bits.
     pub fn new(directory: PathBuf, memory_bytes: usize) -> PairSorter {
         let (records, slots, last_spilled, runs) = Default::default();
-        PairSorter { directory, memory_bytes, records, slots, writer: None, last_spilled, runs }
+        PairSorter {
+            directory,
+            memory_bytes,
+            records,
+            slots,
+            writer: None,
+            last_spilled,
+            runs,
+            largest_records: vec![0],
+        }
     }
 
     #[inline]
@@ -83,7 +98,9 @@ impl PairSorter {
 
     /// Returns all pairs in key order. Pairs with equal keys keep the order of their insertion.
     pub fn finish(self) -> SqlResult<SortedPairs> {
-        let fan_in = FAN_IN.after(self.runs.len());
+        let record_bytes = self.largest_records.iter().sum::<usize>() / self.largest_records.len();
+        let fitting = (MERGE_BYTES / record_bytes.max(1)).max(FAN_IN_MIN);
+        let fan_in = FAN_IN.after(self.runs.len()).min(fitting);
         self.finish_with(fan_in, READ_BYTES.get())
     }
 
@@ -133,11 +150,15 @@ impl PairSorter {
             absent @ None => absent.insert(create_writer(&self.directory)?),
         };
         if key_at(&self.records, first.offset) < &self.last_spilled[..] {
+            self.largest_records.push(0);
             self.runs.push(writer.end_run()?);
         }
         key_at(&self.records, last.offset).clone_into(&mut self.last_spilled);
+        let largest = self.largest_records.last_mut().expect("the open run has an entry");
         for slot in &self.slots {
-            writer.append(record_at(&self.records, slot.offset))?;
+            let record = record_at(&self.records, slot.offset);
+            *largest = record.len().max(*largest);
+            writer.append(record)?;
         }
         self.slots.clear();
         self.records.clear();

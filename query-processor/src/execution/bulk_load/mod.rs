@@ -37,6 +37,9 @@ use crate::transaction::BULK_BYTES;
 /// must cross even a slow network link to the deciding shard before the votes of the other shards
 /// expire.
 const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
+/// A node with less memory uses that size for index builds and rewrites too. The journal and storage
+/// hold about ten times the size of a commit.
+const SMALL_NODE_BYTES: usize = 1 << 30;
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
 const SCAN_ROWS: Threshold = Threshold::new(1_000, 1..=16);
@@ -168,7 +171,9 @@ impl Batches {
     }
 
     fn of(services: &Services, relation: &Arc<Relation>, sorted: SortedPairs) -> Batches {
-        let (relation, batch_bytes) = (Arc::clone(relation), batch_bytes(services));
+        let is_small = limits::Budget::installed().node_bytes < SMALL_NODE_BYTES;
+        let batch_bytes = if is_small { CLUSTER_BATCH_BYTES } else { batch_bytes(services) };
+        let relation = Arc::clone(relation);
         Batches {
             sorted,
             relation,

@@ -426,7 +426,9 @@ async fn job_that_keeps_running_out_of_memory_ends_as_failed() {
 
 #[tokio::test]
 async fn job_whose_node_dies_in_every_attempt_ends_as_failed() {
-    let (mut server, client) = start().await;
+    let mut server = Server::start(Options::default().with(&["--log-level", "info"]));
+    let client = connect(&server).await;
+    client.batch_execute("create table t as select 1 as n").await.expect("a table");
     let function = "create function hangs(int) returns int immutable language plpgsql
                     as $$ begin perform pg_sleep(600); return 1; end $$";
     client.batch_execute(function).await.expect("created");
