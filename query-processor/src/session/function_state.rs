@@ -20,12 +20,13 @@ pub struct FunctionState {
     requests: Requests,
     handler: FunctionHandler,
     depth: u32,
+    statement_time: i64,
     role: Option<(Oid, Arc<str>)>,
 }
 
 impl FunctionState {
     pub fn new(requests: Requests, handler: FunctionHandler) -> FunctionState {
-        FunctionState { requests, handler, depth: 0, role: None }
+        FunctionState { requests, handler, depth: 0, statement_time: 0, role: None }
     }
 
     pub async fn next_request(&mut self) -> Option<Request> {
@@ -48,6 +49,15 @@ impl FunctionState {
     /// statement or a cursor operation.
     pub fn is_active(&self) -> bool {
         self.depth > 0
+    }
+
+    /// The value of `statement_timestamp()` for a statement that begins at `now`. A function's
+    /// statement has that of the client's.
+    pub fn begin_statement(&mut self, now: i64) -> i64 {
+        if !self.is_active() {
+            self.statement_time = now;
+        }
+        self.statement_time
     }
 
     /// If a function is currently running a utility statement, the role under which that statement

@@ -168,8 +168,9 @@ fn new_environment(
         block.refresh_privileges(&services)?;
     }
     session.governor.watch_transaction(block.state());
+    let now = if begins_block { block.started_at() } else { services.now() };
     let scope = block.statement_scope(
-        if begins_block { block.started_at() } else { services.now() },
+        session.functions.begin_statement(now),
         session.simple_query.is_multi_statement(),
     );
     let handle = session.client.handle().clone();

@@ -164,6 +164,7 @@ fn coerce_recursive_term(
         let column = literal(&step.input, id).unwrap_or_else(|| binder.columns.column(id));
         let source = type_of(&column);
         if source.oid == ty.oid
+            && source.modifier >= 0
             && source.modifier != ty.modifier
             && has_field_collations(binder.catalog, *ty)
             && super::record_names::merged_shape(ty.modifier, source.modifier).is_none()

@@ -82,3 +82,4 @@ fetch c;
 rollback;
 prepare listed as select 1;
 do $$ begin raise notice '%', (select count(*) from pg_prepared_statements where name = 'listed'); end $$;
+do $$ begin perform pg_sleep(0.002); create table stamped as select statement_timestamp() as t; assert (table stamped) = statement_timestamp(); end $$;
