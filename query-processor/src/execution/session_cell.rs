@@ -22,6 +22,7 @@ use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
 use crate::execution::locking::advisory_counts::AdvisoryCounts;
 use crate::execution::routines::queries::OpenLoops;
+use crate::execution::routines::returned_records::ReturnedRecords;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
@@ -163,6 +164,7 @@ pub struct SessionCell {
     pub extension_script: Mutex<Option<Arc<catalog::extensions::RunningScript>>>,
     pub large_objects: Descriptors,
     pub advisory_counts: AdvisoryCounts,
+    pub returned_records: ReturnedRecords,
     pub open_loops: OpenLoops,
     /// Counts how often a cursor was opened or moved.
     cursor_uses: AtomicU64,
@@ -227,6 +229,7 @@ impl SessionCell {
             extension_script: Mutex::default(),
             large_objects: Descriptors::default(),
             advisory_counts: AdvisoryCounts::default(),
+            returned_records: ReturnedRecords::default(),
             open_loops: OpenLoops::default(),
             cursor_uses: AtomicU64::new(0),
             may_retry: AtomicBool::new(false),
@@ -552,6 +555,7 @@ impl SessionCell {
     pub fn transaction_ended(&self, committed: bool) {
         self.large_objects.close_all();
         self.advisory_counts.clear();
+        self.returned_records.clear();
         self.resources.transaction_ended();
         self.change(|inner| {
             inner.changed.1 = None;

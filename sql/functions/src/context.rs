@@ -170,6 +170,15 @@ pub trait EvalContext: Send + Sync {
     /// The names of the fields of a composite type; `None` if it is `record` or not composite.
     fn field_names(&self, type_oid: Oid) -> Option<Arc<[String]>>;
 
+    /// As [`EvalContext::field_names`], but also for a row that a function has returned as `record`.
+    fn names_of_row(
+        &self,
+        type_oid: Oid,
+        _row: &[(Oid, Datum)],
+    ) -> SqlResult<Option<Arc<[String]>>> {
+        Ok(self.field_names(type_oid))
+    }
+
     /// Whether the current user may read a column, so that error messages may include its value.
     fn may_read(&self, relation: types::Oid, column: i16) -> bool;
 
@@ -356,6 +365,13 @@ macro_rules! forward_eval_context {
         }
         fn field_names(&self, type_oid: types::Oid) -> Option<std::sync::Arc<[String]>> {
             self.$inner.field_names(type_oid)
+        }
+        fn names_of_row(
+            &self,
+            type_oid: types::Oid,
+            row: &[(types::Oid, types::Datum)],
+        ) -> types::SqlResult<Option<std::sync::Arc<[String]>>> {
+            self.$inner.names_of_row(type_oid, row)
         }
         fn notice(&self, notice: types::SqlError) {
             self.$inner.notice(notice)

@@ -188,6 +188,12 @@ pub trait Host: Send + Sync {
     /// Converts a value as an assignment to a variable of type `to` does.
     fn coerce(&self, value: Datum, from: Oid, to: SqlType) -> SqlResult<Datum>;
 
+    /// Records the actual type of a row that the function returns as `record`.
+    fn note_returned(&self, row: &Datum, ty: SqlType);
+
+    /// The type that [`Host::note_returned`] has recorded for `row`.
+    fn returned_type(&self, row: &Datum) -> Option<SqlType>;
+
     /// The text form of a value.
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String>;
 

@@ -66,6 +66,10 @@ impl Interpreter {
                 });
                 return Ok(Datum::record(values.collect::<SqlResult<Vec<_>>>()?));
             }
+            (Datum::Record(_), None) if result.oid == oid::RECORD => {
+                self.host.note_returned(&value, given);
+                return Ok(value);
+            }
             _ if is_row && !matches!(value, Datum::Null | Datum::Record(_)) => {
                 "cannot return non-composite value from function returning composite type"
             }
@@ -144,6 +148,10 @@ impl Interpreter {
                 width.unwrap_or(1)
             )));
         }
+        let row_type = match self.signature.fields.is_none() && width.is_some() {
+            true => self.host.record_type(&columns),
+            false => SqlType::new(oid::RECORD),
+        };
         let (mut rows, mut count) = (Vec::new(), 0);
         while query.fetch(BATCH_ROWS, &mut rows)? {
             count += rows.len() as u64;
@@ -151,7 +159,7 @@ impl Interpreter {
                 let value = if width.is_some() {
                     let fields: Vec<_> =
                         columns.iter().map(|column| column.1.oid).zip(row).collect();
-                    self.result_value(Datum::record(fields), SqlType::new(oid::RECORD))?
+                    self.result_value(Datum::record(fields), row_type)?
                 } else {
                     self.result_value(row.swap_remove(0), columns[0].1)?
                 };

@@ -269,6 +269,8 @@ impl Interpreter {
             self.values[index] = self.host.coerce(value, given.oid, variable.ty)?;
             return Ok(());
         }
+        let is_unnamed = given == SqlType::new(oid::RECORD);
+        let given = is_unnamed.then(|| self.host.returned_type(&value)).flatten().unwrap_or(given);
         (variable.ty, variable.fields) = if let Some(fields) = self.host.fields_of(given) {
             (given, Some(fields.into()))
         } else if let Some(fields) = anonymous_fields(&value) {

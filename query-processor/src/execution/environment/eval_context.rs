@@ -7,7 +7,7 @@ use catalog::{Catalog, row_security};
 use commit::snapshots::snapshot_name;
 use functions::EvalContext;
 use functions::context::{BoundType, Formats};
-use types::{Datum, Oid, Row, SqlError, SqlResult};
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::feed;
@@ -223,6 +223,25 @@ impl EvalContext for StatementEnvironment {
 
     fn range_bounds(&self, type_oid: Oid) -> Option<BoundType> {
         catalog::ranges::bound_type(&self.catalog, type_oid)
+    }
+
+    fn names_of_row(
+        &self,
+        type_oid: Oid,
+        row: &[(Oid, Datum)],
+    ) -> SqlResult<Option<Arc<[String]>>> {
+        let returned = &self.session.returned_records;
+        if type_oid != types::oid::RECORD || row.is_empty() || !returned.has_named_rows() {
+            return Ok(self.field_names(type_oid));
+        }
+        let ty = returned.type_of(row).ok_or_else(|| {
+            SqlError::new(
+                sqlstate::FEATURE_NOT_SUPPORTED,
+                "the field names of this record are not known",
+            )
+            .hint("Give the function that returns it OUT parameters, or a column definition list.")
+        })?;
+        Ok(self.field_names(functions::record_shapes::identifier(ty)))
     }
 
     fn field_names(&self, type_oid: Oid) -> Option<Arc<[String]>> {

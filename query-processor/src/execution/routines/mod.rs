@@ -14,6 +14,7 @@ pub(crate) mod extension_scripts;
 mod function_calls;
 mod locking;
 pub(crate) mod queries;
+pub(crate) mod returned_records;
 pub(crate) mod self_contained;
 pub(crate) mod session_requests;
 mod set_clauses;

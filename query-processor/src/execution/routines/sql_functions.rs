@@ -115,11 +115,16 @@ fn results(
         return Err(SqlError::new("42P13", message));
     }
     let types = || last.columns.iter().map(|column| column.1.oid);
+    let record_type = (result.oid == oid::RECORD && fields.is_none())
+        .then(|| if is_whole { last.columns[0].1 } else { call.record_type(&last.columns) });
     let values = last.rows.into_iter().map(|mut row| {
         let (value, from) = match is_whole {
             true => (row.swap_remove(0), last.columns[0].1.oid),
             false => (Datum::record(types().zip(row).collect::<Vec<_>>()), oid::RECORD),
         };
+        if let Some(ty) = record_type {
+            call.note_returned(&value, ty);
+        }
         match (&value, fields) {
             (Datum::Record(values), Some(fields)) if values.len() != fields.len() => {
                 let message = "function return row and query-specified return row do not match";

@@ -614,6 +614,23 @@ impl Host for Call {
         self.convert(value, from, to).map_err(without_position)
     }
 
+    fn note_returned(&self, row: &Datum, ty: SqlType) {
+        let environment = self.environment();
+        let Datum::Record(row) = row else { return };
+        let names = environment.field_names(functions::record_shapes::identifier(ty));
+        // A row that another function has returned keeps the type that it got there.
+        if names.is_some() || environment.session.returned_records.type_of(row).is_none() {
+            let names = names.unwrap_or_default();
+            let is_named = names.iter().zip(1..).any(|(name, place)| *name != format!("f{place}"));
+            environment.session.returned_records.add(row, ty, is_named);
+        }
+    }
+
+    fn returned_type(&self, row: &Datum) -> Option<SqlType> {
+        let Datum::Record(row) = row else { return None };
+        self.environment().session.returned_records.type_of(row)
+    }
+
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String> {
         input_output::output(&*self.environment(), ty, value)
     }

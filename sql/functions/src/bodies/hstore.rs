@@ -163,7 +163,7 @@ pub(crate) fn from_record(
 ) -> SqlResult<Datum> {
     let fields = if let Datum::Record(fields) = &arguments[0] { &fields[..] } else { &[] };
     let names = context
-        .field_names(types[0])
+        .names_of_row(types[0], fields)?
         .unwrap_or_else(|| (1..=fields.len()).map(|number| format!("f{number}")).collect());
     let pairs = names.iter().cloned().enumerate().map(|(index, name)| {
         let field = fields.get(index).filter(|field| !field.1.is_null());

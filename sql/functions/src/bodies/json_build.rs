@@ -79,7 +79,7 @@ pub(crate) fn append_jsonb(
             append_dimension(context, array, 0, &mut array.elements.iter(), depth, out)?;
         }
         Datum::Record(fields) => {
-            let names = context.field_names(type_oid);
+            let names = context.names_of_row(type_oid, fields)?;
             let object = out.open();
             for (position, (field_type, field)) in fields.iter().enumerate() {
                 out.key(&field_name(names.as_deref(), position));
@@ -177,7 +177,7 @@ fn write_json(
         // `json` text is copied verbatim, and a record keeps the order of its fields.
         Datum::Text(text) if type_oid == oid::JSON => out.push_str(text),
         Datum::Record(fields) => {
-            let names = context.field_names(type_oid);
+            let names = context.names_of_row(type_oid, fields)?;
             out.push('{');
             for (position, (field_type, field)) in fields.iter().enumerate() {
                 out.push_str(if position > 0 { separator } else { "" });

@@ -301,7 +301,7 @@ fn fields_of(
         }
         (_, Datum::Record(values)) => {
             let names = context
-                .field_names(row_type)
+                .names_of_row(row_type, values)?
                 .unwrap_or_else(|| (1..=values.len()).map(|number| format!("f{number}")).collect());
             Ok(names
                 .iter()

@@ -1,0 +1,53 @@
+//! The field names of the rows that functions have returned as plain `record`.
+//!
+//! A value does not carry its field names, and a plan cannot know those of such a result. So the
+//! session remembers them for the latest rows, and recognizes a row by its address.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use types::{Datum, Oid, SqlType};
+
+/// The number of rows whose names are kept.
+const ROWS_MAX: usize = 4_096;
+
+type Fields = [(Oid, Datum)];
+
+#[derive(Default)]
+pub struct ReturnedRecords(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Oldest first. The weak reference keeps a row's address from being reused.
+    rows: VecDeque<(Weak<Fields>, SqlType)>,
+    has_named_rows: bool,
+}
+
+impl ReturnedRecords {
+    /// `is_named` is false if the fields of `ty` have the default names `f1`, `f2` and so on.
+    pub fn add(&self, row: &Arc<Fields>, ty: SqlType, is_named: bool) {
+        let state = &mut *self.0.lock();
+        while state.rows.pop_back_if(|(known, _)| known.strong_count() == 0).is_some() {}
+        if state.rows.len() == ROWS_MAX {
+            state.rows.pop_front();
+        }
+        state.rows.push_back((Arc::downgrade(row), ty));
+        state.has_named_rows |= is_named;
+    }
+
+    pub fn type_of(&self, row: &Fields) -> Option<SqlType> {
+        let state = self.0.lock();
+        let found = state.rows.iter().rfind(|(known, _)| std::ptr::eq(known.as_ptr(), row));
+        found.map(|(_, ty)| *ty)
+    }
+
+    /// Whether a row that [`ReturnedRecords::type_of`] does not find may have had field names.
+    pub fn has_named_rows(&self) -> bool {
+        self.0.lock().has_named_rows
+    }
+
+    pub fn clear(&self) {
+        *self.0.lock() = State::default();
+    }
+}
