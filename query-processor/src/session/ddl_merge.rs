@@ -77,7 +77,7 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// Returns `None` if the transaction has changed no existing table.
+    /// Returns `None` if the transaction has changed no permanent object.
     pub fn prepare(
         session: &Session,
         transaction: &Arc<Transaction>,
@@ -85,7 +85,7 @@ impl Merge {
     ) -> Option<Box<Merge>> {
         let catalog = session.block.catalog().filter(|own| own_changes::exist(own))?;
         let descriptors = mergeable_tables(transaction, catalog);
-        if descriptors.is_empty() {
+        if !transaction.first_cluster_version.has(Feature::ConcurrentDdl) {
             return None;
         }
         let (uses, mut request) = (request.schema.clone(), request.clone());
@@ -112,7 +112,7 @@ impl Merge {
         let mut unlocked = BTreeSet::new();
         while self.probes < MAXIMUM_PROBES {
             if let Refusal::Schema { table } = refusal {
-                unlocked = self.additive_tables();
+                unlocked.extend(self.additive_tables(relation_of(table)));
                 if !unlocked.contains(&relation_of(table)) {
                     break;
                 }
@@ -147,8 +147,10 @@ impl Merge {
         Ok(Err(refusal))
     }
 
-    /// The tables that the transaction has changed additively, or has only locked.
-    fn additive_tables(&self) -> BTreeSet<Oid> {
+    /// The tables that the transaction has changed additively, or has only locked. They include
+    /// `refused` if it has only used that table's rows, and all its reads can be checked.
+    fn additive_tables(&self, refused: Oid) -> BTreeSet<Oid> {
+        let used = (!self.transaction.is_read_committed()).then_some(refused);
         let locked = self.transaction.tables.locked_ids().into_iter().map(relation_of);
         let is_kept = |oid: &Oid| match own_changes::get(&self.catalog, *oid) {
             Some(change) => table_of(change.before.as_deref())
@@ -156,7 +158,7 @@ impl Merge {
                 .is_some_and(|(old, new)| is_additive(old, new)),
             None => self.catalog.relation(*oid).is_some_and(|one| catalog::is_stored(one.kind)),
         };
-        locked.chain(self.descriptors.values().copied()).filter(is_kept).collect()
+        locked.chain(self.descriptors.values().copied()).chain(used).filter(is_kept).collect()
     }
 
     /// The checks of the request, without the writes of the tables' descriptors, and without the
@@ -255,17 +257,36 @@ impl Merge {
     fn commutes_on(&self, oid: Oid, then: &Catalog, now: &Catalog) -> SqlResult<bool> {
         let Some((old, new)) = then.relation(oid).zip(now.relation(oid)) else { return Ok(false) };
         let tables = &self.transaction.tables;
+        let is_queried = then.with_ancestors(oid).into_iter().any(|one| tables.has_queried(one));
+        let is_claimed = self.request.schema.iter().any(|used| used.table() == TableId(oid));
+        let keeps_partitions =
+            self.catalog.relation(oid).is_none_or(|own| own.partitions == old.partitions);
+        // Only a transaction that changes the partitions itself is known not to need all of them.
         let needs_all_children =
-            then.with_ancestors(oid).into_iter().any(|one| tables.has_queried(one))
-                || self.catalog.relation(oid).is_none_or(|own| own.partitions == old.partitions);
-        if !is_additive(old, new) || needs_all_children && !old.children().eq(new.children()) {
+            !old.is_partitioned() || is_queried || is_claimed && keeps_partitions;
+        if !is_additive(old, new)
+            || then.row_security(oid) != now.row_security(oid)
+            || needs_all_children && !old.children().eq(new.children())
+        {
             return Ok(false);
         }
-        if !tables.has_written(oid) {
+        // The table's descriptor shows neither a second foreign key from the same table, nor a foreign
+        // key or a new bound at one of its ancestors.
+        let keys_in =
+            |catalog: &Catalog| catalog.foreign_keys_into(oid).into_iter().map(|found| found.1);
+        let has_same_references = keys_in(then).eq(keys_in(now));
+        let has_same_bound = then.with_ancestors(oid).into_iter().skip(1).all(|above| {
+            then.relation(above).map(|one| &one.partitions)
+                == now.relation(above).map(|one| &one.partitions)
+        });
+        if !(keeps_partitions || has_same_references && has_same_bound) {
+            return Ok(false);
+        }
+        if !is_claimed || !tables.has_written(oid) {
             return Ok(true);
         }
         Ok(has_same_write_rules(old, new, (then, now))
-            && (old.referenced_by == new.referenced_by || !self.removes_keys_of(old)?))
+            && (has_same_references || !self.removes_keys_of(old)?))
     }
 
     /// Whether the request deletes a row of `table` or changes a key, which a new foreign key may
@@ -302,7 +323,6 @@ fn has_same_write_rules(old: &Relation, new: &Relation, (then, now): (&Catalog, 
     old.partition.is_none()
         && old.indexes.iter().map(|index| index.oid).eq(new.indexes.iter().map(|index| index.oid))
         && old.constraints == new.constraints
-        && then.row_security(old.oid) == now.row_security(old.oid)
         && parents.flat_map(|parent| then.with_descendants(parent)).all(keeps_rows)
         && !own_changes::changed_by_others(then, now).into_iter().any(is_rule)
 }
