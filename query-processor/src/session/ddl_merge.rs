@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Catalog, ConstraintKind, Descriptor, Relation, own_changes};
+use catalog::{Catalog, ConstraintKind, Descriptor, IndexState, Relation, own_changes};
 use commit::claim::data_conflict;
 use commit::lock_log::{self, Lock};
 use commit::revalidation::{Invalid, depends_on_rows};
@@ -109,12 +109,15 @@ impl Merge {
         session: &mut Session,
         mut refusal: Refusal,
     ) -> SqlResult<Result<CommitRequest, Refusal>> {
-        let mut unlocked = BTreeSet::new();
+        let (mut unlocked, mut backfilled) = (BTreeSet::new(), BTreeMap::new());
         while self.probes < MAXIMUM_PROBES {
             if let Refusal::Schema { table } = refusal {
                 unlocked.extend(self.additive_tables(relation_of(table)));
                 if !unlocked.contains(&relation_of(table)) {
-                    break;
+                    let Some(rows) = self.backfilled_rows(table.0) else { break };
+                    if backfilled.insert(table, rows).is_some() {
+                        break;
+                    }
                 }
             } else if !matches!(&refusal, Refusal::Data { key, .. } | Refusal::Fenced { key, .. }
                 if self.descriptors.contains_key(key))
@@ -122,7 +125,7 @@ impl Merge {
                 break;
             }
             self.probes += 1;
-            let request = self.probe(&unlocked);
+            let request = self.probe(&unlocked, &backfilled);
             let scope =
                 revalidation_scope(&self.services, &session.cell, &self.transaction, &request)?;
             let probe = SessionCommit { session: None, request, scope, retries: true };
@@ -161,9 +164,22 @@ impl Merge {
         locked.chain(self.descriptors.values().copied()).chain(used).filter(is_kept).collect()
     }
 
+    /// The storage id of a table that the transaction has changed while a job was building an index on
+    /// it. To the adjudicators, the job is a writer of the table.
+    fn backfilled_rows(&self, oid: Oid) -> Option<TableId> {
+        let table = table_of(own_changes::get(&self.catalog, oid)?.before.as_deref())?;
+        let is_building = table.indexes.iter().any(|index| index.state == IndexState::Building);
+        is_building.then_some(table.table_id)
+    }
+
     /// The checks of the request, without the writes of the tables' descriptors, and without the
-    /// table-level checks of `unlocked`.
-    fn probe(&self, unlocked: &BTreeSet<Oid>) -> CommitRequest {
+    /// table-level checks of `unlocked`. Of the `backfilled` tables, it checks the rows instead of the
+    /// writers.
+    fn probe(
+        &self,
+        unlocked: &BTreeSet<Oid>,
+        backfilled: &BTreeMap<TableId, TableId>,
+    ) -> CommitRequest {
         let Merge { request, transaction, .. } = self;
         let id = new_commit_id(self.services.clock.now().latest);
         let mut probe = request_at(id, request.tau_start, Vec::new());
@@ -178,6 +194,12 @@ impl Merge {
         probe.ranges.clone_from(&request.ranges);
         let is_unlocked = |used: &&SchemaUse| unlocked.contains(&relation_of(used.table()));
         probe.schema.extend(request.schema.iter().filter(|used| !is_unlocked(used)));
+        for used in probe.schema.iter_mut().filter(|used| depends_on_rows(used)) {
+            if let Some(rows) = backfilled.get(&used.table()) {
+                *used = SchemaUse::Definition(used.table());
+                probe.ranges.push(rows_of(*rows));
+            }
+        }
         // Under READ COMMITTED, earlier reads may change, but no locked table may be written.
         let uses = if transaction.is_read_committed() { &request.schema } else { &self.uses };
         for used in uses.iter().filter(is_unlocked).filter(|used| depends_on_rows(used)) {
@@ -185,7 +207,7 @@ impl Merge {
             let stored = tables.iter().filter_map(|oid| self.catalog.relation(*oid));
             probe.ranges.extend(stored.map(|table| rows_of(table.table_id)));
         }
-        if !unlocked.is_empty() && !transaction.is_read_committed() {
+        if unlocked.len() + backfilled.len() > 0 && !transaction.is_read_committed() {
             add_read_checks(transaction, &mut probe);
         }
         probe.ranges.retain(|range| transaction.is_shared(&range.start));
