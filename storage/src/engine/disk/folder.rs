@@ -21,7 +21,7 @@ use std::time::Duration;
 use lsm_tree::file::{TABLES_FOLDER, fsync_directory};
 use lsm_tree::{Cache, DescriptorTable, Memtable, Table, TableId};
 
-use super::manifest::{Manifest, Stored};
+use super::manifest::{COPY, Manifest, Stored};
 use super::{DiskOptions, library, table_file, translate_io, unreadable};
 use crate::engine::EngineError;
 
@@ -63,8 +63,8 @@ pub(super) struct Cleanup {
 enum State {
     New,
     Intact,
-    /// Says why the other manifest cannot be used.
-    OneManifest(String),
+    /// Describes the damage to the other manifest, unless a crash or an upgrade explains its state.
+    OneManifest(Option<String>),
 }
 
 pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
@@ -94,9 +94,10 @@ fn inspect(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> 
         (Ok(first), Ok(copy)) if first == copy => (first, State::Intact),
         (Ok(first), Ok(copy)) => {
             let newer = if copy.number > first.number { copy } else { first };
-            (newer, State::OneManifest("one manifest is older than the other".to_owned()))
+            (newer, State::OneManifest(None))
         }
-        (Ok(one), Err(reason)) | (Err(reason), Ok(one)) => (one, State::OneManifest(reason)),
+        (Ok(first), Err(_)) if !tree.join(COPY).exists() => (first, State::OneManifest(None)),
+        (Ok(one), Err(reason)) | (Err(reason), Ok(one)) => (one, State::OneManifest(Some(reason))),
         (Err(_), Err(_)) if ids.is_empty() && is_flushed => (Stored::empty()?, State::New),
         (Err(first), Err(copy)) => {
             return Err(EngineError::Corrupt(format!("no manifest is intact: {first}; {copy}")));
@@ -140,9 +141,10 @@ impl Cleanup {
                 return manifest.write_again(&self.stored);
             }
             State::Intact => {}
-            State::OneManifest(reason) => {
-                // A crash or an upgrade can also be the cause.
-                tracing::info!(reason, "writing both storage manifests again");
+            State::OneManifest(damage) => {
+                if let Some(reason) = damage {
+                    tracing::warn!(reason, "repairing a damaged storage manifest");
+                }
                 manifest.write_again(&self.stored).or_else(EngineError::unless_full)?;
             }
         }

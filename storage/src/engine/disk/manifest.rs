@@ -32,7 +32,7 @@ const LEVELS: u8 = 7;
 const STANDARD_TREE: u8 = 0;
 const XXH3: u8 = 0;
 const NEXT_CURRENT: &str = "v.current";
-const COPY: &str = "v.copy";
+pub(super) const COPY: &str = "v.copy";
 const NEXT_COPY: &str = "v.copy.new";
 
 /// A table file, as a manifest lists it.
