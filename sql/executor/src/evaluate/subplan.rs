@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use encoding::write_datum;
 use planner::expression::{Expr, SubPlan, SubPlanKind};
+use planner::optimize::failures::is_recoverable;
 use planner::plan::{HashJoin, StatementKind};
 use protocol::threshold::Threshold;
 use types::compare::compare;
@@ -19,7 +20,7 @@ use crate::context::{Context, internal};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, normalize};
 use crate::memory::{Reservation, datum_bytes, row_bytes};
-use crate::node::{BatchSize, Node};
+use crate::node::{BatchSize, Node, is_data_error};
 use crate::operators::kept_rows::KeptRows;
 use crate::operators::memo::Memo;
 use crate::operators::row_set::{RowSet, RowSetBuilder};
@@ -310,7 +311,10 @@ impl SubPlanState {
                 .insert(compute_cached(subplan, context)?)
                 .value(subplan, row, context);
         }
-        let left = left_values(subplan, row, context)?;
+        if let Some(Extremes { rest: None, range: None, has_null: false }) = self.extremes {
+            return Ok(Quantifier::new(subplan, Row::new())?.finish());
+        }
+        let left = early_left_values(subplan, row, context)?;
         let extremes = self.extremes.get_or_insert_with(|| Extremes::new(subplan));
         extremes.quantify(subplan, left, context).inspect_err(|_| self.extremes = None)
     }
@@ -326,7 +330,7 @@ impl SubPlanState {
         if is_hashed && self.has_repeated(subplan, HASHED_AFTER_RUNS.get(), context) {
             return self.run_uncorrelated(subplan, row, context);
         }
-        let left = left_values(subplan, row, context)?;
+        let left = early_left_values(subplan, row, context)?;
         if subplan.is_memoized {
             let memo = self.memo.get_or_insert_with(|| Memo::new(&subplan.plan, context));
             if let Some(value) = memo.find(&subplan.parameters, &left, context) {
@@ -378,6 +382,19 @@ fn left_values(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult
     let SubPlanKind::Quantified { left, .. } = &subplan.kind else { return Ok(Row::new()) };
     let scope = context.scope();
     left.iter().map(|expression| evaluate_expression(expression, row, &scope)).collect()
+}
+
+/// The left operands, before the subquery has returned a row. PostgreSQL does not evaluate them if
+/// it has none, so their error is then dropped.
+fn early_left_values(subplan: &SubPlan, row: &[Datum], context: &Context) -> SqlResult<Row> {
+    let SubPlanKind::Quantified { left, .. } = &subplan.kind else { return Ok(Row::new()) };
+    left_values(subplan, row, context).or_else(|error| {
+        let is_unused = is_data_error(&error)
+            && left.iter().all(is_recoverable)
+            && !subplan.is_volatile
+            && Node::new(&subplan.plan).next(&subplan.plan, context)?.is_none();
+        if is_unused { Ok(left.iter().map(|_| Datum::Null).collect()) } else { Err(error) }
+    })
 }
 
 fn kind_number(kind: &SubPlanKind) -> usize {
@@ -492,10 +509,13 @@ fn quantify_buffer(
     row: &[Datum],
     context: &Context,
 ) -> SqlResult<Datum> {
-    let mut quantifier = Quantifier::new(subplan, left_values(subplan, row, context)?)?;
+    let mut quantifier = Quantifier::new(subplan, Row::new())?;
     let (mut cursor, mut size) = (BufferCursor::default(), BatchSize::expecting(1));
     while let Some(batch) = rows.read(&mut cursor, size.take())? {
         context.check_interrupts()?;
+        if quantifier.left.is_empty() {
+            quantifier.left = left_values(subplan, row, context)?;
+        }
         for row in &batch {
             if let Some(result) = quantifier.add(row, context)? {
                 return Ok(result);

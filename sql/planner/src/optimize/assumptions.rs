@@ -461,7 +461,8 @@ impl Uses<'_> {
         name.contains('~')
             || matches!(name, "^@" | "<<" | "<<=" | ">>" | ">>=")
             || indexes.flat_map(|index| &index.columns).any(|column| {
-                matches!(&column.key, IndexKey::Expression { sql, .. } if is_user_defined || sql.contains(name))
+                matches!(&column.key, IndexKey::Expression { sql, .. }
+                    if is_user_defined || catalog::bound::sql(sql).contains(name))
             })
     }
 
