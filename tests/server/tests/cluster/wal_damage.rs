@@ -3,12 +3,9 @@
 //!
 //! Checks: D1
 
-use std::time::Duration;
-
 use tests::bank::connect_soon;
 use tests::command::{assert_intact, run};
 use tests::connect::{connect, failure, rows};
-use tests::wait::poll;
 use tests::{Options, Server, forming, global, wal};
 
 const COUNT: &str = "select count(*) from t";
@@ -38,10 +35,9 @@ async fn one_intact_wal_repairs_two_members_and_none_leaves_the_reset() {
     wal::remove(&servers[2]);
     servers[1..].iter_mut().for_each(Server::spawn);
     for server in &servers[1..] {
-        let is_whole = || server.log().contains("complete again").then_some(());
-        assert!(poll(Duration::from_secs(60), is_whole).is_some(), "{}", server.log());
         assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["20"]);
         assert_eq!(forming::voters(server), [1, 2, 3]);
+        assert!(server.log().contains("the WAL is damaged"), "{}", server.log());
     }
 
     servers[1..].iter_mut().for_each(Server::kill);
@@ -61,7 +57,7 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     let options = Options::adjudicators(2);
     let archived = options.clone().with(&["--archive", &archive.path().display().to_string()]);
     let mut server = Server::start(archived);
-    let standby = global::standby(&server, options);
+    let standby = global::standby(&server, options.clone());
     let slot = "select pg_create_logical_replication_slot('feed', 'test_decoding')";
     rows(&connect(&server).await, slot).await;
     insert(&server, 20).await;
@@ -75,6 +71,10 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     assert!(server.log().contains("quorate node reset-wal --data-dir"), "{}", server.log());
 
     reset_wal(&server, &[], 0);
+    server.spawn();
+    assert!(!server.wait_exit().success());
+    assert!(server.log().contains("needs its own --archive"), "{}", server.log());
+    *server.options_mut() = options;
     server.restart();
     insert(&server, 20).await;
     server.kill();
@@ -84,8 +84,6 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     assert_intact(&server);
     let changes = "select * from pg_logical_slot_get_changes('feed', null, null)";
     assert_eq!(failure(&client, changes).await, "55000");
-    let listed = run(&server.data_directory(), &["backup", "list"]);
-    assert!(listed.stderr.contains("belongs to another cluster"), "{listed:?}");
     assert_ne!(global::status(&server)["global_id"], global::status(&standby)["global_id"]);
     assert_eq!(rows(&connect(&standby).await, COUNT).await, ["20"]);
 }
