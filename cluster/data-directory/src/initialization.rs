@@ -28,6 +28,8 @@ use transport::discovery::{Presence, probe};
 use crate::DirectoryLock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// After this many polls, a node that is still waiting logs how to create a cluster.
+const POLLS_BEFORE_HINT: u64 = 15;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Decision<'a> {
@@ -103,16 +105,19 @@ impl Initializer<'_> {
                 },
                 initialized = self.wait_for_command() => return initialized,
             }
-        } else {
-            tracing::info!(
-                "waiting to join a cluster; to create a new cluster, run on one node: quorate init"
-            );
         }
         self.wait_for_command().await
     }
 
     async fn wait_for_command(&self) -> Result<(), Exit> {
+        let mut polls = 0;
         loop {
+            polls += 1;
+            if polls == POLLS_BEFORE_HINT && !self.has_init_flag {
+                tracing::warn!(
+                    "waiting to join a cluster; to create a new cluster, run on one node: quorate init"
+                );
+            }
             if self.lock.is_init_pending() {
                 let Some(member) = self.find_member(Absent::NotStartedYet).await? else {
                     return Ok(());
