@@ -138,6 +138,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
             ),
             ("CREATE EXTENSION", "CREATE EXTENSION IF NOT EXISTS pgcrypto"),
             ("ALTER EXTENSION … UPDATE", "ALTER EXTENSION plpgsql UPDATE"),
+            ("ALTER EXTENSION … ADD, DROP", "ALTER EXTENSION units ADD TABLE parent"),
             ("COMMENT", "COMMENT ON TABLE items IS 'what is sold'"),
             ("SECURITY LABEL", "SECURITY LABEL ON TABLE items IS 'secret'"),
             ("DROP", "DROP VIEW cheap"),
@@ -211,6 +212,7 @@ fn answer(session: &mut Session, sql: &str, kinds: &mut BTreeSet<String>) -> Str
 
 pub fn page() -> String {
     let mut session = Session::new();
+    session.add_extension("units");
     for sql in PREPARATION {
         let answered = session.run(sql);
         assert!(!answered.contains("ERROR "), "{sql}: {answered}");

@@ -204,6 +204,20 @@ impl DdlEnvironment for Session {
 }
 
 impl Session {
+    /// Adds an extension that is written in SQL and has no members.
+    pub fn add_extension(&mut self, name: &str) {
+        let extension = catalog::Extension {
+            oid: self.allocate_oid().expect("a free OID"),
+            name: name.to_owned(),
+            schema: catalog::PUBLIC,
+            version: "1".to_owned(),
+            comment: None,
+            sql: Some(Default::default()),
+        };
+        let change = catalog::DescriptorChange::Put(catalog::Descriptor::Extension(extension));
+        self.catalog = self.catalog.with_changes(&[change]);
+    }
+
     pub fn new() -> Session {
         Session {
             catalog: Catalog::new(Timestamp::default(), bootstrap_descriptors()),
