@@ -6,13 +6,14 @@
 use types::{Datum, SqlType};
 
 use super::failures::Failure;
+use super::fold::equality;
 use super::index_conditions::unwidened;
 use super::join_order::free_columns;
 use super::physical::Planner;
 use super::row_order::{RowOrder, rewrite_nodes};
 use super::selectivity::{Comparison, as_column, comparison};
 use super::{Rule, decorrelate, outer_joins, postpone};
-use crate::expression::{Call, Expr, SubPlan, SubPlanKind};
+use crate::expression::{Expr, SubPlan, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Logical};
 use crate::plan::{JoinKind, Operator};
 use crate::{tree, walk};
@@ -122,14 +123,7 @@ fn as_join(
                 if walk::is_volatile(left) || walk::has_subplan(left) {
                     return None;
                 }
-                let right = columns.column(column);
-                on.push(Expr::Call(Box::new(Call {
-                    function: test.clone(),
-                    argument_types: vec![walk::type_of(left).oid, walk::type_of(&right).oid],
-                    arguments: vec![left.clone(), right],
-                    ty: SqlType::new(types::oid::BOOL),
-                    location: 0,
-                })));
+                on.push(Expr::Call(Box::new(equality(test, left.clone(), columns.column(column)))));
             }
         }
         _ => return None,
@@ -239,9 +233,10 @@ fn correlated_in(
     // Move the comparisons that may raise an error to `fallible`. Keep those that can fail only by
     // integer overflow in `on`, so that they stay usable as hash keys. Without these keys, the
     // join's cost would be quadratic in the number of rows that match the same outer values.
-    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests
-        .into_iter()
-        .partition(|test| Failure::by_columns(test, &|id| !is_outer(id)) > Failure::Overflow);
+    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests.into_iter().partition(|test| {
+        Failure::by_columns(test, &|id| !is_outer(id)) > Failure::Overflow
+            || walk::all_columns(test, is_outer) && Failure::of(test) > Failure::Negligible
+    });
     fallible.extend(fallible_tests);
     if !correlation.is_empty() && !fallible.is_empty() {
         let ty = SqlType::new(types::oid::BOOL);
