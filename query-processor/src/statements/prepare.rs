@@ -127,6 +127,12 @@ pub(super) async fn bind_execute(
             execute.arguments.len()
         )));
     }
+    if let Some(statement) = prepared.statement.as_deref()
+        && statement.as_of().is_some()
+        && !session.functions.is_active()
+    {
+        choose_age(session, statement).await?;
+    }
     let environment = statement_environment(session).await?;
     let types = prepared.parameters.clone();
     let arguments = execute.arguments.clone();

@@ -46,7 +46,7 @@ do $$ begin commit; perform from team; set transaction isolation level serializa
 do $$ begin commit; insert into team values (30); set transaction isolation level serializable; end $$;
 do $$ begin set default_transaction_read_only = on; commit; delete from team; end $$;
 do $$ begin commit; set transaction read write; insert into team values (31); end $$;
-reset default_transaction_read_only;
+do $$ begin reset default_transaction_read_only; commit; end $$;
 select id from team order by id;
 
 -- Settings that change while a statement runs.

@@ -32,7 +32,8 @@ async fn function_never_reads_the_present_for_as_of_system_time() {
     rows(&client, "update price set cents = 0").await;
     let as_of = format!("as of system time '{then}'");
     let query = format!("select cents from price {as_of}");
-    rows(&client, &format!("prepare past as {query}")).await;
+    rows(&client, &format!("begin {as_of}; prepare past as {query}; commit")).await;
+    assert_eq!(rows(&client, "execute past").await, ["100"]);
     for body in [
         format!("for r in {query} loop end loop"),
         format!("open c for {query}"),
