@@ -120,7 +120,8 @@ fn as_join(
                 return None;
             }
             for ((left, test), &column) in left.iter().zip(tests).zip(&subquery.columns) {
-                if walk::is_volatile(left) || walk::has_subplan(left) {
+                let fails = fails_without_match(left, &subquery.input, column);
+                if fails || walk::is_volatile(left) || walk::has_subplan(left) {
                     return None;
                 }
                 on.push(Expr::Call(Box::new(equality(test, left.clone(), columns.column(column)))));
@@ -188,6 +189,14 @@ fn as_join(
     Some((if negated { JoinKind::Anti } else { JoinKind::Semi }, input, on))
 }
 
+/// Whether the operand `left` may fail, and the subquery's `output` reads none of its columns. A join
+/// would then test their comparison for all outer rows, also those for which the subquery is empty.
+fn fails_without_match(left: &Expr, subquery: &Logical, output: ColumnId) -> bool {
+    let Logical::Project { items, .. } = subquery else { return false };
+    items.iter().any(|(id, value)| *id == output && !uses_any_of(value, &|_| true))
+        && Failure::of(left) > Failure::Negligible
+}
+
 /// Whether the subquery only filters and projects the rows of a GROUP BY.
 fn filters_groups(mut node: &Logical) -> bool {
     while let Logical::Filter { input, .. } | Logical::Project { input, .. } = node {
@@ -233,10 +242,9 @@ fn correlated_in(
     // Move the comparisons that may raise an error to `fallible`. Keep those that can fail only by
     // integer overflow in `on`, so that they stay usable as hash keys. Without these keys, the
     // join's cost would be quadratic in the number of rows that match the same outer values.
-    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests.into_iter().partition(|test| {
-        Failure::by_columns(test, &|id| !is_outer(id)) > Failure::Overflow
-            || walk::all_columns(test, is_outer) && Failure::of(test) > Failure::Negligible
-    });
+    let (fallible_tests, mut on): (Vec<Expr>, Vec<Expr>) = tests
+        .into_iter()
+        .partition(|test| Failure::by_columns(test, &|id| !is_outer(id)) > Failure::Overflow);
     fallible.extend(fallible_tests);
     if !correlation.is_empty() && !fallible.is_empty() {
         let ty = SqlType::new(types::oid::BOOL);
