@@ -310,13 +310,15 @@ async fn validating_barrier(
         // this transaction's reads are unchanged. The reads are also checked beforehand, because a
         // transaction that cannot advance past its own barrier conflicts with it.
         Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
-            let validate =
-                || services.committer.commit_visibly(validation(environment, &BTreeSet::new()));
-            if validate().await.is_err() {
+            let mut trial = validation(environment, &BTreeSet::new());
+            // An exclusive check would conflict with the same check of the last commit.
+            trial.checks.iter_mut().for_each(|check| check.class = ConflictClass::Read);
+            if services.committer.commit_visibly(trial).await.is_err() {
                 return Ok(None);
             }
             barrier(services, ids).await?;
-            Ok(validate().await.ok())
+            let last = validation(environment, &BTreeSet::new());
+            Ok(services.committer.commit_visibly(last).await.ok())
         }
         Err(CommitFailure::Refused(_)) => Ok(None),
     }

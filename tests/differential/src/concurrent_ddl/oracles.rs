@@ -72,6 +72,8 @@ fn replay(
             session.answer("select 1 / 0")?;
             continue;
         }
+        // Within a block, PostgreSQL notices changed functions and types only when it takes a lock.
+        session.answer("select pg_relation_size('pg_am')")?;
         let (own, expected) = (&event.answer, session.answer(&for_postgres(&event.sql))?);
         match (sqlstate(&expected), sqlstate(own)) {
             // Quorate reports an invalid statement without waiting for its locks.
