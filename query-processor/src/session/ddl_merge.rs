@@ -191,6 +191,8 @@ impl Merge {
                 probe.checks.push(Check { key: Bytes::copy_from_slice(key), class });
             }
         }
+        // A request without checks would commit at its own snapshot. No object has this key.
+        probe.checks.push(Check { key: catalog::descriptor_key(0), class: ConflictClass::Read });
         probe.ranges.clone_from(&request.ranges);
         let is_unlocked = |used: &&SchemaUse| unlocked.contains(&relation_of(used.table()));
         probe.schema.extend(request.schema.iter().filter(|used| !is_unlocked(used)));

@@ -138,7 +138,16 @@ impl Locks {
                 let known = old.as_ref().map(oids_in).unwrap_or_default();
                 resolved.extend(oids_in(new).difference(&known));
             }
-            if old.as_ref().is_some_and(|old| rebase::keeps_dependents(old, new)) {
+            // A second foreign key from the same table writes the referenced table unchanged.
+            let is_referenced_again = old.as_ref() == Some(new)
+                && rebase::table_of(Some(new)).is_some_and(|table| {
+                    let mut others = effects.changes.iter().map(DescriptorChange::oid);
+                    !table.inheritance.had_children
+                        && others.any(|oid| oid != table.oid && table.referenced_by.contains(&oid))
+                });
+            if is_referenced_again
+                || old.as_ref().is_some_and(|old| rebase::keeps_dependents(old, new))
+            {
                 locks.compatible.insert(new.oid());
             }
             match (&old, new) {
