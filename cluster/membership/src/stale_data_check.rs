@@ -85,12 +85,17 @@ pub fn check(
         let last_index = journals.last_index(*journal).max(journals.missing_index(*journal));
         // A node that never votes and has no log can catch up by stream, or resync.
         let must_match = role.votes() || last_index.is_some();
-        let is_behind_storage =
-            || journals.summary(*journal, Timestamp::MAX).is_ok_and(|log| log.extent.end < *stored);
+        let ends_before = |position: &Position| {
+            journals.summary(*journal, Timestamp::MAX).is_ok_and(|log| log.extent.end < *position)
+        };
+        let has_whole_log =
+            journals.has_log(*journal) && journals.missing_index(*journal).is_none();
         match (*log_index > last_index, must_match && in_storage > stored) {
             (false, false) => {}
+            // No peer knows the last index of a former leader.
+            (false, true) if has_whole_log && ends_before(in_storage) => old_copy = Some(journal),
             (false, true) => old_storage = Some(journal),
-            (true, false) if is_behind_storage() => return damaged("the log", journal),
+            (true, false) if ends_before(stored) => return damaged("the log", journal),
             (true, _) => old_copy = Some(journal),
         }
     }
