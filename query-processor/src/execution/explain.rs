@@ -127,6 +127,7 @@ pub fn explained_text<'t>(explain: &Explain, text: &'t str) -> Option<&'t str> {
     let last_word = explain.options.last().map_or(explain.location, |option| option.location);
     let text = text.get(explain.location as usize..)?;
     // A longer statement has no template.
+    let is_whole = text.len() <= 2 * MAXIMUM_BYTES;
     let text = &text[..text.floor_char_boundary(2 * MAXIMUM_BYTES)];
     let tokens = tokenize(text).tokens;
     let is = |token: &Token<'_>, symbol| {
@@ -137,7 +138,9 @@ pub fn explained_text<'t>(explain: &Explain, text: &'t str) -> Option<&'t str> {
         rest.find(|token| is(token, ")"))?;
     }
     let start = rest.next()?.start as usize;
-    text.get(start..rest.find(|token| is(token, ";")).map_or(text.len(), |end| end.start as usize))
+    let end = rest.find(|token| is(token, ";")).map(|token| token.start as usize);
+    // The beginning of a statement can be another valid statement, which ANALYZE must not run.
+    text.get(start..end.or(is_whole.then_some(text.len()))?)
 }
 
 /// The shared plan with which `text` would run as a simple query or an unnamed statement, whose

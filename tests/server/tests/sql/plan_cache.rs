@@ -407,6 +407,21 @@ fn explain_shows_the_shared_plan_that_would_run() {
 }
 
 #[test]
+fn explain_analyze_runs_the_whole_statement_after_a_long_comment() {
+    let server = start();
+    let mut app = Wire::start(&server);
+    app.run(TABLES);
+    for price in 100..106 {
+        app.run(&format!("delete from item where price > {price}"));
+    }
+    // EXPLAIN looks for a shared plan in the first 128 KiB, which end before the last condition.
+    let (before, after) = ("explain analyze /*", "*/ delete from item where price > 5");
+    let comment = "x".repeat((128 << 10) - before.len() - after.len());
+    app.run(&format!("{before}{comment}{after} and id = 8"));
+    assert_eq!(values(&app.run("select count(*) from item")), ["19"]);
+}
+
+#[test]
 fn function_reuses_custom_plans() {
     let server = start();
     let mut app = Wire::start(&server);
