@@ -142,6 +142,14 @@ const RELATION_CHECKS: &[(Severity, &str, &str, &str)] = &[
     ),
 ];
 
+/// The tables of extensions that may have rows, but are not copied. The role may be unable to read them.
+const UNCOPIED_MEMBERS: &str = "
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind = 'r' AND c.oid >= 16384 AND CASE
+      WHEN c.oid IN (SELECT unnest(extconfig) FROM pg_extension) THEN false
+      WHEN c.oid IN (SELECT objid FROM pg_depend WHERE deptype = 'e' AND classid = 'pg_class'::regclass)
+      THEN pg_relation_size(c.oid) > 0 END ORDER BY 1, 2";
+
 /// The functions that seem to use XML functions. The target finds out only when it runs such a body.
 const XML_CALLERS: &str = r"
     SELECT p.oid::regprocedure FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
@@ -199,6 +207,11 @@ pub async fn check_source(import: &Import<'_>) -> Result<(), Error> {
         let message = "has the data of an extension; to copy it, the source's role needs the privileges of its owner";
         import.report.finding(Severity::Unsupported, &format!("table {name}"), message);
     }
+    for [schema, name] in import.source.rows(UNCOPIED_MEMBERS).await? {
+        let object = format!("table {}", qualified(&schema, &name));
+        let message = "is not a configuration table of its extension, so it gets only the rows that the script inserts";
+        import.report.finding(Severity::Unsupported, &object, message);
+    }
     for [function] in import.source.rows(XML_CALLERS).await? {
         let message = "seems to call an XML function, which fails on the target";
         import.report.finding(Severity::Warning, &format!("function {function}"), message);
@@ -215,6 +228,11 @@ pub async fn unstreamed(database: &Database<'_>) -> Result<BTreeMap<String, Stri
             let data = format!("the rows of unlogged table {name} of the {side}");
             found.insert(data, format!("rows of {name}"));
         }
+    }
+    for [schema, name] in database.rows(UNCOPIED_MEMBERS).await? {
+        let name = qualified(&schema, &name);
+        let data = format!("the rows of extension table {name} of the {side}");
+        found.insert(data, format!("rows of {name}"));
     }
     if database.any("SELECT FROM pg_largeobject_metadata").await? {
         found.insert(format!("the large objects of the {side}"), "large objects".to_owned());

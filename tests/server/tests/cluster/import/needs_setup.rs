@@ -612,7 +612,16 @@ async fn extension_is_imported_at_its_version_with_its_configuration() {
         DELETE FROM unit WHERE id = -2; INSERT INTO unit DEFAULT VALUES";
     rows(&connect(&source.server).await, &[script, register].concat()).await;
     let import = Importer::new(&source, &nodes);
+    // The rows of another member would be lost.
+    let postgres = connect(&source.server).await;
+    rows(&postgres, "CREATE TABLE queue AS SELECT 1 AS id; ALTER EXTENSION units ADD TABLE queue")
+        .await;
+    assert!(import.run(&[], 1).to_string().contains("is not a configuration table"));
+    rows(&postgres, "TRUNCATE queue").await;
     import.run(&[], 0);
+    rows(&postgres, "INSERT INTO queue VALUES (2)").await;
+    assert!(import.run(&["--cut-over"], 1).to_string().contains("rows of extension table"));
+    rows(&postgres, "TRUNCATE queue").await;
     import.run(&["--cut-over"], 0);
     let query = "INSERT INTO unit DEFAULT VALUES; SELECT id FROM unit ORDER BY id";
     assert_eq!(rows(&connect(&nodes[0]).await, query).await, ["-1", "1", "2"]);
