@@ -234,7 +234,11 @@ impl EvalContext for StatementEnvironment {
         if type_oid != types::oid::RECORD || row.is_empty() || !returned.has_named_rows() {
             return Ok(self.field_names(type_oid));
         }
-        let ty = returned.type_of(row).ok_or_else(|| {
+        let known = returned.type_of(row);
+        if known.is_none() && !returned.may_have_had_names(row) {
+            return Ok(None);
+        }
+        let ty = known.ok_or_else(|| {
             SqlError::new(
                 sqlstate::FEATURE_NOT_SUPPORTED,
                 "the field names of this record are not known",

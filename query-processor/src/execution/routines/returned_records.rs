@@ -3,7 +3,8 @@
 //! A value does not carry its field names, and a plan cannot know those of such a result. So the
 //! session remembers them for the latest rows, and recognizes a row by its address.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -22,6 +23,17 @@ struct State {
     /// Oldest first. The weak reference keeps a row's address from being reused.
     rows: VecDeque<(Weak<Fields>, SqlType)>,
     has_named_rows: bool,
+    /// The [`signature`] of each named row of this transaction, up to `ROWS_MAX` of them.
+    signatures: BTreeSet<u64>,
+}
+
+/// A hash of the types of a row's fields, which a copy of the row has too.
+fn signature(row: &Fields) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for (type_oid, _) in row {
+        hasher.write_u32(*type_oid);
+    }
+    hasher.finish()
 }
 
 impl ReturnedRecords {
@@ -34,6 +46,9 @@ impl ReturnedRecords {
         }
         state.rows.push_back((Arc::downgrade(row), ty));
         state.has_named_rows |= is_named;
+        if is_named && state.signatures.len() < ROWS_MAX {
+            state.signatures.insert(signature(row));
+        }
     }
 
     pub fn type_of(&self, row: &Fields) -> Option<SqlType> {
@@ -43,11 +58,21 @@ impl ReturnedRecords {
     }
 
     /// Whether a row that [`ReturnedRecords::type_of`] does not find may have had field names.
+    pub fn may_have_had_names(&self, row: &Fields) -> bool {
+        let state = self.0.lock();
+        state.signatures.len() == ROWS_MAX || state.signatures.contains(&signature(row))
+    }
+
     pub fn has_named_rows(&self) -> bool {
         self.0.lock().has_named_rows
     }
 
-    pub fn clear(&self) {
-        *self.0.lock() = State::default();
+    /// Keeps only the rows that are still in use, as in a procedure's variables.
+    pub fn transaction_ended(&self) {
+        let state = &mut *self.0.lock();
+        state.rows.retain(|(known, _)| known.strong_count() > 0);
+        state.rows.shrink_to_fit();
+        state.has_named_rows &= !state.rows.is_empty();
+        state.signatures.clear();
     }
 }

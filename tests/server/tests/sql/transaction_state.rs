@@ -68,3 +68,21 @@ async fn set_clause_makes_a_function_read_only_until_it_returns() {
     ];
     check_cases(&connect(&server).await, &cases).await;
 }
+
+#[tokio::test]
+async fn record_result_keeps_its_names_after_commit_and_does_not_affect_other_rows() {
+    let server = Server::start(Options::default());
+    let create = "create table log (entry json);
+        create function named(n int) returns record language plpgsql
+        as 'declare r record; begin select n as a, 2 as b into r; return r; end'";
+    let block = "do $$ declare x record; begin
+        select named(1) as v into x; commit; insert into log values (to_json(x)); end $$";
+    let both = "select to_json(named(1)), to_json(row(1, row(true)))";
+    let cases = [
+        (create, ""),
+        (both, r#"{"a":1,"b":2}|{"f1":1,"f2":{"f1":true}}"#),
+        (block, ""),
+        ("table log", r#"{"v":{"a":1,"b":2}}"#),
+    ];
+    check_cases(&connect(&server).await, &cases).await;
+}
