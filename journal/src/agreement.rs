@@ -19,7 +19,7 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
 
 use crate::Mutation;
-use crate::error::Mismatch;
+use crate::error::{Mismatch, OpenError};
 use crate::recovery::Extent;
 
 /// The commits that storage had applied when the node started.
@@ -81,6 +81,15 @@ impl StoredPrefix {
             {
                 return self.mismatch(format!("the log lacks storage's commit at {head}"));
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that storage needs none of the entries up to `trimmed`.
+    pub fn check_start(self, trimmed: Position) -> Result<(), OpenError> {
+        if self.position < trimmed {
+            let (journal, asked) = (self.journal.0, self.position.0);
+            return Err(OpenError::Trimmed { journal, asked, trimmed: trimmed.0 });
         }
         Ok(())
     }

@@ -10,6 +10,8 @@ use protocol::journal::{JournalError, Position};
 use protocol::{JournalId, Timestamp};
 use runtime::files::{Files, SimulatedFiles};
 
+use crate::log::EntryId;
+use crate::log::end::EndFile;
 use crate::node_tests::{FIRST, Sink, ceiling, config, journal, open, until, within};
 use crate::recovery::tests::commits;
 use crate::reset::Reset;
@@ -94,6 +96,22 @@ async fn single_node_refuses_a_wal_without_its_last_commit_and_changes_nothing()
         assert!(matches!(refused, Some(OpenError::Corrupt { .. })), "{kind:?}: {refused:?}");
         assert_eq!(files.used(), before, "{kind:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_without_its_storage_is_refused_and_changes_nothing() {
+    let files = ten_commits().await;
+    let (node, _) = open(&files, config(1), &[(0, 0), (1, 0)]).await.expect("opens");
+    within(journal(&node, FIRST).lead()).await.expect("leads");
+    node.trim(FIRST, Position(5));
+    until("the log is trimmed", || node.log.bounds(0).0.is_some()).await;
+    node.shutdown().await;
+    let before = files.used();
+    let refused = open(&files, config(1), &[(0, 0), (1, 0)]).await.err();
+    assert!(matches!(refused, Some(OpenError::Trimmed { asked: 0, .. })), "{refused:?}");
+    assert_eq!(files.used(), before);
+    let refused = Reset::plan(&files, &config(1), &[(FIRST, Position(0))]).err();
+    assert!(matches!(refused, Some(OpenError::Trimmed { .. })), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -253,6 +271,29 @@ async fn two_damaged_nodes_elect_nobody_and_are_repaired_by_the_third() {
         cluster.stop().await;
     };
     futures::future::join_all(DAMAGES.map(run)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doubt_about_the_last_write_lasts_until_the_absent_voter_is_declared_lost() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    cluster.stop().await;
+    let (disk, peer) = (cluster.disks[1].clone(), config(2).log_config(1));
+    let mut record = EndFile::read(&disk, &peer).expect("read").expect("intact");
+    let last = record.end.last[&0];
+    record.missing.entry(0).or_default().in_doubt = Some(EntryId { index: last.index + 1, ..last });
+    EndFile::create(&disk, &peer, &record).expect("written");
+    cluster.start(2, 0).await;
+    cluster.start(3, 0).await;
+    // Longer than an election takes.
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    assert_eq!(cluster.running[0].0.missing_index(FIRST), Some(last.index + 1));
+    for (node, _) in &cluster.running {
+        node.declare_lost(FIRST, &[1].into()).expect("a majority survives");
+    }
+    let leads = cluster.running.iter().map(|(node, _)| journal(node, FIRST).lead());
+    assert!(within(futures::future::select_ok(leads)).await.is_ok());
+    cluster.wait_for(20).await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,6 +86,7 @@ use self::recovery::Recovered;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
 use self::task::WriterSignal;
 use self::writer::{Writer, WrittenSegment};
+use crate::agreement::StoredPrefix;
 use crate::error::{LogFailure, Mismatch, OpenError};
 
 /// The location and sizes of a WAL.
@@ -211,14 +212,15 @@ enum EntryLocation {
 impl Log {
     /// Recovers the WAL in the configured directory, or creates one. Reads every segment.
     pub fn open(files: Arc<dyn Files>, config: LogConfig) -> Result<Log, OpenError> {
-        Log::open_with(files, config, None)
+        Log::open_with(files, config, &[], None)
     }
 
     /// Opens the WAL like [`Log::open`]. If a simulated disk `latency` is given, the writer runs as
-    /// a task of the current tokio runtime instead of a thread.
+    /// a task of the current tokio runtime instead of a thread. `stored` is what storage has applied.
     pub(crate) fn open_with(
         files: Arc<dyn Files>,
         config: LogConfig,
+        stored: &[StoredPrefix],
         latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let mut config = config;
@@ -226,7 +228,7 @@ impl Log {
             .segment_bytes
             .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
             .next_multiple_of(DATA_ALIGNMENT);
-        let (recovered, record) = repair::recover_or_repair(&*files, &config)?;
+        let (recovered, record) = repair::recover_or_repair(&*files, &config, stored)?;
         Self::begin(files, config, recovered, record, latency)
     }
 

@@ -203,7 +203,16 @@ impl Node {
         if let Some(half) = self.lost_half(journal, lost)?.filter(|_| !self.is_following(journal)) {
             self.group(journal)?.lost_voters.declare(half);
         }
+        self.stop_waiting_for(lost);
         Ok(())
+    }
+
+    /// Takes an incomplete last write as torn if only the `lost` nodes can have its entries. This is
+    /// the part of [`Node::declare_lost`] that also applies if a majority survives.
+    pub fn stop_waiting_for(&self, lost: &BTreeSet<u64>) {
+        for group in self.running.values() {
+            group.elections.lost_nodes.lock().extend(lost.iter().copied());
+        }
     }
 
     /// Checks whether [`Node::declare_lost`] would succeed, without changing anything.

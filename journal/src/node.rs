@@ -149,7 +149,7 @@ pub(crate) struct RunningGroup {
     /// What the members have announced; `None` if this process was never outside the group.
     pub view: Mutex<Option<View>>,
     handle: Arc<JournalHandle>,
-    elections: Arc<Elections>,
+    pub elections: Arc<Elections>,
     pub stored: StoredPrefix,
 }
 
@@ -177,10 +177,14 @@ impl Node {
         transport: Option<Arc<dyn Transport>>,
     ) -> Result<Node, OpenError> {
         let log_config = config.log_config(journals.len());
+        let stored: Vec<StoredPrefix> =
+            journals.iter().map(|(journal, at)| config.stored.of(*journal, *at)).collect();
         let log = match config.simulated_latency.clone() {
-            Some(latency) => Log::open_with(files, log_config, Some(latency))?,
+            Some(latency) => Log::open_with(files, log_config, &stored, Some(latency))?,
             None => {
-                let opening = runtime::spawn_blocking(move || Log::open(files, log_config));
+                let opening = runtime::spawn_blocking(move || {
+                    Log::open_with(files, log_config, &stored, None)
+                });
                 match opening.await {
                     Ok(log) => log?,
                     Err(panic) => std::panic::resume_unwind(panic.into_panic()),
@@ -410,10 +414,7 @@ async fn open_state_machine(
     };
     let mut machine =
         StateMachine::open(storage.clone(), sink, stored, config.trim_stride).map_err(failed)?;
-    if stored.position < machine.trimmed() {
-        let (asked, trimmed) = (stored.position.0, machine.trimmed().0);
-        return Err(OpenError::Trimmed { journal, asked, trimmed });
-    }
+    stored.check_start(machine.trimmed())?;
     machine.replay().await.map_err(failed)?;
     if log.missing(journal).is_some() {
         return Ok(machine);

@@ -27,6 +27,7 @@ use crate::{JournalConfig, OpenError};
 /// The intact entries of one journal that storage has not applied.
 struct Continuation {
     stored: StoredPrefix,
+    trimmed: Position,
     /// The journal's last commit up to storage's position.
     last_stored: Timestamp,
     ceiling: Timestamp,
@@ -43,6 +44,7 @@ impl Continuation {
         let snapshot = group.and_then(|group| group.metadata.snapshot.as_deref());
         let state = snapshot.map(MachineState::decode).transpose()?.unwrap_or_default();
         let MachineState { mut position, mut ceiling, mut last_commit, .. } = state;
+        let trimmed = position;
         let mut agrees =
             position <= stored.position && stored.check_commit(position, last_commit).is_ok();
         let (mut entries, mut commits, mut last_stored) = (Vec::new(), Vec::new(), last_commit);
@@ -70,7 +72,16 @@ impl Continuation {
         let is_short = stored.check_end(&extent).is_err();
         let last_stored = stored.head.unwrap_or(last_stored.min(stored.watermark));
         let ceiling = ceiling.max(stored.watermark);
-        Ok(Continuation { stored, last_stored, ceiling, entries, commits, agrees, is_short })
+        Ok(Continuation {
+            stored,
+            trimmed,
+            last_stored,
+            ceiling,
+            entries,
+            commits,
+            agrees,
+            is_short,
+        })
     }
 }
 
@@ -105,6 +116,10 @@ impl Reset {
             journals.iter().map(|(id, at)| Continuation::read(&salvaged, stored.of(*id, *at)));
         let journals: Vec<Continuation> =
             read.collect::<io::Result<_>>().map_err(OpenError::files(&config.directory, "read"))?;
+        if stored.watermark == Timestamp::ZERO {
+            // Storage's files are missing if the log is trimmed. The result would be an empty database.
+            journals.iter().try_for_each(|one| one.stored.check_start(one.trimmed))?;
+        }
         let record = inventory.ends.file.clone().unwrap_or_default();
         let end = inventory.ends.confirmed().filter(|end| end.written >= salvaged.end);
         let is_incomplete = |one: &&Continuation| {

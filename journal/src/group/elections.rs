@@ -12,7 +12,9 @@
 //! | --- | --- |
 //! | from a leader of the entries' term or a later one | that leader's log |
 //! | from all other voters | the longest of their logs |
-//! | neither within [`TORN_WRITE_WAIT`], and a torn write explains the doubt | nothing |
+//!
+//! There is no time limit, because an absent voter may have the only intact copy of a commit. If a
+//! torn write explains the doubt, the nodes that an operator has declared lost need not answer.
 //!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
@@ -36,9 +38,6 @@ use crate::Mutation;
 use crate::log::{EntryId, Log, StoredVote};
 use crate::node::RaftGroup;
 
-/// How long a write that looks torn stays in doubt while a voter does not answer. Without a limit,
-/// a power loss that one node does not survive could stop the other nodes for good.
-const TORN_WRITE_WAIT: Duration = Duration::from_secs(30);
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUNDS_PER_WARNING: u64 = 100;
@@ -74,6 +73,8 @@ pub(crate) struct Elections {
     journal: JournalId,
     /// See [`crate::Node::set_may_campaign`]. Locked while openraft is told of a change.
     is_willing: Mutex<bool>,
+    /// See [`crate::Node::stop_waiting_for`].
+    pub lost_nodes: Mutex<BTreeSet<u64>>,
 }
 
 impl Elections {
@@ -85,7 +86,8 @@ impl Elections {
         peers: &[u64],
     ) -> Arc<Elections> {
         let (journal, is_willing) = (network.journal, Mutex::new(true));
-        let elections = Arc::new(Elections { raft, log, journal, is_willing });
+        let lost_nodes = Mutex::default();
+        let elections = Arc::new(Elections { raft, log, journal, is_willing, lost_nodes });
         if elections.log.missing(journal.0).is_some() {
             elections.set_willing(true);
             runtime::spawn(elections.clone().wait_for_entries(network, peers.to_vec()));
@@ -114,7 +116,7 @@ impl Elections {
         if self.raft.is_initialized().await.is_err() {
             return;
         }
-        let (mut answers, mut torn_wait) = (Answers::new(), Box::pin(sleep(TORN_WRITE_WAIT)));
+        let mut answers = Answers::new();
         for round in 1_u64.. {
             let Some(missing) = log.missing(journal.0) else { break };
             if log.refusal().is_some() {
@@ -125,18 +127,19 @@ impl Elections {
                 // The lost entries may have changed the voters.
                 voters.extend(peers.iter().filter(|_| missing.is_damage));
                 voters.retain(|node| *node != own && !network.lost_voters.includes(*node));
+                if !missing.is_damage {
+                    let lost = self.lost_nodes.lock().clone();
+                    voters.retain(|node| !lost.contains(node));
+                    answers.retain(|node, _| !lost.contains(node));
+                }
                 let asked = voters.iter().map(|node| self.ask(&network, *node));
                 answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
-                if !missing.is_damage && futures::poll!(&mut torn_wait).is_ready() {
-                    tracing::warn!(%journal, "no node has sent the entries of the incomplete write; taking it as torn");
-                    log.limit_doubt(journal.0, None);
-                }
             }
             if round.is_multiple_of(ROUNDS_PER_WARNING) {
                 tracing::warn!(
                     %journal, last = ?log.bounds(journal.0).1, needed = ?missing.up_to(),
-                    "this node's log lacks entries, and it votes only for a node that has them; start all other nodes"
+                    "this node's log lacks entries, and it votes only for a node that has them; start all other nodes, or run quorate cluster recover if one is lost"
                 );
             }
             sleep(ASK_INTERVAL).await;

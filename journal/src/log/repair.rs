@@ -18,7 +18,9 @@ use super::recovery::{Recovered, recover};
 use super::salvage::{Salvaged, replace_wal};
 use super::segment::segment_path;
 use crate::Mutation;
+use crate::agreement::StoredPrefix;
 use crate::error::OpenError;
+use crate::group::state_machine::MachineState;
 
 /// The most that a repair copies into its new segment, which recovery reads into memory.
 const SALVAGE_BYTES_MAX: u64 = 256 << 20;
@@ -37,6 +39,7 @@ pub enum Peers {
 pub(super) fn recover_or_repair(
     files: &dyn Files,
     config: &LogConfig,
+    stored: &[StoredPrefix],
 ) -> Result<(Recovered, EndRecord), OpenError> {
     let mut inventory = Inventory::read(files, config)?;
     let may_repair = config.peers == Peers::CanRepair && inventory.ends.file.is_some();
@@ -56,6 +59,9 @@ pub(super) fn recover_or_repair(
         }
         Err(damage) => return Err(damage),
     };
+    if config.peers == Peers::None {
+        check_snapshots(&recovered, stored)?;
+    }
     let ends = &inventory.ends;
     let is_torn = ends.newest_in_header().is_some_and(|end| end.written > recovered.end());
     if (is_torn || recovered.torn) && !is_damage {
@@ -83,6 +89,20 @@ pub(super) fn recover_or_repair(
         .map_err(OpenError::files(&config.directory, "prepare the directory"))?;
     let end = ends.file.as_ref().map(|record| record.end.clone()).unwrap_or_default();
     Ok((recovered, EndRecord { end, votes, missing }))
+}
+
+/// Fails if storage lacks entries that are trimmed, as it does when its files are missing.
+fn check_snapshots(recovered: &Recovered, stored: &[StoredPrefix]) -> Result<(), OpenError> {
+    for prefix in stored {
+        let group = recovered.groups.get(&prefix.journal.0);
+        let snapshot = group.and_then(|found| found.metadata.snapshot.as_deref());
+        // The state machine reports a snapshot that cannot be decoded.
+        if let Some(Ok(state)) = snapshot.map(MachineState::decode) {
+            prefix.check_commit(state.position, state.last_commit)?;
+            prefix.check_start(state.position)?;
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the intact records end before durable ones did.

@@ -262,6 +262,9 @@ impl Operator {
     pub fn poll(&mut self, world: &mut World) -> bool {
         while let Some(step) = self.steps.front() {
             if !self.progress.poll(step, world) {
+                if !world.trace.is_fault_phase() && !matches!(step, Step::Recover(_)) {
+                    stop_waiting_for_absent_nodes(world);
+                }
                 return false;
             }
             world.trace.line(format_args!("operator: {step:?} is complete"));
@@ -435,6 +438,17 @@ impl Progress {
 pub(crate) fn statuses(node: &Node) -> Vec<GroupStatus> {
     let status = |journal| node.member.journals().status(JournalId(journal)).expect("opened");
     (0..node.plan.shards).map(status).collect()
+}
+
+/// A node with a torn write may wait for a voter that the script has turned off. This ends the wait
+/// as `quorate cluster recover` does, but keeps the members that the script expects.
+fn stop_waiting_for_absent_nodes(world: &World) {
+    let off = world.machines.iter().filter(|one| one.provision == Provision::Off);
+    let ids = off.filter_map(|one| one.directory.lock().identity.as_ref().map(|own| own.node_id));
+    let lost: BTreeSet<u64> = ids.map(u64::from).collect();
+    for node in world.nodes() {
+        node.member.journals().stop_waiting_for(&lost);
+    }
 }
 
 fn is_decommissioned(world: &World, id: u32) -> bool {
