@@ -140,6 +140,7 @@ const TIMED: &[Search] = &[
 ];
 
 const LONG: &[Search] = &[
+    search("contexts", 900, "cargo xtask diff-postgres --contexts function,procedure,trigger"),
     search("long-tier", 2100, "cargo xtask test --long"),
     search(
         "bad-days",

@@ -67,6 +67,12 @@ pub const CHECKS: &[Step] = &[
         "corpus",
         &[("all {} {} {} {} {}%", "{4}% of {0} statements are equal; {1} differ")],
     )]),
+    step(
+        "contexts",
+        30,
+        "cargo xtask diff-postgres --contexts function,procedure,trigger \
+         --only transactions,types/collations",
+    ),
     step("divided", 60, "cargo xtask diff-postgres --stored --divided --only aggregates,dml,joins")
         .gives(&[Row("divided", &[])]),
     step("sim-cluster", 90, "cargo xtask sim --cluster --debug --first 100 --seeds 20")

@@ -61,7 +61,9 @@ mod tests {
     #[test]
     fn release_check_gives_a_seed_to_each_program_that_would_draw_one() {
         let drawing = ["blackbox", "--count", "diff-postgres --", "oversized", "bench costs"];
-        for Step { command, .. } in all(PHASES).filter(|step| !step.command.contains("--stored")) {
+        let runs_corpus =
+            |command: &str| command.contains("--stored") || command.contains("--contexts");
+        for Step { command, .. } in all(PHASES).filter(|step| !runs_corpus(step.command)) {
             let draws = drawing.iter().any(|word| command.contains(word));
             assert!(!draws || command.contains("--seed "), "{command}");
         }
