@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use exit::{Code, Exit};
@@ -27,32 +28,37 @@ fn pause_after(work: Duration) -> Duration {
     work.saturating_mul(PAUSE_PER_WORK).min(PAUSE_MAX)
 }
 
-/// Starts the passes, which run until the process ends. `interval` is [`Duration::MAX`] for never.
+/// Starts the passes, which run until the runtime shuts down. `interval` is [`Duration::MAX`] for never.
 pub fn start(status: Arc<NodeStatus>, interval: Duration) -> Result<(), Exit> {
     if interval == Duration::MAX {
         return Ok(());
     }
-    runtime::spawn(compare_replicas(status.member.clone(), interval));
+    let ((running, stopped), member) = (mpsc::channel(), status.member.clone());
+    runtime::spawn(async move {
+        compare_replicas(member, interval).await;
+        drop(running);
+    });
     let thread = std::thread::Builder::new().name("scrub".to_owned());
-    let started = thread.spawn(move || verify_files(&status, interval));
+    let started = thread.spawn(move || verify_files(&status, interval, &stopped));
     started.map(drop).map_err(|error| Exit::failure(format!("could not start a thread: {error}")))
 }
 
-fn verify_files(status: &NodeStatus, interval: Duration) {
-    std::thread::sleep(interval.min(FIRST_VERIFICATION));
-    loop {
+fn verify_files(status: &NodeStatus, interval: Duration, stopped: &Receiver<()>) {
+    let runs_after = |pause| stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+    let mut pause = interval.min(FIRST_VERIFICATION);
+    while runs_after(pause) {
         let mut resumed = Instant::now();
         let verified = verify(status, &mut |bytes| {
             metrics::counter!("quorate_scrub_read_bytes_total").increment(bytes);
-            std::thread::sleep(pause_after(resumed.elapsed()));
+            let proceeds = runs_after(pause_after(resumed.elapsed()));
             resumed = Instant::now();
-            true
+            proceeds
         });
         // Storage has reported any damage itself.
         if let Err(EngineError::Fatal(reason)) = verified {
             tracing::warn!(reason, "could not verify the storage files");
         }
-        std::thread::sleep(interval);
+        pause = interval;
     }
 }
 
