@@ -2,15 +2,17 @@
 //!
 //! [`modify::plan_statement`] applies the first group of rules, and `rewrite` the second. Then
 //! [`physical`] chooses an operator for each node by cost: an access path for a table, and an order and
-//! a method for joins. It consults the third group as it goes. A subquery that has not become a join
-//! passes through the last two groups when [`finish`] reaches its expression.
+//! a method for joins. It applies each rule of the third group at the nodes that the rule fits.
+//! A subquery that has not become a join passes
+//! through the last two groups when [`finish`] reaches its expression.
 //!
 //! Every rule keeps these properties of the query as it is written:
 //!
 //! | property | decided by |
 //! | --- | --- |
 //! | no expression fails for a row that the query excludes | [`failures::Failure`] |
-//! | rows keep their order where the query has no join | `row_order` |
+//! | rows keep their order where the query has no join, except those of a plain table | `row_order` |
+//! | no condition reveals a row that a policy or a security barrier hides | `walk::leaks` |
 //! | no result is reused if a volatile function or a setting may change it | `invariants` |
 //!
 //! `SET quorate.disabled_rules = 'name, …'` turns rules off. A new rule needs the query of a real
@@ -117,6 +119,7 @@ define_rules! {
     InlineCtes "inline_ctes";
 
     // 2. Passes over the tree of the query, and later over that of each remaining subquery.
+    // `reader` says which columns of the result are read, and whether it is read as a set, as by IN.
 
     /// Computes constant expressions, and simplifies conditions.
     ///
@@ -165,6 +168,7 @@ define_rules! {
     PropagateConstants "propagate_constants" => |planner, tree, _| simplify::propagate(planner, tree);
 
     /// Moves conditions down to their tables, where they can search an index or prune partitions.
+    /// It repeats `reduce_outer_joins` for the conditions that it moves.
     ///
     /// Before: `SELECT * FROM (SELECT user_id, sum(total) FROM orders GROUP BY 1) o WHERE user_id = 7`
     /// After:  `SELECT user_id, sum(total) FROM orders WHERE user_id = 7 GROUP BY 1`
