@@ -20,7 +20,6 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::transaction::state::TransactionState;
 
 /// When a session runs a long statement, the other connections on its thread move to another
 /// thread. This is how long the session waits for that handoff. The timeout is generous, because
@@ -81,10 +80,15 @@ impl Deadlines {
     }
 }
 
+/// A transaction, whose timeout can change while a statement runs.
+pub trait Timed: Send + Sync {
+    fn deadline(&self) -> Option<Instant>;
+}
+
 struct Interrupts {
     handle: SessionHandle,
     /// The deadline of the statement, and the transaction if it has a timeout.
-    deadlines: Mutex<(Option<Instant>, Option<Arc<TransactionState>>)>,
+    deadlines: Mutex<(Option<Instant>, Option<Arc<dyn Timed>>)>,
     /// Whether a deadline is set. It lets sessions without one, the usual case, skip locking
     /// `deadlines`. Only the session itself writes this flag.
     has_deadline: AtomicBool,
@@ -93,7 +97,7 @@ struct Interrupts {
 impl Interrupts {
     fn deadlines(&self) -> Deadlines {
         let (statement, transaction) = &*self.deadlines.lock();
-        let transaction = transaction.as_deref().and_then(TransactionState::timeout);
+        let transaction = transaction.as_deref().and_then(Timed::deadline);
         Deadlines { statement: *statement, transaction }
     }
 }
@@ -177,10 +181,10 @@ impl Governor {
     }
 
     /// Enforces the timeout of this transaction, in place of an earlier one.
-    pub fn watch_transaction(&self, state: &Arc<TransactionState>) {
-        if state.timeout().is_some() || self.interrupts.has_deadline.load(Ordering::Relaxed) {
+    pub fn watch_transaction<T: Timed + 'static>(&self, state: &Arc<T>) {
+        if state.deadline().is_some() || self.interrupts.has_deadline.load(Ordering::Relaxed) {
             self.interrupts.has_deadline.store(true, Ordering::Relaxed);
-            self.interrupts.deadlines.lock().1 = Some(Arc::clone(state));
+            self.interrupts.deadlines.lock().1 = Some(Arc::<T>::clone(state));
         }
     }
 

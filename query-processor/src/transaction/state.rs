@@ -111,3 +111,9 @@ impl TransactionState {
         self.constraint_timing.lock().truncate(mark.constraint_timing);
     }
 }
+
+impl crate::governor::Timed for TransactionState {
+    fn deadline(&self) -> Option<Instant> {
+        self.timeout()
+    }
+}
