@@ -580,8 +580,9 @@ fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
             StorageOptions { persist_every: Duration::from_millis(1), ..short_retention(1_000) };
         let storage = Storage::open(engine, options).expect("opens");
         let events = RecordedEvents::default();
-        let maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
+        // The first round does not wait for a write, so it could otherwise report no position.
         put(&storage, 5, vec![write(b"k", Some(b"v"))]);
+        let maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
         while events.0.load(Ordering::SeqCst) != 5 {
             std::thread::yield_now();
         }
