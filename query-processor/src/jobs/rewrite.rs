@@ -23,6 +23,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use commit::CommitFailure;
 use executor::Environment;
 use protocol::key::table_of;
+use protocol::run::Run;
 use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::threshold::Threshold;
 use protocol::transaction::{CommitRequest, ConflictClass, SchemaUse};
@@ -63,6 +64,8 @@ const WAIT_MICROSECONDS: i64 = 600_000;
 const SHORT_ATTEMPTS: u32 = 6;
 /// The number of attempts to switch to the new table before the job fails.
 const SWITCH_ATTEMPTS: u32 = 9;
+/// A rewrite that waits for its lease reports progress this often, so that no other node takes it over.
+const WAITING_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether a running rewrite is filling `table`. No descriptor refers to such a table yet.
 pub fn is_rewrite_target(services: &Services, table: TableId) -> SqlResult<bool> {
@@ -117,6 +120,8 @@ struct Rewrite<'a> {
     copied_until: Timestamp,
     _pin: SnapshotPin,
     retries: CommitRetries,
+    /// The progress that each commit of changed rows reports, so that no other node takes the job over.
+    catch_up_progress: u64,
 }
 
 impl<'a> Rewrite<'a> {
@@ -167,6 +172,7 @@ impl<'a> Rewrite<'a> {
             copied_until,
             _pin: pin,
             retries: CommitRetries::default(),
+            catch_up_progress: 1,
         })
     }
 
@@ -178,6 +184,8 @@ impl<'a> Rewrite<'a> {
             }
         }
         let _lease = self.lease_table().await?;
+        // The switch expects the job's record as it was before the last pass.
+        self.catch_up_progress = 0;
         for attempt in 0..SWITCH_ATTEMPTS {
             let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
             self.block_writers(WAIT_MICROSECONDS << doublings).await?;
@@ -195,13 +203,18 @@ impl<'a> Rewrite<'a> {
 
     /// Takes the table's DDL lease. The lease makes writers wait while the rewrite copies the last
     /// changed rows and commits the new definition.
-    async fn lease_table(&self) -> Result<Lease, Stop> {
-        let services = &self.system.services;
+    async fn lease_table(&mut self) -> Result<Lease, Stop> {
+        let (system, mut reported) = (self.system, Instant::now());
+        let services = &system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
         while !lease.try_add(services, &[TableId(self.definitions.old.oid)].into()).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
+            if reported.elapsed() >= WAITING_REPORT_INTERVAL {
+                self.commit_batch(&Run::default(), 1).await?;
+                reported = Instant::now();
+            }
         }
         Ok(lease)
     }

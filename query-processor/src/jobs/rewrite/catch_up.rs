@@ -83,7 +83,8 @@ impl Rewrite<'_> {
                 self.read_changes(left, now, Versions::BothIfValuesKept, &wanted).await?;
             left = &left[keys..];
             if !after.is_empty() {
-                updated.extend(self.write(Step::Update { before, after }, 0).await?.updated);
+                let step = Step::Update { before, after };
+                updated.extend(self.write(step, self.catch_up_progress).await?.updated);
             }
         }
         keys.retain(|key| !updated.contains(key));
@@ -115,7 +116,7 @@ impl Rewrite<'_> {
         // A large transaction writes keys without changing them, when it inserts in place or resolves
         // a block. A commit for them would write the job's row, and so make the switch fail.
         if !before.is_empty() || !after.is_empty() {
-            self.write(Step::Replace { before, after }, 0).await?;
+            self.write(Step::Replace { before, after }, self.catch_up_progress).await?;
         }
         Ok(())
     }

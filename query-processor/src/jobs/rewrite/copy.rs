@@ -158,7 +158,7 @@ impl Rewrite<'_> {
     }
 
     /// Commits `writes`, and adds `progress` rows to the job's record.
-    async fn commit_batch(&mut self, writes: &Run, progress: usize) -> Result<(), Stop> {
+    pub(super) async fn commit_batch(&mut self, writes: &Run, progress: usize) -> Result<(), Stop> {
         let after = Job { rows: self.job.rows + progress as u64, ..self.job.clone() };
         let all = with_job_record(&after.write(Some(ConflictClass::Exclusive))?, writes, None);
         loop {
