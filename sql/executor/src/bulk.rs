@@ -129,6 +129,13 @@ impl RowCopier {
         RowCopier { env, target }
     }
 
+    /// Copies generated columns as they are, and skips CHECK constraints. Their expressions may no
+    /// longer give the result that they gave when the row was written.
+    pub fn keep_rows(&mut self) {
+        self.target.generated.clear();
+        self.target.checks.clear();
+    }
+
     /// Deletes rows from the rewritten copy of a table. `rows` must have the columns of that copy.
     /// Rows that do not exist are skipped.
     pub fn remove(&self, rows: Vec<CopiedRow>) -> SqlResult<()> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Generated, IndexKey, Relation};
+use catalog::{Column, Generated, IndexKey, Relation};
 use executor::bulk::{CopiedRow, PlainCopier};
 use executor::{Environment, RowCodec};
 use planner::expression::Expr;
@@ -87,6 +87,15 @@ impl Conversion {
     /// The expressions of the columns that are converted.
     pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
         self.columns.iter().flatten()
+    }
+
+    /// Whether the rewrite changes no value, column or constraint, like that of VACUUM FULL.
+    pub fn keeps_rows(&self) -> bool {
+        let (old, new) = (self.old.relation(), self.new.relation());
+        let definition = |column: &Column| Column { missing: None, ..column.clone() };
+        self.expressions().next().is_none()
+            && old.constraints == new.constraints
+            && old.columns.iter().map(definition).eq(new.columns.iter().map(definition))
     }
 
     /// Whether a row gets the same key every time that it is converted. The key can differ if, for

@@ -267,7 +267,10 @@ fn rewrite(
             rows.sort(owner, &conversion, &mut sorter, |_| true)?;
             return Batches::new(&owner.services, &new, sorter)?.load(owner);
         }
-        let copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+        let mut copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+        if composites.is_none() && conversion.keeps_rows() {
+            copier.keep_rows();
+        }
         let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
         each_row(environment, old, |stored| {
             let rows = stored.iter().map(|row| {

@@ -86,7 +86,10 @@ impl Step {
         let conversion =
             Conversion::new(environment, &definitions.old, &definitions.new, &definitions.columns)?;
         let target = environment.target(definitions.new.oid)?;
-        let copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
+        let mut copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
+        if conversion.keeps_rows() {
+            copier.keep_rows();
+        }
         let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
             rows.iter().map(|(key, row)| conversion.convert(key, row, environment)).collect()
         };

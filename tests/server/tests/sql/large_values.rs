@@ -400,6 +400,24 @@ async fn triggers_and_sorts_handle_more_large_values_than_fit_in_memory() {
 }
 
 #[tokio::test]
+async fn vacuum_full_keeps_generated_values_and_does_not_check_rows_again() {
+    let definitions = "
+        create function f(int) returns int immutable language sql as 'select $1';
+        create table small (n int check (f(n) > 0), x int, g int generated always as (f(n)) stored);
+        create table online (n int check (f(n) > 0), x int, g int generated always as (f(n)) stored);
+        insert into small values (1); insert into online select generate_series(1, 1100);
+        alter table small drop x; alter table online drop x";
+    let (_server, client) = start(&[], definitions).await;
+    let cases = [
+        ("create or replace function f(int) returns int immutable language sql as 'select 0'", ""),
+        ("vacuum full", ""),
+        ("select count(*) from (table small union all table online) s where g = n", "1101"),
+        ("insert into online values (1)", "ERROR 23514"),
+    ];
+    check_cases(&client, &cases).await;
+}
+
+#[tokio::test]
 async fn vacuum_full_frees_the_values_of_dropped_columns() {
     let definitions = "
         create table small (id int primary key, body text) with (placement = leading_column);
