@@ -281,7 +281,11 @@ impl Merge {
     fn commutes_on(&self, oid: Oid, then: &Catalog, now: &Catalog) -> SqlResult<bool> {
         let Some((old, new)) = then.relation(oid).zip(now.relation(oid)) else { return Ok(false) };
         let tables = &self.transaction.tables;
-        let is_queried = then.with_ancestors(oid).into_iter().any(|one| tables.has_queried(one));
+        // DDL reads rows too: a new partition scans the default partition, which may be partitioned.
+        let is_queried = then.with_ancestors(oid).into_iter().any(|one| {
+            tables.has_queried(one)
+                || self.uses.contains(&SchemaUse::DefinitionAndRows(TableId(one)))
+        });
         let is_claimed = self.request.schema.iter().any(|used| used.table() == TableId(oid));
         let keeps_partitions =
             self.catalog.relation(oid).is_none_or(|own| own.partitions == old.partitions);

@@ -239,7 +239,7 @@ pub(crate) fn rebind_statistics(ddl: &mut DdlContext<'_>, table: &Relation) -> S
     for old in objects.cloned().collect::<Vec<_>>() {
         let mut new = (*old).clone();
         for text in &mut new.expressions {
-            let expr = stored::to_syntax(ddl.catalog(), text)?;
+            let expr = stored::to_syntax(ddl.catalog(), table, text)?;
             let bound = ddl.scope().with_stored_text(|| {
                 stored::bind(ddl.scope(), Owner::Relation(table), Usage::IndexKey, &expr)
             });

@@ -27,9 +27,8 @@ pub fn expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<
 
 /// Like `expression`, but leaves functions and operators for the binder to resolve again. Use it
 /// when the columns that the expression reads may have other types now.
-pub fn portable_expression(catalog: &Catalog, text: &str) -> SqlResult<Expr> {
-    let lower =
-        |tree: &Tree| Lowering::new(tree, catalog, Owner::None, Naming::Portable).expression();
+pub fn portable_expression(catalog: &Catalog, owner: Owner<'_>, text: &str) -> SqlResult<Expr> {
+    let lower = |tree: &Tree| Lowering::new(tree, catalog, owner, Naming::Portable).expression();
     lowered_or_parsed(catalog, text, lower, syntax::parse_expression)
 }
 

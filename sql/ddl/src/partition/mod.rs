@@ -360,7 +360,7 @@ pub(crate) fn key_column_names(catalog: &Catalog, table: &Relation) -> SqlResult
                 names.extend(table.column_by_number(*number).map(|column| column.name.clone()));
             }
             IndexKey::Expression { sql, .. } => {
-                names.extend(walk::columns_of(&stored::to_syntax(catalog, sql)?));
+                names.extend(walk::columns_of(&stored::to_syntax(catalog, table, sql)?));
             }
         }
     }

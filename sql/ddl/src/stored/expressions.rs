@@ -281,7 +281,7 @@ pub(crate) fn rebind_expressions(
         let reads = stored::decode_or_bind(scope, &row, Usage::Expression, text)?
             .own_columns()
             .any(|name| name == column);
-        reads.then(|| stored::to_syntax(scope.catalog(), text)).transpose()
+        reads.then(|| stored::to_syntax(scope.catalog(), &row, text)).transpose()
     };
     let rebound = scope.with_stored_text(|| {
         for index in &mut table.indexes {

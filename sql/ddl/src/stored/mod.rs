@@ -200,9 +200,9 @@ pub(crate) fn is_same_expression(
 }
 
 /// Converts a stored expression back to syntax, so that its functions and operators can be resolved
-/// again.
-pub(crate) fn to_syntax(catalog: &Catalog, text: &str) -> SqlResult<Expr> {
-    bound::portable_expression(catalog, text).map_err(|failure| {
+/// again. `table` is the table that it belongs to.
+pub(crate) fn to_syntax(catalog: &Catalog, table: &Relation, text: &str) -> SqlResult<Expr> {
+    bound::portable_expression(catalog, Owner::Relation(table), text).map_err(|failure| {
         let message = format!("invalid stored expression: {}", failure.message());
         error(sqlstate::DATA_CORRUPTED, message)
     })

@@ -88,7 +88,7 @@ pub(crate) fn copy_columns(
             copied.checks.insert(constraint.name.clone(), (sql.clone(), comment));
             copied.constraints.push(ast::Constraint {
                 name: Some(constraint.name.clone()),
-                kind: ast::ConstraintKind::Check(stored::to_syntax(ddl.catalog(), sql)?),
+                kind: ast::ConstraintKind::Check(stored::to_syntax(ddl.catalog(), &source, sql)?),
                 deferrable: false,
                 initially_deferred: false,
                 not_valid: false,
