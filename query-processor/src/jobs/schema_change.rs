@@ -10,6 +10,7 @@ use protocol::transaction::{ConflictClass, SchemaUse};
 use protocol::{Feature, TableId};
 use types::{Oid, SqlResult};
 
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::ddl::job_record::{self, Job, State, Task, WorkerName};
 use crate::execution::ddl::row_work::{perform, write_descriptors_as};
 use crate::jobs::system_session::SystemSession;
@@ -164,6 +165,9 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
         {
             break;
         }
+        if job.state == State::Succeeded && has_unvalidated_child(&environment.catalog, &job) {
+            job.state = State::failed(&changed_concurrently(&environment.catalog, job.relation));
+        }
         job.finished_at = Some(system.services.now());
         let mut garbage = Vec::new();
         if let Some((relation, dropped)) = final_descriptor(&environment.catalog, &job) {
@@ -201,6 +205,17 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
     system.services.jobs.notify_ended();
     tracing::info!(job = job.object, rows = job.rows, state = ?job.state, "job finished");
     Ok(())
+}
+
+/// Whether a table has inherited the job's CHECK since the job began, without validating it.
+fn has_unvalidated_child(catalog: &Catalog, job: &Job) -> bool {
+    let Some((relation, position)) = constraint_of(catalog, job) else { return false };
+    let check = &relation.constraints[position];
+    let children =
+        catalog.with_descendants(relation.oid).into_iter().filter(|oid| *oid != relation.oid);
+    let mut inherited =
+        children.filter_map(|oid| catalog.relation(oid)).flat_map(|one| &one.constraints);
+    check.is_inheritable_check() && inherited.any(|one| one.name == check.name && !one.validated)
 }
 
 /// Whether the job's table, index or constraint exists, valid or not.

@@ -21,11 +21,12 @@ pub fn is_additive(old: &Relation, new: &Relation) -> bool {
     let is_new_index = |oid: Oid| old.index_by_oid(oid).is_none();
     let known: BTreeSet<Oid> = old.constraints.iter().map(|one| one.oid).collect();
     let is_added = |constraint: &&Constraint| {
+        // A child that is created concurrently would not inherit the constraint.
+        let is_inherited = constraint.is_inheritable_check() && new.inheritance.had_children;
         !known.contains(&constraint.oid)
             && constraint_index(constraint).is_none_or(is_new_index)
             && !matches!(constraint.kind, ConstraintKind::PrimaryKey { .. })
-            // A child that is created concurrently would not inherit the constraint.
-            && !(constraint.is_inheritable_check() && new.inheritance.had_children)
+            && !is_inherited
     };
     let added = new.indexes.iter().filter(|index| is_new_index(index.oid));
     let dropped =
