@@ -56,7 +56,9 @@ impl RecoverOptions {
         self.print(&format!("surviving nodes: {}", list(&plan.survivors)));
         match &plan.data_loss {
             Some(loss) => self.describe(loss),
-            None => self.print("the survivors have every acknowledged commit"),
+            None => self.print(
+                "the survivors have every acknowledged commit, unless a WAL of theirs is damaged",
+            ),
         }
         let (outcome, result) = if self.dry_run {
             ("planned", Ok(()))
