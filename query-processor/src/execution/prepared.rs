@@ -66,6 +66,8 @@ pub struct Prepared {
     without_parameters: bool,
     /// Whether to plan for a fast first row, as for a cursor.
     pub is_cursor: bool,
+    /// Whether other statements may run between two rows, and change settings.
+    pub is_interleaved: bool,
     /// The memory of `statement`.
     pub syntax_bytes: usize,
     /// Set once the statement counts against its session's memory.
@@ -118,6 +120,7 @@ impl Prepared {
             next_plan: Mutex::new(None),
             without_parameters: false,
             is_cursor: false,
+            is_interleaved: false,
             syntax_bytes: 0,
             charge: Mutex::new(None),
             text_charge: OnceLock::new(),
@@ -287,11 +290,33 @@ impl Prepared {
 
     /// The same statement, parsed from its own text and with no cached plan.
     fn as_written(&self) -> Option<Prepared> {
-        let statement = syntax::parse(&self.text).ok()?.into_iter().nth(self.position)?.statement;
-        let (statement, types) = (Arc::new(statement), type_oids(&self.parameters));
+        let statement = match self.is_shared {
+            true => {
+                Arc::new(syntax::parse(&self.text).ok()?.into_iter().nth(self.position)?.statement)
+            }
+            false => self.statement.clone()?,
+        };
+        let types = type_oids(&self.parameters);
         let mut written = Prepared::new(Arc::clone(&self.text), Some(statement), types, false, 0);
         written.literal_settings = self.literal_settings.clone();
         Some(written)
+    }
+
+    /// The statement to run instead if other statements may run between its rows. `None` if the
+    /// usual plan follows their changes of settings.
+    pub fn interleaved(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<Option<Prepared>> {
+        let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
+        if !is_query || !self.choose_again(values, environment)?.plan.effects.assumes_fixed_settings
+        {
+            return Ok(None);
+        }
+        let Some(mut written) = self.as_written() else { return Ok(None) };
+        (written.columns, written.is_interleaved) = (self.columns.clone(), true);
+        Ok(Some(written))
     }
 
     fn choose_cached(
@@ -383,6 +408,7 @@ impl Prepared {
             is_reusable,
             without_parameters: self.without_parameters,
             is_cursor: self.is_cursor,
+            is_interleaved: self.is_interleaved,
             ..planner::PlanOptions::default()
         };
         environment.literals.set(self.literal_settings.clone());

@@ -189,7 +189,7 @@ pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult
     let mut portal = session.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
     let text = Arc::clone(&portal.prepared.text);
     let was_in_block = session.block.is_open();
-    let result = execute_portal(session, &mut portal, limit).await;
+    let result = execute_portal(session, &mut portal, limit, !name.is_empty()).await;
     match &result {
         // Put the portal back, unless its statement ended the transaction, which closes all
         // portals.
@@ -240,6 +240,7 @@ async fn execute_portal(
     session: &mut Session,
     portal: &mut Portal,
     limit: Option<usize>,
+    is_named: bool,
 ) -> SqlResult<()> {
     let prepared = Arc::clone(&portal.prepared);
     let Some(statement) = prepared.statement.clone() else {
@@ -255,7 +256,11 @@ async fn execute_portal(
     let position = session.client.position();
     let saved = session.cell.may_retry().then(|| portal.parameters.clone());
     let mut remaining = RETRY_BUDGET;
-    while let Err(error) = run_statement(session, portal, &prepared, &statement, limit).await {
+    // Another statement would replace the unnamed portal.
+    let is_interleaved = is_named && limit.is_some();
+    while let Err(error) =
+        run_statement(session, portal, &prepared, &statement, limit, is_interleaved).await
+    {
         // Do not retry if the client has bound other portals, because the rollback before the retry
         // would close them.
         let may_retry = may_retry_statement(session, &error)
@@ -284,6 +289,7 @@ async fn run_statement(
     prepared: &Arc<Prepared>,
     statement: &Arc<Statement>,
     limit: Option<usize>,
+    is_interleaved: bool,
 ) -> SqlResult<()> {
     let state = std::mem::replace(&mut portal.state, PortalState::Finished);
     let running = match state {
@@ -291,6 +297,15 @@ async fn run_statement(
         PortalState::Finished | PortalState::Failed => {
             wire::command_complete(session.client.output(), "SELECT 0");
             return Ok(());
+        }
+        PortalState::Ready if is_interleaved && prepared::is_planned(statement) => {
+            let parameters = std::mem::take(&mut portal.parameters);
+            let environment = reused_environment(session).await?;
+            let own = errors::guarded(|| prepared.interleaved(&parameters, &environment))?;
+            let own = own.map(Arc::new);
+            let prepared = own.as_ref().unwrap_or(prepared);
+            Box::pin(start_planned_in(session, environment, prepared, parameters, &portal.formats))
+                .await?
         }
         PortalState::Ready => {
             let parameters = std::mem::take(&mut portal.parameters);

@@ -67,6 +67,7 @@ pub async fn declare_cursor(
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
     prepared.is_cursor = wants_first_rows_early(declare);
+    prepared.is_interleaved = !declare.hold;
     let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
     if plan.ctes.iter().any(|cte| cte.modifies) {
         let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";

@@ -222,6 +222,8 @@ pub struct Effects {
     pub is_volatile: bool,
     /// The statement has a locking clause without SKIP LOCKED.
     pub waits_for_rows: bool,
+    /// The plan may reuse a result that would differ after a change of a setting.
+    pub assumes_fixed_settings: bool,
 }
 
 pub struct Cte {

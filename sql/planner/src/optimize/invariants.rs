@@ -57,12 +57,18 @@ impl Planner<'_> {
     /// qualify if a setting may change meanwhile.
     pub(super) fn is_deterministic(&self, expr: &Expr) -> bool {
         !walk::has_effects(expr)
-            && (!self.settings_may_change || walk::volatility(expr) == Volatility::Immutable)
+            && (walk::volatility(expr) == Volatility::Immutable || self.assume_fixed_settings())
     }
 
     /// Whether the tree has no effects, and gives the same rows for the same outer values.
     pub(super) fn is_deterministic_tree(&self, node: &mut Logical) -> bool {
-        !tree::is_volatile(node) && (!self.settings_may_change || is_immutable(node))
+        !tree::is_volatile(node) && (is_immutable(node) || self.assume_fixed_settings())
+    }
+
+    /// Whether the settings stay as they are. If so, records that the plan relies on it.
+    fn assume_fixed_settings(&self) -> bool {
+        self.assumes_fixed_settings.set(!self.settings_may_change);
+        !self.settings_may_change
     }
 
     /// Whether the results of a deterministic plan are worth keeping for repeated outer values.

@@ -60,6 +60,7 @@ pub fn plan_statement(
         Bound::Merge(_) => StatementKind::Merge,
     };
     let root = plan_bound(&mut planner, bound, options.is_cursor)?;
+    planner.columns.effects.assumes_fixed_settings = planner.assumes_fixed_settings.get();
     // Drop the SELECT privilege checks that name no column. The target of a write needs no SELECT
     // privilege if the statement reads none of its columns.
     let mut relations = planner.columns.relations;

@@ -136,6 +136,8 @@ pub struct Planner<'a> {
     pub(super) evaluations: f64,
     /// Whether code that can change a setting may run between two rows of the statement.
     pub(super) settings_may_change: bool,
+    /// Whether a rule has relied on `settings_may_change` being false.
+    pub(super) assumes_fixed_settings: std::cell::Cell<bool>,
     /// Whether the tree that is being planned does not fail in practice.
     is_infallible: bool,
     pub(super) unread: super::unread::Unread,
@@ -162,6 +164,7 @@ impl<'a> Planner<'a> {
             runs: 1.0,
             evaluations: UNKNOWN_EVALUATIONS,
             settings_may_change: true,
+            assumes_fixed_settings: false.into(),
             is_infallible: false,
             unread: None,
             enclosing_limit: None,

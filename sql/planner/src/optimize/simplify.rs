@@ -82,7 +82,7 @@ fn fold_subqueries(planner: &mut Planner<'_>, expr: &mut Expr) -> bool {
         let input = &mut subquery.input;
         fold_tree(planner, input);
         plan.may_fail = Failure::of_subquery(plan, input) > Failure::Negligible;
-        if !planner.settings_may_change || planner.is_deterministic_tree(input) {
+        if planner.is_deterministic_tree(input) || !planner.settings_may_change {
             known_subqueries::drop_unread_parameters(plan, input);
         }
         let value = known_subqueries::known_value(plan, input, planner.columns.effects);

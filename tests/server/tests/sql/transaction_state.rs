@@ -86,3 +86,21 @@ async fn record_result_keeps_its_names_after_commit_and_does_not_affect_other_ro
     ];
     check_cases(&connect(&server).await, &cases).await;
 }
+
+#[tokio::test]
+async fn suspended_portal_follows_a_changed_setting() {
+    let server = Server::start(Options::default());
+    let mut client = connect(&server).await;
+    let setup = "create table ticket as select i % 3 + 1 as owner from generate_series(1, 3000) i;
+        analyze ticket";
+    rows(&client, setup).await;
+    let query = "select (select count(*) from ticket where owner = id
+        and owner::text = current_setting('app.tenant')) from generate_series(1, 3) id";
+    let transaction = client.transaction().await.expect("begins");
+    let portal = transaction.bind(query, &[]).await.expect("binds");
+    for tenant in 1..=3 {
+        transaction.batch_execute(&format!("set app.tenant = {tenant}")).await.expect("sets");
+        let fetched = transaction.query_portal(&portal, 1).await.expect("a row");
+        assert_eq!(fetched[0].get::<_, i64>(0), 1_000, "tenant {tenant}");
+    }
+}
