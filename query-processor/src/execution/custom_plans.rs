@@ -56,20 +56,20 @@ impl GenericPlan {
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
-        make: impl Fn(bool) -> SqlResult<Statement>,
+        make: impl Fn(&[Datum], bool) -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
         // Values can be missing under EXPLAIN.
         if !self.dependence.includes(values) || values.len() < self.plan.parameters.len() {
             return Ok(None);
         }
-        let make = |is_reusable| {
-            let mut custom = make(is_reusable)?;
+        let make = |values: &[Datum], is_reusable| {
+            let mut custom = make(values, is_reusable)?;
             custom.root.columns = Arc::clone(&self.plan.root.columns);
             Ok(custom)
         };
         let custom = match &self.custom {
             Some(plans) => plans.plan(&self.plan, values, environment, make),
-            None => make(false).map(|custom| Some(Arc::new(custom))),
+            None => make(values, false).map(|custom| Some(Arc::new(custom))),
         };
         match custom {
             // If planning with these parameter values fails, use the generic plan. An invalid value

@@ -327,7 +327,7 @@ impl Prepared {
         let generic = self.generic_plan(environment)?;
         let mapped = self.arguments.as_ref().map(|arguments| arguments.values(given));
         let values = mapped.as_deref().unwrap_or(given);
-        let make = |is_reusable| {
+        let make = |values: &[Datum], is_reusable| {
             self.make_plan(&type_oids(&generic.plan.parameters), (values, is_reusable), environment)
         };
         let custom = generic.custom_plan(values, environment, make)?;

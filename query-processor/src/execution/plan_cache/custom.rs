@@ -38,6 +38,8 @@ struct Entry {
     suits_generic_plan: bool,
     dependencies: Dependencies,
     retained: Retained,
+    /// The values for which the plan was made. Kept only if plans are verified.
+    planned_for: Option<Vec<Datum>>,
 }
 
 impl Default for CustomPlans {
@@ -48,15 +50,15 @@ impl Default for CustomPlans {
 
 impl CustomPlans {
     /// A custom plan for `values`, or `None` if `generic` is known to suit them. `make` plans the
-    /// statement for them, and its argument says whether the plan is to be reusable.
+    /// statement for some values, and its second argument says whether the plan is to be reusable.
     pub fn plan(
         &self,
         generic: &Statement,
         values: &[Datum],
         environment: &StatementEnvironment,
-        make: impl Fn(bool) -> SqlResult<Statement>,
+        make: impl Fn(&[Datum], bool) -> SqlResult<Statement>,
     ) -> SqlResult<Option<Arc<Statement>>> {
-        let with_constants = || make(false).map(|custom| Some(Arc::new(custom)));
+        let with_constants = || make(values, false).map(|custom| Some(Arc::new(custom)));
         let executions = self.executions.fetch_add(1, Ordering::Relaxed);
         let attempts = self.attempts.load(Ordering::Relaxed);
         let is_valid = |entry: &Arc<Entry>| {
@@ -71,11 +73,11 @@ impl CustomPlans {
             };
             match (entry.assumptions.fit(values, environment)?, &entry.plan) {
                 (Fit::Reusable, Some(plan)) => {
-                    if verify::is_on() {
+                    if let Some(values) = &entry.planned_for {
                         verify::compare(
                             plan,
                             &entry.dependencies.reads,
-                            || make(true),
+                            || make(values, true),
                             environment,
                         )?;
                     }
@@ -91,11 +93,13 @@ impl CustomPlans {
         if executions == 0 || attempts >= SLOTS + executions / EXECUTIONS_PER_ATTEMPT {
             return with_constants();
         }
-        let (custom, reads) = reads::record(Default::default(), || make(false));
+        let (custom, reads) = reads::record(Default::default(), || make(values, false));
         let custom = custom?;
         if !reads.has_effects {
             let slot = self.attempts.fetch_add(1, Ordering::Relaxed) % SLOTS;
-            self.store(free.unwrap_or(slot), (&custom, generic), environment, || make(true))?;
+            self.store(free.unwrap_or(slot), (&custom, generic), values, environment, || {
+                make(values, true)
+            })?;
         }
         Ok(Some(Arc::new(custom)))
     }
@@ -104,6 +108,7 @@ impl CustomPlans {
         &self,
         slot: u64,
         (custom, generic): (&Statement, &Statement),
+        values: &[Datum],
         environment: &StatementEnvironment,
         make: impl FnOnce() -> SqlResult<Statement>,
     ) -> SqlResult<()> {
@@ -120,7 +125,15 @@ impl CustomPlans {
             let dependencies =
                 Dependencies::new(reads, plan.as_deref(), (epoch, LITERAL_TIME), environment);
             let (assumptions, suits_generic_plan) = (*assumptions, is_alike(generic, custom));
-            let entry = Entry { assumptions, plan, suits_generic_plan, dependencies, retained };
+            let planned_for = verify::is_on().then(|| values.to_vec());
+            let entry = Entry {
+                assumptions,
+                plan,
+                suits_generic_plan,
+                dependencies,
+                retained,
+                planned_for,
+            };
             environment.services.plans.insert_holding(&self.key(slot).0, Arc::new(entry), sizes);
         }
         Ok(())

@@ -286,7 +286,8 @@ impl Call {
         if generic.is_final() || generic.plan.relations.is_empty() {
             return Ok(Arc::clone(&generic.plan));
         }
-        let make = |is_reusable| self.make_plan(syntax, usage, (values, is_reusable));
+        let make =
+            |values: &[Datum], is_reusable| self.make_plan(syntax, usage, (values, is_reusable));
         let custom = generic.custom_plan(values, &self.environment(), make)?;
         Ok(custom.unwrap_or_else(|| Arc::clone(&generic.plan)))
     }
