@@ -109,7 +109,8 @@ async fn open_transaction_sees_its_own_and_concurrent_privilege_changes() {
     assert_eq!(value(&other, holds).await, "t|t|f");
 
     // The open transaction of `admin` and the session `other` both change the role `visitor`.
-    // Whichever change comes first, the open transaction must fail to commit.
+    // The open transaction must never undo the other's change. Under READ COMMITTED it builds on an
+    // earlier change, and its next statement fails after a later one. Otherwise its COMMIT fails.
     for begin in ["begin", "set quorate.concurrency = locking; begin"] {
         for is_own_change_first in [true, false] {
             run(&other, "grant select on hr.v to visitor").await;
@@ -127,9 +128,20 @@ async fn open_transaction_sees_its_own_and_concurrent_privilege_changes() {
             }
             let role = "select rolcreaterole, pg_has_role('visitor', 'staff', 'member')
                 from pg_roles where rolname = 'visitor'";
-            assert_eq!(value(&admin, role).await, "f|f");
-            assert_eq!(failure(&admin, "commit").await, "40001");
-            assert_eq!(value(&other, role).await, "t|f");
+            let committed = if !begin.contains("locking") {
+                assert_eq!(value(&admin, role).await, "f|f");
+                assert_eq!(failure(&admin, "commit").await, "40001");
+                "t|f"
+            } else if is_own_change_first {
+                assert_eq!(failure(&admin, role).await, "40001");
+                run(&admin, "rollback").await;
+                "t|f"
+            } else {
+                assert_eq!(value(&admin, role).await, "f|f");
+                run(&admin, "commit").await;
+                "f|f"
+            };
+            assert_eq!(value(&other, role).await, committed);
             run(&other, "grant staff to visitor").await;
         }
     }
