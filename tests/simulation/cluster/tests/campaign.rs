@@ -205,12 +205,12 @@ fn simulator_detects_each_omitted_rule_of_the_commit_crate() {
             Mutant::Commit(Mutation::IgnoreTableRows | Mutation::StepAfterAbort) => 6,
             Mutant::Commit(Mutation::WriteBeforeResolve) => 5,
             Mutant::Commit(Mutation::IgnoreLoggedLocks | Mutation::IgnoreLoggedDefinitions) => 3,
+            Mutant::Commit(Mutation::ReclaimWithoutLock) => 2,
             Mutant::Commit(
                 Mutation::IgnoreChangedKeys
                 | Mutation::IgnoreRanges
                 | Mutation::IgnoreGaps
-                | Mutation::IgnorePublishedLocks
-                | Mutation::ReclaimWithoutLock,
+                | Mutation::IgnorePublishedLocks,
             ) => 1,
             Mutant::Commit(_) => 0,
             _ => continue,
