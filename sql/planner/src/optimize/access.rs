@@ -17,6 +17,7 @@ use crate::catalog_view::CatalogView;
 use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Table};
 use crate::plan::{Estimate, IndexRange, JoinKind, Nearest};
+use crate::walk;
 
 /// An access path for a table.
 #[derive(Clone)]
@@ -93,7 +94,7 @@ pub fn access_paths(
         ranges: Vec::new(),
         direction: Direction::Ascending,
         rest: terms.iter().map(|term| (*term).clone()).collect(),
-        order: index_order(planner, table, None, 0, Direction::Ascending),
+        order: index_order(planner, table, None, 0),
         estimate: Estimate { startup_cost: 0.0, total_cost: scan_cost, rows: kept, width },
         consumed: Vec::new(),
         equal_columns: 0,
@@ -136,13 +137,9 @@ pub fn access_paths(
             }
             let mut backward = access.clone();
             backward.direction = Direction::Descending;
-            backward.order = index_order(
-                planner,
-                table,
-                Some(position),
-                access.equal_columns,
-                Direction::Descending,
-            );
+            for key in &mut backward.order {
+                (key.descending, key.nulls_first) = (!key.descending, !key.nulls_first);
+            }
             found.push(access);
             found.push(backward);
         }
@@ -211,7 +208,7 @@ fn index_access(
     Access {
         index: Some(position),
         index_only,
-        order: index_order(planner, table, Some(position), equal_columns, Direction::Ascending),
+        order: index_order(planner, table, Some(position), equal_columns),
         ranges: search.ranges,
         direction: Direction::Ascending,
         rest,
@@ -321,36 +318,36 @@ fn covers(
     })
 }
 
-/// The sort order in which a scan of the index returns its rows, ignoring the first `skip` key
-/// columns. If `index` is `None`, this is the order of the primary key.
+/// The sort order in which a forward scan of the index returns its rows, ignoring the first `skip`
+/// key columns. If `index` is `None`, this is the order of the primary key.
+///
+/// The key of an entry ends with that of its row, so equal entries are in primary key order.
 fn index_order(
     planner: &Planner<'_>,
     table: &Table,
     index: Option<usize>,
     skip: usize,
-    direction: Direction,
 ) -> Vec<SortKey> {
-    let primary = || table.relation.indexes.iter().position(|index| index.primary);
-    let Some(position) = index.or_else(primary) else {
-        return Vec::new();
-    };
-    let index = &table.relation.indexes[position];
-    if !index.is_ordered() {
-        return Vec::new();
+    let indexes = &table.relation.indexes;
+    let primary = indexes.iter().position(|index| index.primary).filter(|at| Some(*at) != index);
+    let mut order: Vec<SortKey> = Vec::new();
+    'indexes: for position in index.into_iter().chain(primary) {
+        let shape = indexes[position].is_ordered().then(|| index_shape(planner, table, position));
+        let Some(shape) = shape.flatten() else { break };
+        let earlier = order.len();
+        for (column, key) in indexes[position].columns.iter().zip(&shape.keys) {
+            if order.len() >= skip && holds_text_search(planner.catalog, key.ty.oid) {
+                break 'indexes;
+            }
+            let expression = &key.stored().expression;
+            if !order[..earlier].iter().any(|known| walk::same(&known.expression, expression)) {
+                let (descending, nulls_first) = (column.descending, column.nulls_first);
+                order.push(SortKey { expression: expression.clone(), descending, nulls_first });
+            }
+        }
     }
-    let backward = direction == Direction::Descending;
-    let Some(shape) = index_shape(planner, table, position) else {
-        return Vec::new();
-    };
-    let columns = index.columns.iter().zip(&shape.keys).skip(skip);
-    columns
-        .take_while(|(_, key)| !holds_text_search(planner.catalog, key.ty.oid))
-        .map(|(column, key)| SortKey {
-            expression: key.stored().expression.clone(),
-            descending: column.descending != backward,
-            nulls_first: column.nulls_first != backward,
-        })
-        .collect()
+    order.drain(..skip.min(order.len()));
+    order
 }
 
 /// Whether an index join supports this kind of join.

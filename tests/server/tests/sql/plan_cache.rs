@@ -344,8 +344,8 @@ fn earlier_values_do_not_decide_the_plan_of_later_ones() {
         ("customer = any ($1) order by id limit 5", "{#2,#4}", "{1,4}"),
         ("customer in ($1, $2) order by id limit 5", "#2 #4", "4 1"),
         ("(customer = $1 or day = $2) order by id limit 5", "#2 #", "1 7"),
-        ("customer = abs($1::int) order by id limit 5", "#2", "-1"),
-        ("body ->> 'c' = $1 order by id limit 5", "#2", "1"),
+        ("customer = abs($1::int) order by day limit 5", "#2", "-1"),
+        ("body ->> 'c' = $1 order by day limit 5", "#2", "1"),
         ("day between $1 and $2 and state = $3", "#0 #1 paid", "0 9999 open"),
     ] {
         let sql = format!("select * from sale where {rest}");
@@ -391,7 +391,7 @@ fn explain_shows_the_shared_plan_that_would_run() {
     app.run(SALES);
     app.run("set plan_cache_mode = force_generic_plan");
     let query =
-        |customer| format!("select * from sale where customer = {customer} order by id limit 5");
+        |customer| format!("select * from sale where customer = {customer} order by day limit 5");
     let plan = |app: &mut Wire, explain: &str| {
         values(&app.run(&format!("{explain} {}; select 1", query(1)))).concat()
     };

@@ -323,3 +323,69 @@ async fn hash_join_with_an_empty_side_does_not_read_the_other_side() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn equal_index_entries_are_read_in_primary_key_order() {
+    let (_server, client) = start(
+        "create table t (id int primary key, k int, down int, code int unique, hashed int);
+         insert into t select n, n / 200, n / 200, null, n / 200 from generate_series(1, 999) n;
+         create index on t (k);
+         create index on t (down desc);
+         create index on t using hash (hashed);
+         create table pair (a int, b int, k int, primary key (a, b));
+         insert into pair select n % 2, n, n / 200 from generate_series(1, 999) n;
+         create index on pair (a, k)",
+    )
+    .await;
+    check_rows_read(
+        &client,
+        &[
+            ("select id from t where k = 2 order by id desc limit 2", "599 ; 598", 4),
+            ("select max(id) from t where k = 2", "599", 2),
+            ("select id from t order by k desc, id desc limit 2", "999 ; 998", 4),
+            ("select id from t order by down desc, id limit 2", "800 ; 801", 4),
+            ("select id from t order by code desc, id desc limit 2", "999 ; 998", 4),
+            ("select b from pair where a = 1 and k = 2 order by b limit 2", "401 ; 403", 4),
+        ],
+    )
+    .await;
+    check_cases(
+        &client,
+        &[
+            ("select id from t order by down, id limit 2", "1 ; 2"),
+            ("select id from t where down in (1, 2) order by id limit 2", "200 ; 201"),
+            ("select id from t where down between 1 and 2 order by id limit 2", "200 ; 201"),
+            ("select id from t order by hashed desc, id limit 2", "800 ; 801"),
+            ("select b from pair where k = 2 order by b limit 2", "400 ; 401"),
+        ],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn equal_values_that_are_written_differently_are_in_primary_key_order() {
+    let (_server, client) = start(
+        "create extension citext;
+         create collation anycase (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+         set enable_sort = off",
+    )
+    .await;
+    for (ty, one, other) in [
+        ("numeric", "1.0", "1.00"),
+        ("numeric[]", "{1.0}", "{1}"),
+        ("numrange", "[1.0,2)", "[1,2)"),
+        ("float8", "0", "-0"),
+        ("interval", "1 day", "24 hours"),
+        ("jsonb", "[1.0]", "[1]"),
+        ("bpchar", "a", "a "),
+        ("citext", "a", "A"),
+        ("text collate anycase", "a", "A"),
+    ] {
+        let setup = format!(
+            "drop table if exists t; create table t (id int primary key, v {ty}); create index on t (v);
+             insert into t values (1, '{one}'), (2, '{other}'), (3, '{one}')"
+        );
+        client.batch_execute(&setup).await.expect(ty);
+        assert_eq!(rows(&client, "select id from t order by v, id").await, ["1", "2", "3"], "{ty}");
+    }
+}
