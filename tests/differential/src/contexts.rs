@@ -149,9 +149,10 @@ impl Context {
     }
 
     /// Runs `query` for two rows of `table`, with each row in place of the table, and rolls back.
+    /// The row is materialized, since PostgreSQL would evaluate expressions on it while planning.
     fn over_rows(self, query: &str, table: &str) -> String {
         let body = format!(
-            "for result_ in with {table} as (select new.*) {query}
+            "for result_ in with {table} as materialized (select new.*) {query}
              loop lines_ := lines_ || result_::text; end loop;
              raise info '%', array_to_string(lines_, E'\\n') using errcode = '{UNORDERED}';"
         );
@@ -273,6 +274,9 @@ pub fn run(
     let (mut calls, mut differing) = (0, 0);
     for context in contexts {
         for (script, stored) in scripts.iter().zip(stored) {
+            // A pattern must not hide a whole call whose text it happens to match.
+            let listed = script.statements.iter().filter(|one| is_known(&known, script, one));
+            let listed: Vec<&str> = listed.map(|one| one.sql.as_str()).collect();
             let script = context.script(script, stored, &known);
             let [postgres, quorate] =
                 both.map(|server| runner::run_script(&script, &server.address));
@@ -280,7 +284,7 @@ pub fn run(
             for ((statement, postgres), quorate) in
                 script.statements.iter().zip(postgres?).zip(quorate?)
             {
-                if !is_known(&known, &script, statement) {
+                if !listed.contains(&statement.sql.as_str()) {
                     calls += 1;
                     differing +=
                         usize::from(report(&place, statement, [&postgres.text, &quorate.text]));
