@@ -555,7 +555,6 @@ impl SessionCell {
     pub fn transaction_ended(&self, committed: bool) {
         self.large_objects.close_all();
         self.advisory_counts.clear();
-        self.returned_records.transaction_ended();
         self.resources.transaction_ended();
         self.change(|inner| {
             inner.changed.1 = None;

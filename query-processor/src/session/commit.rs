@@ -74,10 +74,18 @@ pub fn roll_back(session: &mut Session) {
         }
     }
     session.cell.transaction_ended(false);
+    forget_returned_records(session);
     session.cell.audit.transaction_ended(&session.services, Outcome::RolledBack);
     session.live.counters().add(Counter::Rollbacks, 1);
     metrics::counter!("quorate_txn_total", "type" => "any", "outcome" => "rolled back")
         .increment(1);
+}
+
+/// A `record` value outlives its transaction only in a running procedure or a WITH HOLD cursor.
+fn forget_returned_records(session: &Session) {
+    if !session.functions.is_active() && session.portals.iter().next().is_none() {
+        session.cell.returned_records.clear();
+    }
 }
 
 /// Commits the open transaction block. On an error the transaction is rolled back, unless the error
@@ -121,6 +129,7 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
             session.portals.end_transaction(true, &session.cell);
             end_xid(&session.cell, &session.live);
             session.cell.transaction_ended(true);
+            forget_returned_records(session);
             session.cell.audit.transaction_ended(&session.services, Outcome::Committed);
             session.live.counters().add(Counter::Commits, 1);
             if is_cluster_wide {

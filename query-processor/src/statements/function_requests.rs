@@ -146,7 +146,8 @@ fn rows_of(answer: UtilityResult) -> Rows {
             rows: rows.into(),
         },
         UtilityResult::Tag(tag) => {
-            let count = tag.strip_prefix("SELECT ").and_then(|count| count.parse().ok());
+            let count = tag.strip_prefix("SELECT ").or_else(|| tag.strip_prefix("UPDATE "));
+            let count = count.and_then(|count| count.parse().ok());
             Rows { count: count.unwrap_or(0), ..Rows::default() }
         }
         UtilityResult::Planned { .. } => Rows::default(),

@@ -191,7 +191,8 @@ pub trait Host: Send + Sync {
     /// Records the actual type of a row that the function returns as `record`.
     fn note_returned(&self, row: &Datum, ty: SqlType);
 
-    /// The type that [`Host::note_returned`] has recorded for `row`.
+    /// The type that [`Host::note_returned`] has recorded for `row`. Plain `record` if the row may have
+    /// had field names that are no longer known.
     fn returned_type(&self, row: &Datum) -> Option<SqlType>;
 
     /// The text form of a value.

@@ -270,11 +270,12 @@ impl Interpreter {
             return Ok(());
         }
         let is_unnamed = given == SqlType::new(oid::RECORD);
-        let given = is_unnamed.then(|| self.host.returned_type(&value)).flatten().unwrap_or(given);
+        let returned = is_unnamed.then(|| self.host.returned_type(&value)).flatten();
+        let given = returned.unwrap_or(given);
         (variable.ty, variable.fields) = if let Some(fields) = self.host.fields_of(given) {
             (given, Some(fields.into()))
         } else if let Some(fields) = anonymous_fields(&value) {
-            (self.host.record_type(&fields), Some(fields.into()))
+            (returned.unwrap_or_else(|| self.host.record_type(&fields)), Some(fields.into()))
         } else if value.is_null() {
             (SqlType::new(oid::RECORD), None)
         } else {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::{Routine, RoutineArgument};
 use functions::type_catalog::{is_polymorphic, name_of};
 use functions::{RoutineCall, record_shapes};
+use planner::CatalogView;
 use procedures::{Argument, Interpreter, Signature};
 use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 
@@ -76,7 +77,8 @@ impl FunctionActivation {
         let frame = matches!(compiled.body, Body::Procedural(_)).then(|| {
             let name = |input: &RoutineArgument| name_of(&*inner.catalog, input.type_oid);
             let types: Vec<String> = declared.inputs().map(name).collect();
-            inner.calls.push_frame(format!("{}({})", routine.name, types.join(",")))
+            let function = frame_name(&inner, &routine);
+            inner.calls.push_frame(format!("{function}({})", types.join(",")))
         });
         let call = Arc::new(Call::new(inner, is_volatile, compiled));
         let runner = match frame {
@@ -149,6 +151,16 @@ impl FunctionActivation {
             value => vec![value],
         };
         Ok(values.into_iter().map(row).collect())
+    }
+}
+
+/// A function's name in an error's context. It has a schema unless that is on the search path.
+pub(super) fn frame_name(environment: &StatementEnvironment, routine: &Routine) -> String {
+    let is_visible = routine.schema == catalog::PG_CATALOG
+        || environment.lookup_path().contains(&routine.schema);
+    match environment.catalog.schema(routine.schema).filter(|_| !is_visible) {
+        Some(schema) => catalog::qualified(&schema.name, &routine.name),
+        None => routine.name.clone(),
     }
 }
 

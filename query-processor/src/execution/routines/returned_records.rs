@@ -22,8 +22,7 @@ pub struct ReturnedRecords(Mutex<State>);
 struct State {
     /// Oldest first. The weak reference keeps a row's address from being reused.
     rows: VecDeque<(Weak<Fields>, SqlType)>,
-    has_named_rows: bool,
-    /// The [`signature`] of each named row of this transaction, up to `ROWS_MAX` of them.
+    /// The [`signature`] of each named row, also after its eviction, up to `ROWS_MAX` of them.
     signatures: BTreeSet<u64>,
 }
 
@@ -45,7 +44,6 @@ impl ReturnedRecords {
             state.rows.pop_front();
         }
         state.rows.push_back((Arc::downgrade(row), ty));
-        state.has_named_rows |= is_named;
         if is_named && state.signatures.len() < ROWS_MAX {
             state.signatures.insert(signature(row));
         }
@@ -64,15 +62,11 @@ impl ReturnedRecords {
     }
 
     pub fn has_named_rows(&self) -> bool {
-        self.0.lock().has_named_rows
+        !self.0.lock().signatures.is_empty()
     }
 
-    /// Keeps only the rows that are still in use, as in a procedure's variables.
-    pub fn transaction_ended(&self) {
-        let state = &mut *self.0.lock();
-        state.rows.retain(|(known, _)| known.strong_count() > 0);
-        state.rows.shrink_to_fit();
-        state.has_named_rows &= !state.rows.is_empty();
-        state.signatures.clear();
+    /// Forgets all rows. Neither they nor copies of them may be in use any more.
+    pub fn clear(&self) {
+        *self.0.lock() = State::default();
     }
 }

@@ -381,9 +381,10 @@ fn activate_function(
     }
     inner.calls.enter_trigger(transitions);
     let returns_row = trigger.kind & ROW != 0 && trigger.kind & (BEFORE | INSTEAD) != 0;
+    let function = super::function_calls::frame_name(&inner, routine);
     let signature = Signature {
         name: current(&inner, routine).name.clone(),
-        frame: inner.calls.push_frame(format!("{}()", routine.name)),
+        frame: inner.calls.push_frame(format!("{function}()")),
         result: SqlType::new(oid::TRIGGER),
         fields: returns_row.then(|| found.fields.iter().map(|field| field.1).collect()),
         returns_set: false,
