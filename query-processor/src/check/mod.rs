@@ -19,6 +19,7 @@ mod hidden_functions;
 mod indexes;
 mod key_names;
 mod large_values;
+mod old_collations;
 mod references;
 mod report;
 mod restore;

@@ -95,6 +95,7 @@ pub fn check(system: &SystemSession, reporter: &mut Reporter) -> SqlResult<()> {
         }
         reporter.flush()?;
     }
+    super::old_collations::check(&environment, reporter)?;
     super::hidden_functions::check(catalog, reporter)
 }
 

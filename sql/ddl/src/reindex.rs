@@ -8,7 +8,7 @@ use types::{Oid, SqlResult, sqlstate};
 use crate::context::{DdlContext, Rows};
 use crate::errors::{error, must_be_owner, unsupported};
 use crate::lookup::{self, RelationOrIndex};
-use crate::{RowWork, privileges, table_ids};
+use crate::{RowWork, privileges, stored, table_ids};
 
 pub(crate) fn reindex(ddl: &mut DdlContext<'_>, reindex: &Reindex) -> SqlResult<()> {
     ddl.effects_mut().set_tag("REINDEX");
@@ -90,10 +90,8 @@ fn rebuild_tree(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlR
 /// Rebuilds the index `only`, or all secondary indexes of the table if it is `None`. The new
 /// entries are stored under a new index id, so older snapshots can still read the old entries.
 fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> SqlResult<()> {
-    let mut table = (*lookup::relation_by_oid(ddl.catalog(), table)?).clone();
-    if table.is_partitioned() {
-        return Ok(());
-    }
+    let before = lookup::relation_by_oid(ddl.catalog(), table)?;
+    let mut table = (*before).clone();
     let mut is_changed = false;
     for at in 0..table.indexes.len() {
         let index = &table.indexes[at];
@@ -102,7 +100,12 @@ fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> S
             continue;
         }
         let (oid, old) = (index.oid, index.number);
-        let mut rebuilt = index.clone();
+        is_changed |= stored::adopt_collations(ddl.environment(), &before, &mut table.indexes[at]);
+        // A partitioned index has no entries, but new partitions copy its expressions.
+        if table.is_partitioned() {
+            continue;
+        }
+        let mut rebuilt = table.indexes[at].clone();
         crate::sort_keys::choose_formats(ddl.scope(), &table, &mut rebuilt)?;
         table.indexes[at] = rebuilt;
         table.indexes[at].number = table_ids::allocate_index_id(ddl.environment(), &mut table)?;

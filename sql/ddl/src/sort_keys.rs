@@ -89,7 +89,7 @@ fn choose_format(
 }
 
 /// Updates the key formats after the type or collation of the column `number` has changed, and its
-/// expressions were bound again. Returns whether any differs from that in `old`.
+/// expressions were bound again. Returns whether any keys may differ from those in `old`.
 pub(crate) fn update_formats(
     scope: &Scope<'_>,
     old: &Relation,
@@ -112,7 +112,19 @@ pub(crate) fn update_formats(
         let columns = table.indexes.iter().flat_map(|index| &index.columns);
         columns.map(|column| column.sort_key.clone()).collect()
     };
-    Ok(has_changed || formats(old) != formats(table))
+    Ok(has_changed || formats(old) != formats(table) || changes_index_input(old, table, number))
+}
+
+/// Whether an index expression reads a column whose collation has changed. Even collations with the
+/// same order can differ in the results of `lower`.
+fn changes_index_input(old: &Relation, new: &Relation, number: i16) -> bool {
+    use catalog::bound::{Site, Tree, stored_in_relation};
+    let Some(column) = new.column_by_number(number) else { return false };
+    let reads = |tree: Tree| tree.own_columns().any(|name| name == column.name);
+    old.column_by_number(number).is_some_and(|before| before.collation != column.collation)
+        && stored_in_relation(new).iter().any(|stored| {
+            matches!(stored.site, Site::Index(_)) && Tree::decode(stored.text).is_none_or(reads)
+        })
 }
 
 /// Fails for a unique index whose equal keys could be in different partitions.

@@ -58,6 +58,8 @@ pub struct PlanOptions<'a> {
     /// SQL functions are not inlined, so the plan lists exactly the functions and relations that
     /// the statement uses itself.
     pub keeps_calls: bool,
+    /// The statement belongs to a function that an [older expression](bind::old_collations) calls.
+    pub ignores_collations: bool,
     /// The variables of the function that contains the statement.
     pub variables: &'a [bind::Variable],
     /// Whether a function's variable takes precedence over a column with the same name.
@@ -117,11 +119,44 @@ pub fn bind_expression_for_relation(
     target: Option<SqlType>,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
+    Ok(folded(bind_text(relation, sql, target, catalog)?, catalog))
+}
+
+/// Like [`bind_expression_for_relation`], for an expression whose results are stored. It keeps
+/// [the meaning](bind::old_collations) with which they were computed.
+pub fn bind_materialized_expression(
+    relation: &Arc<Relation>,
+    sql: &str,
+    target: Option<SqlType>,
+    catalog: &dyn CatalogView,
+) -> SqlResult<expression::Expr> {
+    let mut bound = bind_text(relation, sql, target, catalog)?;
+    bind::old_collations::keep_meaning(catalog, sql, &mut bound);
+    Ok(folded(bound, catalog))
+}
+
+/// Whether an expression whose results are stored may ignore a collation that it has in a query.
+pub fn ignores_collations(relation: &Arc<Relation>, sql: &str, catalog: &dyn CatalogView) -> bool {
+    bind_text(relation, sql, None, catalog)
+        .is_ok_and(|mut kept| bind::old_collations::keep_meaning(catalog, sql, &mut kept))
+}
+
+fn folded(mut expr: expression::Expr, catalog: &dyn CatalogView) -> expression::Expr {
+    optimize::fold::fold(&mut expr, catalog.evaluation());
+    expr
+}
+
+fn bind_text(
+    relation: &Arc<Relation>,
+    sql: &str,
+    target: Option<SqlType>,
+    catalog: &dyn CatalogView,
+) -> SqlResult<expression::Expr> {
     let owner = catalog::bound::Owner::Relation(relation);
     let parsed = catalog::bound::expression(catalog.catalog_snapshot(), owner, sql)?;
     let clause = bind::scope::Clause::Other;
     let bound = Binder::new(catalog)
-        .stored_text(|binder| bind_over_row(binder, catalog, relation, &parsed, target, clause));
+        .stored_text(|binder| bind_over_row(binder, relation, &parsed, target, clause));
     bound.map_err(|mut failure| {
         failure.fields_mut().location = None;
         failure
@@ -135,7 +170,7 @@ pub(crate) fn bind_key_expression(
     sql: &str,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    let mut bound = bind_expression_for_relation(relation, sql, None, catalog)?;
+    let mut bound = bind_materialized_expression(relation, sql, None, catalog)?;
     if bind::inlining::scalar::inline_calls(&mut bound, catalog) {
         optimize::fold::fold(&mut bound, catalog.evaluation());
     }
@@ -151,12 +186,11 @@ pub fn bind_syntax_for_relation(
     clause: bind::scope::Clause,
     catalog: &dyn CatalogView,
 ) -> SqlResult<expression::Expr> {
-    bind_over_row(&mut Binder::new(catalog), catalog, relation, expr, target, clause)
+    Ok(folded(bind_over_row(&mut Binder::new(catalog), relation, expr, target, clause)?, catalog))
 }
 
 fn bind_over_row(
     binder: &mut Binder<'_>,
-    catalog: &dyn CatalogView,
     relation: &Arc<Relation>,
     expr: &syntax::ast::Expr,
     target: Option<SqlType>,
@@ -169,7 +203,6 @@ fn bind_over_row(
         None => unknown_to_text(binder, bound, 0)?,
     };
     bind::target::shift_columns(&mut bound, first);
-    optimize::fold::fold(&mut bound, catalog.evaluation());
     Ok(bound)
 }
 

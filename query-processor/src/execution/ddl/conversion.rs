@@ -38,7 +38,11 @@ impl Conversion {
         let columns = new.columns.iter().zip(texts).map(|(column, text)| {
             let Some(text) = text else { return Ok(None) };
             let ty = SqlType::with_modifier(column.type_oid, column.modifier);
-            planner::bind_expression_for_relation(old, text, Some(ty), environment).map(Some)
+            let bind = match column.is_generated() && column.default.as_ref() == Some(text) {
+                true => planner::bind_materialized_expression,
+                false => planner::bind_expression_for_relation,
+            };
+            bind(old, text, Some(ty), environment).map(Some)
         });
         let columns = columns.collect::<SqlResult<_>>()?;
         Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })

@@ -9,6 +9,7 @@ use functions::{EvalContext, input_output};
 use parking_lot::Mutex;
 use planner::CatalogView;
 use planner::bind::Variable;
+use planner::bind::old_collations::IGNORED;
 use planner::expression::Expr;
 use planner::logical::column_type;
 use planner::plan::StatementKind;
@@ -160,7 +161,7 @@ impl Call {
     /// Gives the type of an argument or a variable the collation of the call's arguments.
     pub(super) fn with_input_collation(&self, ty: SqlType) -> SqlType {
         match self.compiled.collation {
-            0 => ty.collated(types::Collation::Default),
+            0 | IGNORED => ty.collated(types::Collation::Default),
             input => planner::with_input_collation(&*self.environment(), ty, input),
         }
     }
@@ -259,7 +260,9 @@ impl Call {
             }
             key.push_str(name);
         };
-        add(&[self.compiled.conflicts as i64, self.is_stored().into(), usage.goal as i64], text);
+        let origin =
+            i64::from(self.is_stored()) + 2 * i64::from(self.compiled.collation == IGNORED);
+        add(&[self.compiled.conflicts as i64, origin, usage.goal as i64], text);
         for Binding { qualifiers, bare, name, ty, parameter, positional } in usage.variables {
             let flags = i64::from(*bare) + 2 * i64::from(*positional) + 4 * qualifiers.len() as i64;
             let collation = ty.collation.applied().unwrap_or(0).into();
@@ -316,11 +319,16 @@ impl Call {
             types[variable.parameter] = variable.ty.oid;
         }
         let conflicts = self.compiled.conflicts == VariableConflict::Error;
-        let names: Vec<Variable> = variables
+        let mut names: Vec<Variable> = variables
             .iter()
             .map(|variable| Variable { conflicts, ..planner_variable(variable) })
             .collect();
+        let ignores_collations = self.compiled.collation == IGNORED;
+        if ignores_collations {
+            names.iter_mut().for_each(|name| name.ty.collation = types::Collation::Default);
+        }
         let options = planner::PlanOptions {
+            ignores_collations,
             parameter_types: &types,
             parameter_values: values,
             is_reusable,
@@ -373,7 +381,7 @@ impl Call {
         &self,
         source: Source<'_>,
         variables: &[Binding],
-        mut parameters: Vec<Datum>,
+        parameters: Vec<Datum>,
         fetching: Fetching,
     ) -> SqlResult<Query> {
         if self.volatile {
@@ -392,16 +400,11 @@ impl Call {
             Source::Bound { .. } => (source, ""),
             Source::Keyed { sql, .. } => (source, sql),
         };
-        let mut prepared = None;
         let usage = Usage { variables, goal: fetching.goal() };
         let plan = match self.plan(source, usage, &parameters)? {
             Planned::Rows(plan) => plan,
             Planned::Execute(execute) => {
-                let statement;
-                (statement, parameters) = self.bind_prepared(execute).map_err(without_position)?;
-                let plan = statement.plan_for(&parameters, &self.environment());
-                prepared = Some(statement);
-                plan.map_err(without_position)?
+                return self.start_prepared(execute, fetching).map_err(without_position);
             }
             Planned::Utility(statement) => {
                 let rows = self.utility(*statement, sql, variables, parameters);
@@ -419,17 +422,37 @@ impl Call {
                 return Ok(Query::finished(command, rows));
             }
         };
-        let replan = |values: &[Datum]| match &prepared {
-            Some(prepared) => prepared.plan_again_for(values, &self.environment()),
-            None => match self.plan(source, usage, values)? {
-                Planned::Rows(plan) => Ok(plan),
-                Planned::Execute(_)
-                | Planned::Utility(_)
-                | Planned::Explain(_)
-                | Planned::Script(_) => Err(stale_schema()),
-            },
+        let replan = |values: &[Datum]| match self.plan(source, usage, values)? {
+            Planned::Rows(plan) => Ok(plan),
+            Planned::Execute(_)
+            | Planned::Utility(_)
+            | Planned::Explain(_)
+            | Planned::Script(_) => Err(stale_schema()),
         };
         self.start_plan(plan, parameters, replan, fetching).map_err(without_position)
+    }
+
+    /// Runs SQL's EXECUTE. As outside a function, a statement that writes sees the rows that its
+    /// arguments have written, and a query does not.
+    fn start_prepared(&self, execute: ast::Execute, fetching: Fetching) -> SqlResult<Query> {
+        let before = (self.volatile && !execute.arguments.is_empty()).then(|| {
+            let environment = self.begin_statement().again();
+            environment.freeze();
+            Call::new(environment, true, Arc::clone(&self.compiled))
+        });
+        let (prepared, parameters) = self.bind_prepared(execute)?;
+        let plan = prepared.plan_for(&parameters, &self.environment())?;
+        let is_query =
+            plan.kind == StatementKind::Select && plan.ctes.iter().all(|cte| !cte.modifies);
+        let before = before.filter(|_| is_query);
+        let replan = |values: &[Datum]| prepared.plan_again_for(values, &self.environment());
+        let mut query =
+            before.as_ref().unwrap_or(self).start_plan(plan, parameters, replan, fetching)?;
+        // As in PostgreSQL, ROW_COUNT counts only the rows that EXECUTE returns.
+        if !is_query && query.columns.is_empty() {
+            query.count = 0;
+        }
+        Ok(query)
     }
 
     fn start_plan(
@@ -615,12 +638,12 @@ impl Host for Call {
         self.convert(value, from, to).map_err(without_position)
     }
 
-    fn note_returned(&self, row: &Datum, ty: SqlType) {
+    fn note_returned(&self, value: &Datum, ty: SqlType) {
         let environment = self.environment();
-        let Datum::Record(row) = row else { return };
+        let Datum::Record(row) = value else { return };
         let names = environment.field_names(functions::record_shapes::identifier(ty));
         // A row that another function has returned keeps the type that it got there.
-        if names.is_some() || environment.session.returned_records.type_of(row).is_none() {
+        if names.is_some() || self.returned_type(value).is_none() {
             let names = names.unwrap_or_default();
             let is_named = names.iter().zip(1..).any(|(name, place)| *name != format!("f{place}"));
             environment.session.returned_records.add(row, ty, is_named);
@@ -629,7 +652,10 @@ impl Host for Call {
 
     fn returned_type(&self, row: &Datum) -> Option<SqlType> {
         let Datum::Record(row) = row else { return None };
-        self.environment().session.returned_records.type_of(row)
+        let environment = self.environment();
+        let returned = &environment.session.returned_records;
+        let unknown = || returned.may_have_had_names(row).then(|| SqlType::new(types::oid::RECORD));
+        returned.type_of(row).or_else(unknown)
     }
 
     fn text(&self, value: &Datum, ty: Oid) -> SqlResult<String> {

@@ -11,8 +11,7 @@ pub const ICU_VERSION: &str = "2.4";
 const CASE_MAPPING: &str = ", simple case mapping";
 
 /// Records how an index was built. The record is stored only if the index depends on Unicode data,
-/// or if its entries may not match its definition (see `suspicion`). It may be followed by
-/// [`IndexBuild::with_collations`].
+/// or if its entries may not match its definition (see `suspicion`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexBuild {
     pub index: Oid,
@@ -32,12 +31,6 @@ pub fn unicode_version() -> String {
 }
 
 impl IndexBuild {
-    /// The record that says that the index's user-defined functions have always run with the collation
-    /// of their arguments. Before cluster version 5, they may have had the database's.
-    pub fn with_collations(index: Oid) -> IndexBuild {
-        IndexBuild { index, unicode_version: None, suspicion: None }
-    }
-
     /// Why the index needs REINDEX, if it does. `is_only_citext` says that its entries depend on
     /// Unicode data only through `citext` values, which have their own case mapping.
     pub fn reindex_reason(&self, is_only_citext: bool) -> Option<String> {

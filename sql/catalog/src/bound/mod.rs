@@ -64,6 +64,19 @@ pub fn have_same_tree(left: &str, right: &str) -> bool {
     split(left).zip(split(right)).is_some_and(|(left, right)| left.0 == right.0)
 }
 
+/// Whether a stored expression has [`Reference::InheritedCollations`].
+pub fn inherits_collations(text: &str) -> bool {
+    Tree::decode(text).is_some_and(|tree| tree.references.contains(&Reference::InheritedCollations))
+}
+
+/// Adds or removes [`Reference::InheritedCollations`]. An unbound expression stays as it is.
+pub fn set_inherits_collations(text: &mut String, inherits: bool) {
+    let Some(mut tree) = Tree::decode(text) else { return };
+    tree.references.remove(&Reference::InheritedCollations);
+    tree.references.extend(inherits.then_some(Reference::InheritedCollations));
+    *text = tree.with_sql(sql(text));
+}
+
 /// Every user-defined OID in the tree of a stored definition, and perhaps other numbers. `None` if
 /// the definition has no tree.
 ///
@@ -153,9 +166,12 @@ impl Tree {
             let label = Printer::new(&self, catalog, owner, Style::Message).key_expression();
             self.label = label.unwrap_or_default();
         }
-        let sql = self.to_sql(catalog, owner, Naming::Pinned)?;
-        let tree = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(&self).expect("trees serialize"));
-        Ok(format!("{PREFIX}{}:{tree}*/{sql}", sql.len()))
+        Ok(self.with_sql(&self.to_sql(catalog, owner, Naming::Pinned)?))
+    }
+
+    fn with_sql(&self, sql: &str) -> String {
+        let tree = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(self).expect("trees serialize"));
+        format!("{PREFIX}{}:{tree}*/{sql}", sql.len())
     }
 
     /// The definition as plain SQL without a bound tree, which is how cluster version 1 stores it.

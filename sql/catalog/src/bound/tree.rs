@@ -52,6 +52,9 @@ pub enum Reference {
     Collation(Oid),
     /// An extension, or any other object named by a `reg*` constant.
     Object(Oid),
+    /// The rules of cluster version 5, by which collations reach functions and the fields of records.
+    /// It is recorded for index expressions, partition keys and generated columns.
+    InheritedCollations,
 }
 
 /// A field of the composite type `composite` or, if `composite` is 0, a column of the table that

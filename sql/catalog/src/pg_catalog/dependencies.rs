@@ -89,7 +89,10 @@ fn of_definition(scope: &Scope<'_>, stored: &Stored<'_>) -> Vec<(Object, Object,
                 crate::Descriptor::TextSearch(object) => (object.class() as Oid, oid, 0),
                 _ => return None,
             },
-            Reference::Relation(_) | Reference::Field(_) | Reference::WholeRow => return None,
+            Reference::Relation(_)
+            | Reference::Field(_)
+            | Reference::WholeRow
+            | Reference::InheritedCollations => return None,
             Reference::Collation(oid) => (COLLATION_CATALOG, oid, 0),
         };
         (on.1 >= oid::FIRST_USER_OID).then_some(match stored.site {

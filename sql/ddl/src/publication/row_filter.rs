@@ -65,7 +65,7 @@ fn refusal(table: &Relation, bound: &BoundDefinition) -> Option<&'static str> {
         Reference::Relation(_) | Reference::Column(..) | Reference::Constraint(_) => {
             Some(NOT_SIMPLE)
         }
-        Reference::Field(_) => None,
+        Reference::Field(_) | Reference::InheritedCollations => None,
     };
     let is_mutable = bound.properties.reads_session
         || bound.properties.functions.iter().any(|one| one.volatility != Volatility::Immutable);

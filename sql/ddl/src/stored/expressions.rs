@@ -95,7 +95,10 @@ pub(crate) fn constant_default(
         })
         || bound.tree.references.iter().any(|one| {
             *one != Reference::Type(ty.oid)
-                && !matches!(one, Reference::Object(_) | Reference::Routine(_))
+                && !matches!(
+                    one,
+                    Reference::Object(_) | Reference::Routine(_) | Reference::InheritedCollations
+                )
         })
     {
         return Ok(None);
@@ -283,13 +286,20 @@ pub(crate) fn rebind_expressions(
             .any(|name| name == column);
         reads.then(|| stored::to_syntax(scope.catalog(), &row, text)).transpose()
     };
+    // The index may keep its entries.
+    let keep_meaning = |old: &str, new: &mut String| {
+        catalog::bound::set_inherits_collations(new, catalog::bound::inherits_collations(old));
+    };
     let rebound = scope.with_stored_text(|| {
         for index in &mut table.indexes {
             for part in &mut index.columns {
                 if let IndexKey::Expression { sql, .. } = &part.key
                     && let Some(expr) = reopened(sql)?
                 {
-                    let (key, bound) = bind_key(scope, &row, Usage::IndexKey, &expr)?;
+                    let (mut key, bound) = bind_key(scope, &row, Usage::IndexKey, &expr)?;
+                    if let IndexKey::Expression { sql: new, .. } = &mut key {
+                        keep_meaning(sql, new);
+                    }
                     let collation = part.collation.as_deref();
                     part.sort_key = crate::sort_keys::key_format(scope, collation, bound.ty())?;
                     part.key = key;
@@ -298,7 +308,8 @@ pub(crate) fn rebind_expressions(
             if let Some(predicate) = &mut index.predicate
                 && let Some(expr) = reopened(predicate)?
             {
-                *predicate = bind_index_predicate(scope, &row, &expr)?;
+                let old = std::mem::replace(predicate, bind_index_predicate(scope, &row, &expr)?);
+                keep_meaning(&old, predicate);
             }
         }
         for constraint in &mut table.constraints {

@@ -7,8 +7,6 @@ use catalog::{Catalog, Index, IndexKey, Relation};
 use functions::FunctionDef;
 use functions::type_catalog::base_type;
 use planner::bind::stored::{BoundDefinition, Input};
-use planner::expression::Expr;
-use protocol::Feature;
 use types::{Oid, oid};
 
 use crate::DdlEnvironment;
@@ -57,38 +55,33 @@ fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = S
         .filter(|stored| stored.site == Site::Index(index.oid))
 }
 
-fn calls_user_code(table: &Relation, index: &Index) -> bool {
-    let trees = expressions(table, index).filter_map(|stored| Tree::decode(stored.text));
-    let mut references = trees.flat_map(|tree| tree.references);
-    !table.is_partitioned()
-        && references.any(|used| matches!(used, Reference::Routine(_) | Reference::Operator(_)))
-}
-
-/// A reason for REINDEX, if the index passes a collation to a function that may have ignored it.
+/// A reason for REINDEX, if the index ignores a collation that the same expression has in a query.
 fn collation_reason(
     session: &dyn DdlEnvironment,
     table: &Arc<Relation>,
     index: &Index,
 ) -> Option<String> {
-    let catalog = session.catalog();
-    let has_collated_fields = |ty: &Oid| match catalog.relation_of_row_type(*ty) {
-        Some(row) => row.live_columns().any(|column| column.collation.is_some()),
-        None => catalog.user_type(*ty).is_some_and(|own| !own.collations.is_empty()),
-    };
-    let is_collated = |part: &Expr| {
-        let Expr::Call(call) = part else { return false };
-        call.function.collation() != 0
-            || call.function.oid >= oid::FIRST_USER_OID
-                && call.argument_types.iter().any(has_collated_fields)
-    };
-    let passes_collation = |stored: Stored<'_>| {
-        planner::bind_expression_for_relation(table, stored.text, None, session)
-            .is_ok_and(|bound| planner::walk::any(&bound, &is_collated))
-    };
-    let is_stale = !table.index_builds.contains(&IndexBuild::with_collations(index.oid))
-        && calls_user_code(table, index)
-        && expressions(table, index).any(passes_collation);
-    is_stale.then(|| "its function now has the collation of its arguments".to_owned())
+    expressions(table, index)
+        .any(|stored| planner::ignores_collations(table, stored.text, session))
+        .then(|| "it ignores collations in functions and records".to_owned())
+}
+
+/// Gives the expressions of an index that is being rebuilt the meaning that they have in a query.
+/// Returns whether that changes them.
+pub(crate) fn adopt_collations(
+    session: &dyn DdlEnvironment,
+    table: &Arc<Relation>,
+    index: &mut Index,
+) -> bool {
+    if !super::inherits_collations(session) || collation_reason(session, table, index).is_none() {
+        return false;
+    }
+    let keys = index.columns.iter_mut().filter_map(|column| match &mut column.key {
+        IndexKey::Expression { sql, .. } => Some(sql),
+        IndexKey::Column(_) => None,
+    });
+    keys.chain(&mut index.predicate).for_each(|text| bound::set_inherits_collations(text, true));
+    true
 }
 
 /// Whether the entries of an index depend on Unicode data. Sort keys do not count, because
@@ -189,26 +182,18 @@ pub(crate) fn record_index_builds(scope: &Scope<'_>, table: &mut Relation) {
         .catalog()
         .relation(table.oid)
         .filter(|old| old.table_id == table.table_id);
-    let has_collations =
-        || scope.environment().require_version(Feature::InheritedCollations, "this index").is_ok();
-    let mut builds = Vec::new();
-    for index in &table.indexes {
+    let builds = table.indexes.iter().filter_map(|index| {
         if old
             .and_then(|old| old.index_by_oid(index.oid))
             .is_some_and(|old| old.number == index.number)
         {
-            builds.extend(
-                table.index_builds.iter().filter(|build| build.index == index.oid).cloned(),
-            );
-            continue;
+            return table.index_builds.iter().find(|build| build.index == index.oid).cloned();
         }
-        if uses_unicode(scope.catalog(), table, index) {
-            let unicode_version = Some(bound::unicode_version());
-            builds.push(IndexBuild { index: index.oid, unicode_version, suspicion: None });
-        }
-        if calls_user_code(table, index) && has_collations() {
-            builds.push(IndexBuild::with_collations(index.oid));
-        }
-    }
-    table.index_builds = builds;
+        uses_unicode(scope.catalog(), table, index).then(|| IndexBuild {
+            index: index.oid,
+            unicode_version: Some(bound::unicode_version()),
+            suspicion: None,
+        })
+    });
+    table.index_builds = builds.collect();
 }

@@ -98,7 +98,5 @@ fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<Ind
             suspicion: suspicion.or_else(|| indexes::stale_reason(scope, old, index)),
         }
     });
-    let has_values = |build: &IndexBuild| *build != IndexBuild::with_collations(build.index);
-    let kept = old.index_builds.iter().filter(|build| !has_values(build)).cloned();
-    builds.filter(has_values).chain(kept).collect()
+    builds.filter(|build| build.unicode_version.is_some() || build.suspicion.is_some()).collect()
 }

@@ -21,6 +21,7 @@ use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::errors::error;
 
+pub(crate) use indexes::adopt_collations;
 pub use indexes::{StaleIndex, recorded_reindex_reason, stale_indexes};
 pub use migration::{Migration, migrate, unmigrated};
 
@@ -50,7 +51,7 @@ pub(crate) fn oid_of(reference: &Reference) -> Option<Oid> {
         | Reference::Constraint(oid)
         | Reference::Collation(oid)
         | Reference::Object(oid) => Some(oid),
-        Reference::Field(_) | Reference::WholeRow => None,
+        Reference::Field(_) | Reference::WholeRow | Reference::InheritedCollations => None,
     }
 }
 
@@ -107,6 +108,10 @@ pub(crate) fn stores_trees(environment: &dyn DdlEnvironment) -> bool {
     environment.require_version(Feature::BoundDefinitions, "bound definitions").is_ok()
 }
 
+fn inherits_collations(environment: &dyn DdlEnvironment) -> bool {
+    environment.require_version(Feature::InheritedCollations, "this expression").is_ok()
+}
+
 /// Runs `work` with a binder context whose catalog includes this statement's changes so far.
 /// `owner`, the object that the definition belongs to, is used as given, even if the catalog has
 /// another version of it.
@@ -152,7 +157,15 @@ pub(crate) fn bind(
 ) -> SqlResult<(String, BoundDefinition)> {
     with_binder(scope, owner, usage, |context| {
         let bound = context.expression(expr)?;
-        Ok((store(scope, context, &bound)?, bound))
+        let mut text = store(scope, context, &bound)?;
+        let has_stored_results = matches!(
+            usage,
+            Usage::Generated(_) | Usage::IndexKey | Usage::IndexPredicate | Usage::PartitionKey
+        );
+        if has_stored_results && inherits_collations(scope.environment()) {
+            bound::set_inherits_collations(&mut text, true);
+        }
+        Ok((text, bound))
     })
 }
 

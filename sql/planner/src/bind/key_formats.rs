@@ -60,7 +60,7 @@ pub(super) fn collation_of(catalog: &dyn CatalogView, ty: SqlType) -> Collation 
 }
 
 /// The types of the fields of a record, or of the records in an array. Empty for any other type.
-fn field_types(catalog: &dyn CatalogView, ty: SqlType) -> Vec<SqlType> {
+pub(super) fn field_types(catalog: &dyn CatalogView, ty: SqlType) -> Vec<SqlType> {
     limits::check();
     let fields = if is_anonymous(ty.oid) {
         record_shapes::fields(SqlType::with_modifier(oid::RECORD, ty.modifier))

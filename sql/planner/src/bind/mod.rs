@@ -32,6 +32,7 @@ mod lists;
 mod locales;
 mod merge;
 mod nondeterministic;
+pub mod old_collations;
 mod on_conflict;
 mod operators;
 mod output;
@@ -109,7 +110,10 @@ pub(crate) fn bind(
         origin: if is_stored { TextOrigin::Catalog } else { TextOrigin::Statement },
         policies: PolicyExpansion::new(options.ignores_policies),
         statement: StatementContext::new(options.fills, options.parameter_values),
-        inlining: (!options.keeps_calls && !options.ignores_policies).then(Inlining::default),
+        inlining: (!options.keeps_calls
+            && !options.ignores_policies
+            && !options.ignores_collations)
+            .then(Inlining::default),
         ..Binder::new(catalog)
     };
     let mut root = statements::bind_statement(&mut binder, statement)?;
@@ -117,8 +121,15 @@ pub(crate) fn bind(
     let inlining = binder.inlining.filter(|_| binder.privileges.has_met_routine());
     let (relations, routines) = binder.privileges.finish();
     let mut columns = Columns { relations, routines, ..binder.columns };
-    if let Some(inlining) = inlining {
-        inline_scalar_functions(catalog, &mut root, &mut columns, &inlining.inlined);
+    if inlining.is_some() || options.ignores_collations {
+        let inlined = inlining.unwrap_or_default().inlined;
+        inline_scalar_functions(
+            catalog,
+            &mut root,
+            &mut columns,
+            &inlined,
+            options.ignores_collations,
+        );
     }
     Ok(BoundStatement { root, columns, parameter_types })
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{ConstraintKind, IndexKey, IndexState, Relation};
+use catalog::{ConstraintKind, IndexKey, IndexState, Relation, bound};
 use syntax::ast;
 use types::{SqlResult, sqlstate};
 
@@ -10,6 +10,7 @@ use super::assignments::bind_assignments;
 use super::expressions::bind_expr;
 use super::insert::target_item;
 use super::key_formats::text_format;
+use super::old_collations::ignore_collations;
 use super::scope::{Clause, Item};
 use super::select::bind_condition;
 use super::state::Privileges;
@@ -111,7 +112,8 @@ fn bind_arbiters(
             for expr in keys.iter_mut().chain(&mut terms) {
                 super::target::shift_columns(expr, first);
             }
-            let target = bind_write_target(binder, relation)?;
+            let mut target = bind_write_target(binder, relation)?;
+            match_older_indexes(binder.catalog, &mut target, keys.iter_mut().chain(&mut terms));
             let values = binder.statement.parameter_values();
             let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
             let has_parameters = terms.iter().any(|term| walk::any(term, &is_parameter));
@@ -134,6 +136,25 @@ fn bind_arbiters(
                 infer_arbiters(binder.catalog, &target, &keys, None)
             })?;
             with_named_collations(binder.catalog, &target, found, elements.iter().zip(&keys))
+        }
+    }
+}
+
+/// If the table has an index that may [ignore collations](super::old_collations), makes the conflict
+/// target and all indexes of `target` do so, in order that the same text still matches.
+fn match_older_indexes<'e>(
+    catalog: &dyn CatalogView,
+    target: &'e mut Target,
+    written: impl Iterator<Item = &'e mut Expr>,
+) {
+    let has_older = bound::stored_in_relation(&target.relation).iter().any(|stored| {
+        matches!(stored.site, bound::Site::Index(_)) && !bound::inherits_collations(stored.text)
+    });
+    if has_older {
+        let indexes = target.indexes.iter_mut();
+        let stored = indexes.flat_map(|index| index.keys.iter_mut().chain(&mut index.predicate));
+        for expr in stored.chain(written) {
+            ignore_collations(catalog, expr);
         }
     }
 }

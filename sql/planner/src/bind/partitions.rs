@@ -82,6 +82,7 @@ fn bind_partition_key(
                 );
                 binder.scopes = outer;
                 let mut bound = bound?;
+                super::old_collations::keep_meaning(binder.catalog, sql, &mut bound);
                 shift_columns(&mut bound, first);
                 bound
             }

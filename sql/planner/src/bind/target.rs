@@ -11,6 +11,7 @@ use super::calls::call_by_name;
 use super::coerce::{bind_stored_expression, coerce_for_assignment, coerce_to_boolean};
 use super::expressions::constant;
 use super::from::{lookup_relation, null_of};
+use super::old_collations::keep_meaning;
 use super::operators::apply_operator;
 use super::partitions::{attached_index, partition_ancestors, partition_bounds, partition_routing};
 use super::scope::{Boundary, Clause, Item, Level, ScopeColumn};
@@ -160,6 +161,10 @@ fn bind_row_expression(
     boolean: bool,
 ) -> SqlResult<Expr> {
     let mut bound = bind_stored_expression(binder, Owner::Relation(relation), sql, clause)?;
+    // Nothing stored depends on the result of a CHECK constraint.
+    if !matches!(clause, Clause::Check) {
+        keep_meaning(binder.catalog, sql, &mut bound);
+    }
     if boolean {
         bound = coerce_to_boolean(binder, bound, "CHECK", 0)?;
     }
@@ -299,6 +304,7 @@ fn stored_generated_columns(
                 bind_stored_expression(binder, Owner::Relation(relation), sql, Clause::Generated)?;
             let ty = crate::logical::column_type(column);
             let mut bound = coerce_for_assignment(binder, bound, ty, &column.name, 0)?;
+            keep_meaning(binder.catalog, sql, &mut bound);
             shift_columns(&mut bound, first);
             generated.push((position, bound));
         }

@@ -104,3 +104,33 @@ async fn suspended_portal_follows_a_changed_setting() {
         assert_eq!(fetched[0].get::<_, i64>(0), 1_000, "tenant {tenant}");
     }
 }
+
+#[tokio::test]
+async fn record_result_whose_names_were_evicted_never_gets_default_names() {
+    let server = Server::start(Options::default());
+    let create = "create function named(n int) returns record language plpgsql
+        as 'declare r record; begin select n as a, 2 as b into r; return r; end';
+        create function same(r record) returns record language plpgsql as 'begin return r; end';
+        create function unnamed() returns record language plpgsql as 'begin return row(1, 2); end';
+        create procedure to_text(way int) language plpgsql as $$ declare x record; r record; begin
+          for x in select named(n) as v from generate_series(1, 4200) n loop
+            commit;
+            if way = 4 then r := row(1, 2); else r := x.v; end if;
+            perform case way when 1 then to_json(x) when 2 then to_json(same(x.v)) else to_json(r) end;
+            perform to_json(unnamed());
+            exit;
+          end loop;
+        end $$";
+    let fetch = "do $$ declare c refcursor := 'held'; x record; begin
+        fetch c into x; perform to_json(x); end $$";
+    let cases = [
+        (create, ""),
+        ("call to_text(1)", "ERROR 0A000"),
+        ("call to_text(2)", "ERROR 0A000"),
+        ("call to_text(3)", "ERROR 0A000"),
+        ("call to_text(4)", ""),
+        ("declare held cursor with hold for select named(n) from generate_series(1, 4200) n", ""),
+        (fetch, "ERROR 0A000"),
+    ];
+    check_cases(&connect(&server).await, &cases).await;
+}

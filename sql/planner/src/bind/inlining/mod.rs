@@ -21,6 +21,7 @@ use functions::{FunctionBody, FunctionDef, record_shapes};
 use syntax::ast;
 use types::{Oid, SqlType, oid};
 
+use super::old_collations::IGNORED;
 use super::record_names::is_anonymous;
 use super::state::{Parameters, TextOrigin, Variables};
 use super::{Binder, Variable};
@@ -31,7 +32,7 @@ use crate::walk::{self, type_of};
 
 /// The definition of `function`, unless its attributes or the session rule out inlining.
 fn inlinable<'c>(catalog: &'c dyn CatalogView, function: &FunctionDef) -> Option<&'c Routine> {
-    if !matches!(function.body, FunctionBody::Routine { .. }) {
+    if !matches!(function.body, FunctionBody::Routine { collation, .. } if collation != IGNORED) {
         return None;
     }
     let routine = &**catalog.catalog_snapshot().routine(function.oid)?;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use functions::{FunctionBody, FunctionDef};
+use functions::{FunctionBody, FunctionDef, FunctionRef};
 use types::Oid;
 
 use super::scalar::Inliner;
+use crate::bind::old_collations::{IGNORED, ignore_collations};
 use crate::expression::{Expr, SubPlanKind};
 use crate::logical::{Bound, BoundMergeAction, Columns, Logical};
 use crate::plan::{Check, ConflictAction, PolicyCheck, Target};
@@ -13,6 +14,9 @@ use crate::{CatalogView, walk};
 
 struct Pass<'a> {
     inliner: Inliner<'a>,
+    catalog: &'a dyn CatalogView,
+    /// See [`crate::PlanOptions::ignores_collations`].
+    ignores_collations: bool,
     slots: usize,
     /// The user-defined functions that the statement calls after inlining.
     called: BTreeSet<Oid>,
@@ -24,9 +28,10 @@ pub fn inline_scalar_functions(
     root: &mut Bound,
     columns: &mut Columns,
     table_functions: &[Oid],
+    ignores_collations: bool,
 ) {
     let (inliner, slots) = (Inliner::new(catalog), columns.exec_parameters);
-    let mut pass = Pass { inliner, slots, called: BTreeSet::new() };
+    let mut pass = Pass { inliner, catalog, ignores_collations, slots, called: BTreeSet::new() };
     for bound in columns.ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
         pass.statement(bound);
     }
@@ -103,9 +108,9 @@ impl Pass<'_> {
     fn node(&mut self, node: &mut Logical) {
         node.expressions_mut(&mut |expr| self.expression(expr));
         if let Logical::Function { calls, .. } = node {
-            calls.iter().for_each(|call| self.note(&call.function));
+            calls.iter_mut().for_each(|call| self.set_function(&mut call.function));
         } else if let Logical::ProjectSet { calls, .. } = node {
-            calls.iter().for_each(|(_, call)| self.note(&call.function));
+            calls.iter_mut().for_each(|(_, call)| self.set_function(&mut call.function));
         } else if let Logical::SetOperation(operation) = node {
             // Partitions are pruned by matching conditions with these keys.
             let levels = operation.partitions.iter_mut().flat_map(|table| &mut table.levels);
@@ -118,7 +123,17 @@ impl Pass<'_> {
         }
     }
 
+    fn set_function(&mut self, function: &mut FunctionRef) {
+        if self.ignores_collations {
+            *function = function.collated(IGNORED);
+        }
+        self.note(function);
+    }
+
     fn expression(&mut self, expr: &mut Expr) {
+        if self.ignores_collations {
+            ignore_collations(self.catalog, expr);
+        }
         self.inliner.expand(expr, &mut self.slots);
         self.note_calls(expr);
     }

@@ -1,0 +1,147 @@
+//! Keeps the meaning of the stored expressions that are older than cluster version 5.
+//!
+//! Up to release 0.4.0, a user-defined function ignored the collations of its arguments and
+//! variables, and a comparison of records those of the fields. Index entries, stored generated values
+//! and the partition of each row were computed that way. So such an expression goes on ignoring them,
+//! unless its tree has [`Reference::InheritedCollations`](bound::Reference::InheritedCollations).
+//!
+//! Only the parts whose result may differ are rewritten. A rewritten part no longer equals the same
+//! text in a query, so the planner neither searches the index by it nor prunes partitions.
+
+use std::collections::BTreeSet;
+
+use catalog::{Catalog, Relation, Routine, bound};
+use functions::collations::{self, KeyFormat};
+use functions::{FunctionDef, FunctionRef};
+use types::{Collation, Datum, Oid, SqlType, oid};
+
+use super::expressions::constant;
+use super::key_formats::{field_types, text_format};
+use super::record_names::shaped_type;
+use crate::expression::{Call, Expr};
+use crate::{CatalogView, walk};
+
+/// The input collation of a call whose arguments and variables have no collations of their own. No
+/// collation has this OID.
+pub const IGNORED: Oid = 1;
+
+/// Gives `expr`, which was bound from the stored `text`, the meaning that it had when it was stored.
+/// Returns whether that has changed it.
+pub(crate) fn keep_meaning(catalog: &dyn CatalogView, text: &str, expr: &mut Expr) -> bool {
+    !bound::inherits_collations(text) && ignore_collations(catalog, expr)
+}
+
+/// Rewrites the parts of `expr` that may have had another result in release 0.4.0. Returns whether
+/// there are any.
+pub(super) fn ignore_collations(catalog: &dyn CatalogView, expr: &mut Expr) -> bool {
+    limits::check();
+    let mut is_changed = false;
+    walk::children_mut(expr, &mut |child| is_changed |= ignore_collations(catalog, child));
+    let mut has_fields = false;
+    walk::children(expr, &mut |child| {
+        has_fields |= has_collated_field(catalog, shaped_type(child))
+    });
+    if let Expr::Call(call) = expr {
+        is_changed |= ignore_in_call(catalog, &mut call.function, has_fields);
+        is_changed |= ignore_in_sort_key(catalog, call);
+    } else if let Expr::Distinct { equal: function, .. }
+    | Expr::NullIf { equal: function, .. }
+    | Expr::InList { equal: function, .. }
+    | Expr::AnyAll { function, .. } = expr
+    {
+        is_changed |= ignore_in_call(catalog, function, has_fields);
+    } else if let Expr::Cast(cast) = expr
+        && let Some(function) = cast.path.user_defined_function()
+        && function.arguments.len() == 1
+        && function.result == cast.ty.oid
+        && may_differ(catalog, function, has_fields)
+    {
+        *expr = Expr::Call(Box::new(Call {
+            function: function.collated(IGNORED),
+            argument_types: vec![walk::type_of(&cast.operand).oid],
+            arguments: vec![cast.operand.clone()],
+            ty: cast.ty,
+            location: cast.location,
+        }));
+        return true;
+    }
+    is_changed
+}
+
+fn ignore_in_call(catalog: &dyn CatalogView, function: &mut FunctionRef, has_fields: bool) -> bool {
+    let differs = may_differ(catalog, function, has_fields);
+    if differs {
+        *function = function.collated(IGNORED);
+    }
+    differs
+}
+
+/// Gives all strings in the sort key of a record the database's collation.
+fn ignore_in_sort_key(catalog: &dyn CatalogView, call: &mut Call) -> bool {
+    use collations::{ARRAY_REMOVE, ARRAY_REPLACE, ELEMENT_KEYS, KEY, KEY_AND_VALUE};
+    let keyed = [&KEY, &KEY_AND_VALUE, &ELEMENT_KEYS, &ARRAY_REMOVE, &ARRAY_REPLACE];
+    if keyed.iter().any(|function| function.oid == call.function.oid)
+        && let [.., locale, flags] = call.arguments.as_mut_slice()
+        && matches!(locale, Expr::Constant { value: Datum::Text(list), .. } if list.starts_with('('))
+    {
+        let format = text_format(catalog, collations::DEFAULT);
+        let format = format.unwrap_or_else(|| KeyFormat::new("", true));
+        let [name, bits] = KeyFormat { is_compound: true, ..format }.arguments();
+        (*locale, *flags) = (constant(name, oid::TEXT), constant(bits, oid::INT4));
+        return true;
+    }
+    false
+}
+
+fn has_collated_field(catalog: &dyn CatalogView, ty: SqlType) -> bool {
+    let mut fields = field_types(catalog, ty).into_iter();
+    fields.any(|field| field.collation != Collation::Default || has_collated_field(catalog, field))
+        || catalog
+            .catalog_snapshot()
+            .user_type(ty.oid)
+            .is_some_and(|own| !own.collations.is_empty())
+}
+
+/// Whether a collation may reach a variable of `function`, or of a function that it calls.
+/// `has_fields` says that an argument has a field with a collation.
+fn may_differ(catalog: &dyn CatalogView, function: &FunctionDef, has_fields: bool) -> bool {
+    if function.oid < oid::FIRST_USER_OID {
+        return false;
+    }
+    let snapshot = catalog.catalog_snapshot();
+    snapshot.routine(function.oid).is_some_and(|routine| {
+        has_fields || function.collation() != 0 || may_introduce_collation(snapshot, routine)
+    })
+}
+
+/// Whether the body, or one that it may call, names a source of collations. Names in a body are
+/// resolved only when it runs, so a word stands for every object of that name.
+fn may_introduce_collation(catalog: &Catalog, routine: &Routine) -> bool {
+    let (mut pending, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
+    while let Some(routine) = pending.pop() {
+        limits::check();
+        let body = bound::sql(&routine.body).to_lowercase();
+        let is_separator = |next: char| !next.is_alphanumeric() && next != '_';
+        let words: BTreeSet<&str> = body.split(is_separator).chain([""]).collect();
+        let names =
+            |name: &str| name.to_lowercase().split(is_separator).all(|word| words.contains(word));
+        let is_collated = |row: &Relation| row.live_columns().any(|one| one.collation.is_some());
+        let mut tables = catalog.relations().filter(|table| !table.is_virtual());
+        if tables.any(|table| is_collated(table) && names(&table.name))
+            || catalog.user_types().any(|ty| !ty.collations.is_empty() && names(&ty.name))
+        {
+            return true;
+        }
+        let operators = catalog.operators().filter(|operator| body.contains(&operator.name));
+        let called: Vec<&Routine> = (catalog.routines().filter(|other| names(&other.name)))
+            .chain(operators.filter_map(|operator| catalog.routine(operator.function)))
+            .map(|other| &**other)
+            .collect();
+        // An SQL function has no variables, so there COLLATE matters only for further calls.
+        if words.contains("collate") && (routine.language != "sql" || !called.is_empty()) {
+            return true;
+        }
+        pending.extend(called.into_iter().filter(|other| seen.insert(other.oid)));
+    }
+    false
+}
