@@ -264,3 +264,23 @@ async fn collations_reach_functions_triggers_and_records() {
         assert_eq!(rows(&client, "select count(*) from sys.stale_indexes").await, ["0"]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expressions_from_before_version_5_keep_their_meaning_and_hide_no_rows() {
+    let deployment = tests::golden::Deployment::unpack("0.4.0-node", &[]);
+    let [server] = deployment.open(["node"]);
+    let client = new_database(&server, "older", "template template0").await;
+    let script = include_str!("collations/upgrade.txt");
+    let (before, after) = script.split_once("-- FINALIZE").expect("the script has two parts");
+    check_script(&client, before).await;
+    deployment.run(&server, &["cluster", "finalize"]);
+    check_script(&client, after).await;
+    let checked = deployment.command(&server, &["check", "--database", "older"]);
+    let report = format!("{checked:?}");
+    assert_eq!(checked.code, Some(0), "{report}");
+    for object in ["partition key of public.p", "column public.g.argument", "column public.g.added"]
+    {
+        assert!(report.contains(object), "{report}");
+    }
+    assert!(!report.contains("public.fresh") && !report.contains("unaffected"), "{report}");
+}
