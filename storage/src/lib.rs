@@ -88,6 +88,7 @@ pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{DiskEngine, DiskOptions, is_damage};
 pub use crate::engine::memory::MemoryEngine;
+pub use crate::engine::paged::read_counts::take_page_reads;
 pub use crate::engine::paged::{PageOptions, PagedEngine};
 pub use crate::engine::{EngineError, KvEngine};
 pub use crate::layout::Applied;

@@ -71,6 +71,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         versions: member.versions().clone(),
         membership: member.membership().clone(),
         journals: member.journals().clone(),
+        wal_directory: directory.file("journal"),
         home_regions: directory.identity.home_regions.clone(),
         shards: member.shards(),
         pusher: member.pusher().clone(),

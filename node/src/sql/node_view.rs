@@ -1,7 +1,9 @@
 //! Implements [`NodeView`], through which query processors get table sizes, the rows of `sys` views
 //! and garbage collection from the node.
 
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
@@ -30,6 +32,7 @@ pub struct View {
     pub membership: Arc<Membership>,
     pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
+    pub wal_directory: PathBuf,
     pub home_regions: Vec<String>,
     pub shards: ShardMap,
     pub pusher: Arc<ClosedTimestampPusher>,
@@ -72,6 +75,23 @@ impl View {
             vec![name, kind, time(one.time), time(one.time), number(one.size_bytes), Datum::Null]
         }));
         rows
+    }
+
+    /// The rows of `pg_ls_waldir()`. Monitors count only names of PostgreSQL's form, so a segment's
+    /// name is timeline 1 and the 16 digits of its file's name.
+    fn wal_segments(&self) -> Option<Vec<Vec<Datum>>> {
+        let row = |entry: std::fs::DirEntry| {
+            let name = format!("00000001{}", entry.file_name().to_str()?.strip_suffix(".log")?);
+            // The segment may have been removed since the directory was read.
+            let file = entry.metadata().ok()?;
+            let seconds = file.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs();
+            let modified =
+                (seconds.cast_signed() - types::datetime::UNIX_EPOCH_SECONDS) * 1_000_000;
+            Some(vec![Datum::text(name), number(file.len()), Datum::TimestampTz(modified)])
+        };
+        let entries: std::io::Result<Vec<_>> =
+            std::fs::read_dir(&self.wal_directory).ok()?.collect();
+        Some(entries.ok()?.into_iter().filter_map(row).collect())
     }
 
     /// The rows of `sys.topology`.
@@ -207,6 +227,13 @@ impl NodeView for View {
             "home_regions" => {
                 let regions = self.home_regions.iter();
                 Some(regions.map(|region| vec![Datum::text(region.as_str())]).collect())
+            }
+            "pg_ls_waldir" => self.wal_segments(),
+            "new_page_reads" => {
+                let rows = storage::take_page_reads().into_iter().map(|(table, pages)| {
+                    vec![Datum::Oid(table.0), number(pages.hits), number(pages.loads)]
+                });
+                Some(rows.collect())
             }
             "pg_hba_file_rules" => Some(self.access.rule_files.shown_rules()),
             "pg_ident_file_mappings" => Some(self.access.rule_files.shown_mappings()),

@@ -22,7 +22,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::job_view;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
-use crate::execution::locking::views::{listed_locks, lock_blockers};
+use crate::execution::locking::views::{listed_locks, lock_blockers, lock_of_reader};
 use crate::execution::peers::{list_sessions, signal_session};
 use crate::execution::sequences::{
     find_sequence, next_sequence_value, read_sequences, set_sequence_value,
@@ -236,7 +236,9 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {
-        [self.services.shared.locks.shown(), listed_locks(&self.services, &self.catalog)].concat()
+        let own = lock_of_reader(self.interrupts.process_id(), self.catalog.database);
+        [self.services.shared.locks.shown(), listed_locks(&self.services, &self.catalog), vec![own]]
+            .concat()
     }
 
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {

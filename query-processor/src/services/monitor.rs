@@ -2,14 +2,16 @@
 
 use catalog::SessionActivity;
 use commit::CommitFailure;
+use protocol::key::DESCRIPTOR_TABLE;
 use protocol::transaction::CommitRequest;
 use protocol::{TableId, Timestamp};
-use types::{Oid, Row};
+use types::{Datum, Oid, Row};
 
 use crate::admission::UsageByRole;
 use crate::services::commit::history::{History, SubmittedCommit};
 use crate::services::{Services, micros_of};
 use crate::statistics::changes::ChangeCounts;
+use crate::statistics::database::Counter;
 
 /// Selects entries of `pg_stat_statements` by user, database and query id; 0 matches all.
 pub type StatementFilter = (Oid, Oid, i64);
@@ -61,6 +63,24 @@ pub struct LocalMonitor {
     changes: ChangeCounts,
 }
 
+/// Adds the page reads that storage has counted since the last call to the databases of their tables.
+/// Reads of the catalog count for the first database.
+fn collect_page_reads(services: &Services) {
+    // After an error, the counts stay in storage until the next call.
+    let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else { return };
+    for row in services.node.system_rows("new_page_reads").unwrap_or_default() {
+        if let [Datum::Oid(table), Datum::Int8(hits), Datum::Int8(loads)] = row[..]
+            && let Some(catalog) = catalogs.iter().find(|catalog| {
+                table == DESCRIPTOR_TABLE.0 || catalog.relation_of_table(TableId(table)).is_some()
+            })
+        {
+            let counters = services.usage.database(catalog.database);
+            counters.add(Counter::PageHits, hits.cast_unsigned());
+            counters.add(Counter::PagesLoaded, loads.cast_unsigned());
+        }
+    }
+}
+
 impl Monitor for LocalMonitor {
     fn sessions(&self, services: &Services) -> Vec<SessionActivity> {
         services.activity.shown()
@@ -79,6 +99,9 @@ impl Monitor for LocalMonitor {
     }
 
     fn view_rows(&self, services: &Services, view: &str) -> Option<Vec<Row>> {
+        if view == "database_use" {
+            collect_page_reads(services);
+        }
         self.history.rows(view).or_else(|| services.usage.rows(view))
     }
 
@@ -87,7 +110,10 @@ impl Monitor for LocalMonitor {
             Some((user, database, id)) => {
                 services.usage.forget_statements(user, database, id, services.now());
             }
-            None => services.usage.forget_relations(services.now()),
+            None => {
+                collect_page_reads(services);
+                services.usage.forget_relations(services.now());
+            }
         }
     }
 

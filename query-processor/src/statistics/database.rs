@@ -8,6 +8,10 @@ use types::{Datum, Row, Severity, SqlError, sqlstate};
 pub enum Counter {
     Commits,
     Rollbacks,
+    /// The pages that were loaded into the page cache.
+    PagesLoaded,
+    /// The accesses that found their page in the page cache.
+    PageHits,
     /// The number of rows that sequential scans have read, plus the entries that index scans have
     /// read.
     RowsReturned,
@@ -66,14 +70,13 @@ impl DatabaseCounters {
     }
 
     /// The columns of `pg_stat_database` from `xact_commit` to `sessions_killed`. There is no
-    /// buffer pool and no WAL replay that cancels queries, so the block counters and `conflicts`
-    /// are zero.
+    /// WAL replay that cancels queries, so `conflicts` is zero.
     pub(super) fn columns(&self) -> Row {
         use Counter::*;
         let load = |counter: Counter| self.0[counter as usize].load(Ordering::Relaxed);
         let count = |counter| Datum::Int8(i64::try_from(load(counter)).unwrap_or(i64::MAX));
         let millis = |counter| Datum::Float8(load(counter) as f64 / 1_000.0);
-        let mut row = vec![count(Commits), count(Rollbacks), Datum::Int8(0), Datum::Int8(0)];
+        let mut row = Vec::from([Commits, Rollbacks, PagesLoaded, PageHits].map(count));
         row.extend([RowsReturned, RowsFetched, RowsInserted, RowsUpdated, RowsDeleted].map(count));
         row.push(Datum::Int8(0));
         row.extend([TemporaryFiles, TemporaryBytes, Deadlocks].map(count));

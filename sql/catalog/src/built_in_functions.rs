@@ -10,15 +10,19 @@ use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 use crate::privileges::{default_grant, holds};
 use crate::{BOOTSTRAP_ROLE, Catalog, Grant, PG_CATALOG};
 
-/// Functions that PUBLIC may not call at first: they show configuration files or change the
-/// server's state.
+/// Functions that PUBLIC may not call at first: they show the server's files or change its
+/// state.
 const RESTRICTED: &[&str] = &[
     "pg_hba_file_rules",
     "pg_config",
+    "pg_ls_waldir",
     "pg_reload_conf",
     "pg_stat_reset",
     "pg_stat_statements_reset",
 ];
+
+/// The predefined role `pg_monitor`.
+const MONITOR_ROLE: Oid = 3_373;
 
 /// A built-in function's name and argument types. Unlike its OID, they are the same in all releases.
 pub type Signature = (String, Vec<Oid>);
@@ -63,6 +67,7 @@ pub fn is_restricted(name: &str) -> bool {
 pub fn grants(name: &str, change: Option<&Change>) -> Vec<Grant> {
     change.and_then(|change| change.grants.clone()).unwrap_or_else(|| {
         let grantees = (!is_restricted(name)).then_some(0).into_iter().chain([BOOTSTRAP_ROLE]);
+        let grantees = grantees.chain((name == "pg_ls_waldir").then_some(MONITOR_ROLE));
         grantees.map(|grantee| default_grant(grantee, BOOTSTRAP_ROLE, "X")).collect()
     })
 }

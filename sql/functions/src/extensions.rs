@@ -67,9 +67,10 @@ pub fn is_citext_pattern(function: Oid) -> bool {
     matches!(function, 9_910..=9_913)
 }
 
-/// Whether the function is one of Aurora DSQL's that nodes know from cluster version 5.
-pub fn is_of_dsql(function: Oid) -> bool {
-    matches!(function, 9_030..=9_032)
+/// Whether the function is a system function that nodes know from cluster version 5:
+/// `pg_extension_config_dump`, `pg_ls_waldir` or one of Aurora DSQL's.
+pub fn needs_version_5(function: Oid) -> bool {
+    matches!(function, 3_086 | 3_354 | 9_030..=9_032)
 }
 
 /// Whether nodes know the extension only from cluster version 3.

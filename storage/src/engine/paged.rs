@@ -32,6 +32,7 @@ mod filter;
 mod node;
 mod page;
 mod range_drop;
+pub mod read_counts;
 mod records;
 mod repair;
 mod scan;
@@ -377,6 +378,7 @@ impl KvEngine for PagedEngine {
         if current.stage.is_paged(space, key) {
             let Some(tree) = &current.trees[space.index()] else { return Ok(None) };
             if let Some(value) = tree.root.with_leaf(key, &|leaf| leaf.get(key)) {
+                read_counts::note_hit(space, key);
                 return Ok(value);
             }
         }
@@ -395,7 +397,9 @@ impl KvEngine for PagedEngine {
         let Some(tree) = tree.filter(|_| !snapshot.roots.stage.has_rows()) else {
             return Ok(false);
         };
-        snapshot.loader().get_ascending(&tree.root, tree.place(space), keys, found)?;
+        read_counts::counted(space, keys.first().copied().unwrap_or_default(), keys.len(), || {
+            snapshot.loader().get_ascending(&tree.root, tree.place(space), keys, found)
+        })?;
         Ok(true)
     }
 

@@ -2,7 +2,7 @@
 
 use catalog::system::{ROW_PART, TABLE_PART};
 use catalog::{AdvisoryKey, AdvisoryLock, Catalog};
-use locks::Entry;
+use locks::{Entry, Mode};
 use protocol::key::table_of;
 use types::{Oid, SqlError, sqlstate};
 
@@ -42,6 +42,14 @@ pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock>
         waiting_since: entry.waiting.as_ref().map(|waiting| waiting.since),
     };
     entries.iter().filter(|entry| !is_partial(entry)).map(shown).collect()
+}
+
+/// The lock that a reader of `pg_locks` has on that view, as in PostgreSQL. The lock tables do not
+/// record it, because no lock on a system view can conflict with it.
+pub fn lock_of_reader(process_id: i32, database: Oid) -> AdvisoryLock {
+    const PG_LOCKS: Oid = 12_073;
+    let key = AdvisoryKey { class: PG_LOCKS, object: 0, part: TABLE_PART };
+    AdvisoryLock { process_id, database, key, mode: Mode::AccessShare.name(), waiting_since: None }
 }
 
 /// Returns the sessions that block `process_id` on a row or table lock: those that hold the lock,

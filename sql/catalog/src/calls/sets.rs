@@ -1,7 +1,7 @@
 //! Set-returning functions that read the catalog.
 
 use limits::Checked;
-use types::{Datum, Row, SqlResult, oid};
+use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
 use super::{privileges, unsupported};
 use crate::built_in_functions::check_restricted;
@@ -60,6 +60,9 @@ pub fn call_set(
             }
             _ => Vec::new(),
         },
+        "pg_ls_waldir" => context
+            .system_rows(name)
+            .ok_or_else(|| SqlError::new(sqlstate::IO_ERROR, "could not read the WAL directory"))?,
         "pg_get_keywords" => keywords(),
         "pg_listening_channels" => {
             context.listening_channels().iter().map(|channel| vec![text(channel)]).collect()

@@ -83,7 +83,8 @@ pub(crate) fn require_decodable(
     environment: &dyn DdlEnvironment,
     bound: &BoundDefinition,
 ) -> SqlResult<()> {
-    if bound.properties.functions.iter().any(|one| functions::extensions::is_of_dsql(one.oid)) {
+    if bound.properties.functions.iter().any(|one| functions::extensions::needs_version_5(one.oid))
+    {
         environment
             .require_version(Feature::DsqlFunctions, "this function in a stored definition")?;
     }

@@ -220,6 +220,7 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(3299, "row_security_active", &[TEXT], BOOL, STRICT, S, Catalog),
     row(3348, "txid_current_if_assigned", &[], INT8, STRICT, S, Catalog),
     row(3352, "pg_get_partkeydef", &[OID], TEXT, STRICT, S, Catalog),
+    FunctionRow { columns: &[("name", TEXT), ("size", INT8), ("modification", TIMESTAMPTZ)], kind: FunctionKind::SetReturning, ..row(3354, "pg_ls_waldir", &[], RECORD, STRICT, V, CatalogSet) },
     row(3360, "txid_status", &[INT8], TEXT, STRICT, V, Catalog),
     row(3376, "pg_safe_snapshot_blocking_pids", &[INT4], INT4_ARRAY, STRICT, V, Catalog),
     FunctionRow { columns: &[("name", TEXT), ("setting", TEXT)], kind: FunctionKind::SetReturning, ..row(3400, "pg_config", &[], RECORD, STRICT, S, CatalogSet) },

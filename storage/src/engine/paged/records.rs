@@ -287,6 +287,7 @@ impl Loader<'_> {
 
     /// Tries the current records first. The view has those that a later checkpoint has replaced.
     fn load(&self, place: Place<'_>, records: Records) -> Result<Node, EngineError> {
+        super::read_counts::note_load();
         let mut node = self.read(place, records, |key| self.shared.base.get(Space::Pages, key))?;
         if let Some((view, through_writes)) = self.view
             && (node.is_none()

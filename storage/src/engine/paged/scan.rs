@@ -9,6 +9,7 @@ use protocol::storage::Direction;
 
 use super::cache::Admission;
 use super::node::{Child, Leaf, Node, Place};
+use super::read_counts::counted;
 use super::view::Snapshot;
 use crate::engine::{EngineError, KeyRange, Pair, PairStream, Space};
 use crate::layout::deleted_at;
@@ -127,7 +128,7 @@ impl TreeScan {
             loader.admission = Admission::Probation;
         }
         Ok(match place.height {
-            0 => Loaded::Leaf(loader.leaf(child, place)?),
+            0 => Loaded::Leaf(counted(self.space, &self.start, 1, || loader.leaf(child, place))?),
             height => Loaded::Inner(loader.node(child, place)?, height),
         })
     }

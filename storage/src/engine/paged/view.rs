@@ -8,6 +8,7 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
+use super::read_counts::counted;
 use super::records::Loader;
 use super::scan::TreeScan;
 use super::{Roots, Shared, Stage};
@@ -47,7 +48,7 @@ impl Snapshot {
             return self.base().0.get(space, key);
         }
         let Some(tree) = &self.roots.trees[space.index()] else { return Ok(None) };
-        self.loader().get(&tree.root, tree.place(space), key)
+        counted(space, key, 1, || self.loader().get(&tree.root, tree.place(space), key))
     }
 }
 
