@@ -15,7 +15,8 @@
 //!    commits are applied while they are fetched.
 //! 3. Any holder, the *donor*, may send the next part of a range. A donor sends what it has before a
 //!    bad block of its own, and another donor continues there.
-//! 4. A donor may have collected more garbage, so the horizon rises to the donor's.
+//! 4. A donor may have collected more garbage, so the horizon rises to the donor's. A donor that
+//!    lacks versions which a replication slot needs is used only if no other one answers.
 //! 5. A damaged file is replaced only after the new pages are durable. A repair stores no other state.
 //!
 //! # A worked example, with a crash

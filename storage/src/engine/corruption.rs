@@ -3,7 +3,8 @@
 //! A file in which any reader has met a bad block is *suspect* until a [repair](crate::repair) has
 //! replaced it. If no other node can help with that, storage also counts as *corrupt*. That is
 //! recorded in a marker file, so that a restart does not make the node look healthy. An engine that
-//! opens with the marker verifies its files, and removes the marker if they are intact.
+//! opens with the marker verifies its files, and removes the marker if they are intact. The marker
+//! does not change before the engine is activated.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -36,8 +37,17 @@ pub fn recorded_corruption(folder: &Path) -> Option<String> {
 struct State {
     /// The first error of each suspect file.
     suspects: BTreeMap<TableId, String>,
-    /// Why storage counts as corrupt.
-    reason: Option<String>,
+    /// Why the suspect files make storage count as corrupt.
+    unrepaired: Option<String>,
+    /// Corruption that belongs to no suspect file, so that no repair ends it.
+    permanent: Option<String>,
+    is_active: bool,
+}
+
+impl State {
+    fn reason(&self) -> Option<&String> {
+        self.permanent.as_ref().or(self.unrepaired.as_ref())
+    }
 }
 
 /// The damage that was found and is not repaired yet.
@@ -54,26 +64,32 @@ impl CorruptionLatch {
         if latch.marker.exists() {
             tracing::warn!("storage was corrupt before this start: verifying its files");
             match latch.verify(tables.into_iter(), &mut |_| true) {
-                Ok(()) => latch.remove_marker(),
-                Err(EngineError::Corrupt(_)) => {}
+                Ok(()) | Err(EngineError::Corrupt(_)) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(latch)
     }
 
+    /// Keeps the marker up to date from now on.
+    pub fn activate(&self) {
+        let mut state = self.state.lock();
+        state.is_active = true;
+        self.update_marker(&state);
+    }
+
     pub fn reason(&self) -> Option<String> {
-        self.state.lock().reason.clone()
+        self.state.lock().reason().cloned()
     }
 
     pub fn suspects(&self) -> BTreeMap<TableId, String> {
         self.state.lock().suspects.clone()
     }
 
-    /// Describes some damage that is not repaired yet.
+    /// Describes a suspect file.
     pub fn damage(&self) -> Option<String> {
         let state = self.state.lock();
-        state.reason.as_ref().or(state.suspects.values().next()).cloned()
+        state.unrepaired.as_ref().or(state.suspects.values().next()).cloned()
     }
 
     /// Sets the listener, which also decides about the bad blocks that were met before.
@@ -94,11 +110,11 @@ impl CorruptionLatch {
                 let mut state = self.state.lock();
                 // The repair that the listener has started may be over already.
                 if state.suspects.contains_key(file) {
-                    self.record(&mut state, reason);
+                    self.record(&mut state, |state| &mut state.unrepaired, reason);
                 }
             }
         } else if let EngineError::Corrupt(reason) = error {
-            self.record(&mut self.state.lock(), reason);
+            self.record(&mut self.state.lock(), |state| &mut state.permanent, reason);
         }
     }
 
@@ -110,25 +126,40 @@ impl CorruptionLatch {
         }
     }
 
-    fn record(&self, state: &mut State, reason: &str) {
-        if state.reason.is_none() {
-            state.reason = Some(reason.to_owned());
+    /// Makes storage count as corrupt while any file is suspect. Returns whether one is.
+    pub fn give_up(&self, why: &str) -> bool {
+        let mut state = self.state.lock();
+        let Some(damage) = state.suspects.values().next() else { return false };
+        let reason = format!("{damage}, and {why}");
+        self.record(&mut state, |state| &mut state.unrepaired, &reason);
+        true
+    }
+
+    fn record(&self, state: &mut State, kind: fn(&mut State) -> &mut Option<String>, reason: &str) {
+        if kind(state).is_none() {
+            *kind(state) = Some(reason.to_owned());
             tracing::error!(reason, "storage is corrupt");
-            if let Err(error) = std::fs::write(&self.marker, reason) {
-                tracing::error!(%error, "could not record the corruption for the next start");
-            }
+            self.update_marker(state);
         }
     }
 
     fn clear(&self, state: &mut State) {
-        if state.reason.take().is_some() {
-            self.remove_marker();
+        if state.unrepaired.take().is_some() {
+            self.update_marker(state);
         }
     }
 
-    fn remove_marker(&self) {
-        if let Err(error) = std::fs::remove_file(&self.marker) {
-            tracing::error!(%error, "could not remove {}", self.marker.display());
+    fn update_marker(&self, state: &State) {
+        if !state.is_active {
+            return;
+        }
+        let updated = match state.reason() {
+            Some(reason) => std::fs::write(&self.marker, reason),
+            None if self.marker.exists() => std::fs::remove_file(&self.marker),
+            None => Ok(()),
+        };
+        if let Err(error) = updated {
+            tracing::error!(%error, "could not update {}", self.marker.display());
         }
     }
 
@@ -186,4 +217,28 @@ fn checksum_of(
         }
     }
     Ok(Some(hasher.digest128()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repair_of_a_file_ends_only_the_corruption_of_that_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let latch = CorruptionLatch::open(folder.path(), Vec::new()).unwrap();
+        let bad_block = EngineError::BadBlock { file: 7, reason: "block".to_owned() };
+        latch.observe(&bad_block);
+        assert_eq!(recorded_corruption(folder.path()), None);
+        latch.activate();
+        assert_eq!(recorded_corruption(folder.path()).as_deref(), Some("block"));
+        latch.forget(7);
+        assert_eq!((latch.reason(), recorded_corruption(folder.path())), (None, None));
+        latch.observe(&bad_block);
+        latch.observe(&EngineError::Corrupt("other".to_owned()));
+        latch.listen(Box::new(|| true));
+        latch.forget(7);
+        assert_eq!(latch.reason().as_deref(), Some("other"));
+        assert_eq!(recorded_corruption(folder.path()), latch.reason());
+    }
 }

@@ -35,6 +35,7 @@ mod library;
 mod manifest;
 mod merge;
 mod output;
+mod rebuild;
 mod salvage;
 mod store;
 mod table_file;
@@ -56,6 +57,7 @@ use rustix::io::Errno;
 
 use self::compaction::{CONGESTED_RUNS, Compactor};
 pub(crate) use self::damage::Damage;
+pub use self::rebuild::rebuild_table_files;
 use self::store::Store;
 use self::view::DiskView;
 use super::{EngineError, KvEngine, KvView, PartSource, Space, WriteBatch, long_keys};

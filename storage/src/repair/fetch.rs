@@ -38,6 +38,8 @@ struct Open {
     /// The nodes that have failed at the first key of `request`.
     failed: Vec<u32>,
     failure: FetchError,
+    /// Whether one of them has only lacked old versions.
+    has_fallback: bool,
 }
 
 pub struct Fetch {
@@ -49,6 +51,8 @@ pub struct Fetch {
     largest_part_bytes: usize,
     /// The pairs are right for reads from this timestamp on.
     pub(crate) since: Timestamp,
+    /// A donor should be able to read at this timestamp.
+    needed: Timestamp,
 }
 
 impl Fetch {
@@ -97,9 +101,23 @@ impl Fetch {
             request: RangeRequest { range: wanted, tau, slots, has_shared: true },
             failed: Vec::new(),
             failure: FetchError::NoDonor("there is no other copy".to_owned()),
+            has_fallback: false,
         });
         let (open, pairs) = (Vec::from_iter(open), Vec::new());
-        Ok(Fetch { range, open, pairs, bytes: 0, largest_part_bytes: 0, since })
+        Ok(Fetch {
+            range,
+            open,
+            pairs,
+            bytes: 0,
+            largest_part_bytes: 0,
+            since,
+            needed: Timestamp::MAX,
+        })
+    }
+
+    /// Prefers the donors with which this replica can still read at `needed`.
+    pub(crate) fn keeping(self, needed: Timestamp) -> Fetch {
+        Fetch { needed: needed.max(self.since), ..self }
     }
 
     /// The next request and its donor, the first suitable one of `holders`. `None` once the range is
@@ -116,7 +134,14 @@ impl Fetch {
         let is_suitable = |(node, held): &&(u32, SlotSet)| {
             !open.failed.contains(node) && (slots.is_empty() || !(slots & *held).is_empty())
         };
-        let &(node, held) = holders.iter().find(is_suitable).ok_or_else(|| open.failure.clone())?;
+        let Some(&(node, held)) = holders.iter().find(is_suitable) else {
+            if !std::mem::take(&mut open.has_fallback) {
+                return Err(open.failure.clone());
+            }
+            open.failed.clear();
+            self.needed = Timestamp::MAX;
+            return self.next_request(holders);
+        };
         let request = RangeRequest { slots: slots & held, ..open.request.clone() };
         if !held.includes(slots) {
             let asked = Open { request: request.clone(), ..open.clone() };
@@ -130,6 +155,10 @@ impl Fetch {
     pub fn receive(&mut self, node: u32, answer: Result<RangePart, ReadError>) {
         let mut open = self.open.pop().expect("a request is under way");
         match answer.and_then(|part| checked(part, &open.request)) {
+            Ok(part) if part.since > self.needed && self.range.space != Space::Outcomes => {
+                open.has_fallback = true;
+                open.failed.push(node);
+            }
             Ok(RangePart { pairs, next, since }) => {
                 let size = |pair: &FetchedPair| {
                     pair.key.len() + pair.stored.len() + pair.deleted.as_ref().map_or(0, Bytes::len)
@@ -190,4 +219,26 @@ fn checked(part: RangePart, request: &RangeRequest) -> Result<RangePart, ReadErr
         && part.next.as_ref().is_none_or(|next| *next > range.start)
         && part.pairs.iter().all(|pair| range.contains(&pair.key));
     is_valid.then_some(part).ok_or_else(|| ReadError::Engine("invalid part of a range".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{KvEngine, MemoryEngine};
+
+    #[test]
+    fn repair_passes_a_replication_slot_only_if_no_donor_has_its_versions() {
+        for (horizons, expected) in [([30, 15], 15), ([20, 15], 20), ([30, 40], 30)] {
+            let (view, range) = (MemoryEngine::default().view(), KeyRange::all(Space::Latest));
+            let (times, slots) = ((Timestamp(10), Timestamp(50)), Slots::fixed(SlotSet::ALL));
+            let fetch = Fetch::new(view.as_ref(), range, times, &slots, None).unwrap();
+            let mut fetch = fetch.keeping(Timestamp(20));
+            let holders = [(0, SlotSet::ALL), (1, SlotSet::ALL)];
+            while let Some((node, _)) = fetch.next_request(&holders).unwrap() {
+                let since = Timestamp(horizons[node as usize]);
+                fetch.receive(node, Ok(RangePart { pairs: Vec::new(), next: None, since }));
+            }
+            assert_eq!(fetch.since, Timestamp(expected));
+        }
+    }
 }

@@ -53,8 +53,7 @@ impl Repair<'_> {
 
     /// Makes storage count as corrupt, until a later repair succeeds.
     pub fn give_up(&self, why: &str) {
-        if let Some(damage) = self.damage() {
-            self.latch.observe(&EngineError::Corrupt(format!("{damage}, and {why}")));
+        if self.latch.give_up(why) {
             self.storage.blocked.may_wait.store(false, Ordering::Relaxed);
         }
     }
@@ -73,6 +72,8 @@ impl Repair<'_> {
     /// tombstone that the donors leave out is purged meanwhile.
     pub fn fetch(&self, range: KeyRange) -> Result<(Fetch, SnapshotPin), EngineError> {
         let Storage { writer, horizon, deletions, .. } = self.storage;
+        // If the replication slots are unreadable, one of them may need every version.
+        let needed = self.storage.needed_by_replication_slots().unwrap_or_default();
         let writer = writer.lock();
         let (tau, deletions) = (writer.applied.watermark, deletions.current());
         let fetch = Fetch::new(
@@ -82,7 +83,7 @@ impl Repair<'_> {
             &writer.slots,
             deletions.as_deref(),
         )?;
-        Ok((fetch, horizon.pin(PinOwner::Local, tau)))
+        Ok((fetch.keeping(needed), horizon.pin(PinOwner::Local, tau)))
     }
 
     /// Stores a complete range. Returns `false` if the lost ranges have changed meanwhile.

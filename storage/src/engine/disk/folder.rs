@@ -45,7 +45,8 @@ pub(super) struct Opened {
     /// Above the ids of all files, listed or not.
     pub next_id: TableId,
     pub cleanup: Cleanup,
-    pub lock: File,
+    /// `None` if the lock file is missing. It is then created before the first change.
+    pub lock: Option<File>,
 }
 
 /// The changes that the folder needs before the engine writes to it.
@@ -73,6 +74,9 @@ pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, Engin
         return Ok(opened);
     }
     // Only fjall can read its log. It deletes what its own files do not list, so they must be intact.
+    if opened.lock.is_none() {
+        opened.lock = Some(lock(folder)?);
+    }
     library::repair(folder, opened.cleanup.keyspace)?;
     drop(opened);
     let unflushed = library::read_log(folder, options)?;
@@ -81,11 +85,16 @@ pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, Engin
     Ok(Opened { unflushed, ..opened })
 }
 
-fn inspect(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
-    let lock = lock(folder)?;
+/// The number and the folder of the keyspace that has the rows.
+pub(super) fn keyspace_of_rows(folder: &Path) -> Result<(u64, PathBuf), EngineError> {
     // An earlier release took the next number if it found a keyspace unfinished.
     let keyspace = numbers(&folder.join(KEYSPACES), "")?.into_iter().fold(FIRST_KEYSPACE, u64::max);
-    let tree = folder.join(KEYSPACES).join(keyspace.to_string());
+    Ok((keyspace, folder.join(KEYSPACES).join(keyspace.to_string())))
+}
+
+fn inspect(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
+    let lock = folder.join(LOCK).exists().then(|| lock(folder)).transpose()?;
+    let (keyspace, tree) = keyspace_of_rows(folder)?;
     let tables = tree.join(TABLES_FOLDER);
     let (mut ids, journals) = (numbers(&tables, "")?, library::used_journals(folder)?);
     let (first, copy) = (intact(Stored::read(&tree))?, intact(Stored::read_copy(&tree))?);
@@ -161,7 +170,7 @@ impl Cleanup {
     }
 }
 
-fn lock(folder: &Path) -> Result<File, EngineError> {
+pub(super) fn lock(folder: &Path) -> Result<File, EngineError> {
     fs::create_dir_all(folder).map_err(translate_io)?;
     let file = File::options().append(true).create(true).open(folder.join(LOCK));
     let file = file.map_err(translate_io)?;

@@ -168,7 +168,7 @@ pub(super) fn switch_failed(error: io::Error) -> EngineError {
     EngineError::Fatal(format!("could not replace the manifest: {error}"))
 }
 
-fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()

@@ -1,5 +1,7 @@
 //! Writes sorted entries to new files. The files are deleted again unless they are installed.
 
+use std::path::PathBuf;
+
 use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::table::Writer;
 use lsm_tree::{CompressionType, InternalValue, Slice, Table, TableId};
@@ -34,6 +36,22 @@ impl Layout {
     pub fn new(store: &Store, entries: u64, bytes: u64) -> Layout {
         let has_small_entries = bytes < entries * SMALL_ENTRY_BYTES;
         Layout { file_bytes: store.file_bytes(), has_small_entries, is_compressed: false }
+    }
+
+    pub fn writer(self, path: PathBuf, id: TableId) -> Result<Writer, EngineError> {
+        let mut writer = Writer::new(path, id, 0)
+            .map_err(translate)?
+            .use_data_block_size(BLOCK_BYTES)
+            .use_data_block_restart_interval(RESTART_INTERVAL)
+            .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY))
+            .use_partitioned_index();
+        if self.has_small_entries {
+            writer = writer.use_partitioned_filter();
+        }
+        if self.is_compressed {
+            writer = writer.use_data_block_compression(CompressionType::Lz4);
+        }
+        Ok(writer)
     }
 }
 
@@ -101,19 +119,7 @@ impl<'a> Output<'a> {
         self.store.activate()?;
         let id = self.store.new_id();
         (self.unfinished, self.file_start) = (Some(id), self.bytes);
-        let mut writer = Writer::new(self.store.path_of(id), id, 0)
-            .map_err(translate)?
-            .use_data_block_size(BLOCK_BYTES)
-            .use_data_block_restart_interval(RESTART_INTERVAL)
-            .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY))
-            .use_partitioned_index();
-        if self.layout.has_small_entries {
-            writer = writer.use_partitioned_filter();
-        }
-        if self.layout.is_compressed {
-            writer = writer.use_data_block_compression(CompressionType::Lz4);
-        }
-        Ok(writer)
+        self.layout.writer(self.store.path_of(id), id)
     }
 
     fn end_file(&mut self) -> Result<(), EngineError> {

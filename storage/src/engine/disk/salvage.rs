@@ -114,6 +114,11 @@ impl Salvage {
     }
 }
 
+/// Whether all blocks of the index and of the filter of `table` can be read.
+pub(super) fn has_intact_index(table: &Table) -> bool {
+    Reader::open(table).is_ok_and(|reader| reader.filters().is_ok() && reader.data_blocks().is_ok())
+}
+
 struct Reader<'a> {
     table: &'a Table,
     file: File,

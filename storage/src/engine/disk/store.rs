@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use lsm_tree::{Cache, Checksum, DescriptorTable, Memtable, SeqNo, Table, TableId};
 use parking_lot::{Mutex, RwLock};
 
-use super::folder::{Cleanup, Opened};
+use super::folder::{self, Cleanup, Opened};
 use super::manifest::{Manifest, switch_failed};
 use super::table_file::TREE;
 use super::tree::{Run, Tree, file_bytes};
@@ -39,7 +39,7 @@ pub(super) struct Store {
     /// The batches with lower sequence numbers are complete.
     visible: AtomicU64,
     failure: OnceLock<EngineError>,
-    _lock: File,
+    lock: Mutex<Option<File>>,
 }
 
 impl Store {
@@ -66,7 +66,7 @@ impl Store {
             tree: RwLock::new(Arc::new(tree)),
             visible: AtomicU64::new(highest.unwrap_or(0) + 1),
             failure: OnceLock::new(),
-            _lock: lock,
+            lock: Mutex::new(lock),
         })
     }
 
@@ -74,7 +74,12 @@ impl Store {
     pub fn activate(&self) -> Result<(), EngineError> {
         let mut cleanup = self.cleanup.lock();
         if let Some(pending) = &*cleanup {
+            let mut lock = self.lock.lock();
+            if lock.is_none() {
+                *lock = Some(folder::lock(&self.folder)?);
+            }
             pending.run(&mut self.manifest.lock())?;
+            self.corruption.activate();
         }
         *cleanup = None;
         Ok(())
@@ -186,7 +191,8 @@ impl Store {
     }
 
     pub fn free_bytes(&self) -> Option<u64> {
-        let device = rustix::fs::statvfs(&self.folder).ok()?;
+        // A new folder does not exist before the first change.
+        let device = self.folder.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
         Some(device.f_bavail.saturating_mul(device.f_frsize))
     }
 

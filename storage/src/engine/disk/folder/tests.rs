@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tempfile::TempDir;
 
 use super::*;
-use crate::engine::disk::DiskEngine;
+use crate::engine::disk::{DiskEngine, rebuild_table_files};
 use crate::engine::{KvEngine, Space, WriteBatch};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -124,7 +124,7 @@ fn engine_that_cannot_open_names_the_file_and_changes_nothing() {
     cases.push((Path::new(CURRENT), Some(outdated)));
     let base = with(&with(&new, COPY, None), format!("{TABLES}/99"), Some(b"unlisted".to_vec()));
     for (name, damage) in cases {
-        let before = with(&base, name, damage);
+        let before = with(&with(&base, LOCK, None), name, damage);
         let folder = folder_of(&before);
         let Err(EngineError::Corrupt(reason)) = read(folder.path()) else { panic!("{name:?}") };
         let named = if name == table { name } else { Path::new(COPY) };
@@ -152,4 +152,24 @@ fn rows_in_a_later_keyspace_survive_the_loss_of_the_list_of_keyspaces() {
     fs::remove_dir_all(keyspace("0")).unwrap();
     assert_eq!(read(folder.path()).unwrap(), b"new");
     assert_eq!(read_with_fjall(folder.path()), b"new");
+}
+
+#[test]
+fn table_file_is_rebuilt_exactly_or_left_as_it_is() {
+    for value in [&[7; 3][..], &[7; 300]] {
+        let [intact, _] = two_states(value, b"new");
+        let (table, bytes) = intact.iter().find(|(name, _)| name.starts_with(TABLES)).unwrap();
+        let reader = sfa::Reader::from_reader(&mut io::Cursor::new(bytes)).unwrap();
+        let sections = reader.toc().iter().filter(|section| section.len() > 1);
+        let mut cases: Vec<_> = sections
+            .map(|it| (flipped(bytes, (it.pos() + it.len() - 1) as usize), it.name() != b"data"))
+            .collect();
+        cases.extend([(bytes[..bytes.len() - 100].to_vec(), true), (bytes[..99].to_vec(), false)]);
+        for (number, (damage, is_rebuilt)) in cases.into_iter().enumerate() {
+            let before = with(&intact, table, Some(damage));
+            let folder = folder_of(&before);
+            assert_eq!(rebuild_table_files(folder.path()), is_rebuilt, "damage {number}");
+            assert!(&files(folder.path()) == if is_rebuilt { &intact } else { &before });
+        }
+    }
 }
