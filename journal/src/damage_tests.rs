@@ -138,7 +138,9 @@ async fn start_is_refused_if_storage_has_other_commits_than_the_log() {
         files.remove(Path::new(END_FILE)).expect("removed");
         match open(&files, with_storage(watermark, head), &[(0, position)]).await {
             Ok((node, _)) if is_accepted => node.shutdown().await,
-            Err(OpenError::Mismatch(_)) if !is_accepted => {}
+            Err(OpenError::Mismatch(_)) if !is_accepted => {
+                assert!(files.open(Path::new(END_FILE)).is_err(), "{case}: the start has written");
+            }
             other => panic!("{case}: {:?}", other.err()),
         }
     }

@@ -42,11 +42,13 @@ pub(crate) mod format;
 mod housekeeper;
 pub(crate) mod inventory;
 mod missing;
+pub(crate) mod preflight;
 mod progress;
 pub(crate) mod recovery;
 pub(crate) mod repair;
 mod retention;
 pub(crate) mod salvage;
+mod scrub;
 pub(crate) mod segment;
 pub mod space;
 pub(crate) mod state;
@@ -81,12 +83,12 @@ pub use self::task::DiskLatency;
 
 use self::end::{EndFile, EndRecord};
 use self::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, checksum};
+use self::preflight::Expected;
 use self::progress::WriterProgress;
 use self::recovery::Recovered;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
 use self::task::WriterSignal;
 use self::writer::{Writer, WrittenSegment};
-use crate::agreement::StoredPrefix;
 use crate::error::{LogFailure, Mismatch, OpenError};
 
 /// The location and sizes of a WAL.
@@ -212,15 +214,15 @@ enum EntryLocation {
 impl Log {
     /// Recovers the WAL in the configured directory, or creates one. Reads every segment.
     pub fn open(files: Arc<dyn Files>, config: LogConfig) -> Result<Log, OpenError> {
-        Log::open_with(files, config, &[], None)
+        Log::open_with(files, config, &Expected::default(), None)
     }
 
     /// Opens the WAL like [`Log::open`]. If a simulated disk `latency` is given, the writer runs as
-    /// a task of the current tokio runtime instead of a thread. `stored` is what storage has applied.
+    /// a task of the current tokio runtime instead of a thread.
     pub(crate) fn open_with(
         files: Arc<dyn Files>,
         config: LogConfig,
-        stored: &[StoredPrefix],
+        expected: &Expected,
         latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let mut config = config;
@@ -228,7 +230,7 @@ impl Log {
             .segment_bytes
             .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
             .next_multiple_of(DATA_ALIGNMENT);
-        let (recovered, record) = repair::recover_or_repair(&*files, &config, stored)?;
+        let (recovered, record) = repair::recover_or_repair(&*files, &config, expected)?;
         Self::begin(files, config, recovered, record, latency)
     }
 
@@ -321,7 +323,7 @@ impl Log {
         let mut segments = BTreeMap::new();
         let mut written = Vec::new();
         for segment in recovered.segments {
-            let live = LiveSegment { path: segment.path, file: segment.file };
+            let live = LiveSegment { path: segment.path, file: segment.file, end: segment.end };
             segments.insert(segment.sequence, live);
             written.push(WrittenSegment {
                 sequence: segment.sequence,
@@ -612,7 +614,7 @@ impl State {
 impl Writer {
     /// Registers the segment that was created at startup.
     fn adopt_first(&mut self, file: Arc<dyn File>, path: PathBuf, sequence: u64) {
-        let live = LiveSegment { path, file };
+        let live = LiveSegment { path, file, end: format::DATA_START };
         self.shared.state.lock().segments.insert(sequence, live);
         let highest = BTreeMap::new();
         self.segments.push(WrittenSegment { sequence, has_checkpoint: false, highest });

@@ -10,9 +10,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Config, EntryPayload, Raft, RaftLogReader, SnapshotPolicy};
+use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{Journal, JournalSink, Position};
@@ -28,13 +27,13 @@ use crate::group::fast_failover::{self, Candidacy};
 use crate::group::feed::Feed;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
-use crate::group::state_machine::{MachineState, StateMachine, StateMachineShared};
+use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
+use crate::log::preflight::Expected;
 use crate::log::{DiskLatency, Log, LogConfig, LogProgress, Peers};
 use crate::reader::RemoteJournals;
-use crate::recovery::{Extent, extent};
 use crate::transfer::Transfers;
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
@@ -179,11 +178,12 @@ impl Node {
         let log_config = config.log_config(journals.len());
         let stored: Vec<StoredPrefix> =
             journals.iter().map(|(journal, at)| config.stored.of(*journal, *at)).collect();
+        let expected = Expected { stored, is_first_voter: config.voters.contains(&config.node) };
         let log = match config.simulated_latency.clone() {
-            Some(latency) => Log::open_with(files, log_config, &stored, Some(latency))?,
+            Some(latency) => Log::open_with(files, log_config, &expected, Some(latency))?,
             None => {
                 let opening = runtime::spawn_blocking(move || {
-                    Log::open_with(files, log_config, &stored, None)
+                    Log::open_with(files, log_config, &expected, None)
                 });
                 match opening.await {
                     Ok(log) => log?,
@@ -366,6 +366,12 @@ impl Node {
         self.log.progress()
     }
 
+    /// Reads the whole WAL, and fails with [`OpenError::Corrupt`] if it is damaged. `proceed` gets the
+    /// size of each read, and can end the pass. Blocks on the disk.
+    pub fn verify_wal(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), OpenError> {
+        self.log.verify(proceed)
+    }
+
     /// Retries a failed allocation of a WAL segment in the background. See
     /// [`Log::retry_allocation`].
     pub fn retry_allocation(&self) {
@@ -421,31 +427,13 @@ async fn open_state_machine(
     }
     let is_new = log.bounds(journal) == (None, None) && log.vote(journal).is_none();
     if is_new && config.voters.contains(&config.node) {
-        stored.check_end(&Extent::default())?;
         // Write the group's first log entry, which lists its voters, before openraft starts.
         // openraft's `initialize` would append that entry and campaign at once. A single node
         // would then become leader before the write completes, and log a warning about the late
         // completion.
         storage.bootstrap(config.voters.iter().copied().collect()).await.map_err(failed)?;
     }
-    let state = machine.state();
-    if latest_voters(storage, state).await.map_err(failed)? == BTreeSet::from([config.node]) {
-        stored.check_end(&extent(log, journal, state).map_err(failed)?)?;
-    }
     Ok(machine)
-}
-
-/// The voters of the last configuration in the log, whose entries up to `state` are applied.
-async fn latest_voters(storage: &GroupLog, state: &MachineState) -> std::io::Result<BTreeSet<u64>> {
-    let (mut storage, mut voters) = (storage.clone(), state.membership.voter_ids().collect());
-    let later = storage.entries_stream(state.applied.map_or(0, |id| id.index + 1)..).await;
-    let mut later = std::pin::pin!(later);
-    while let Some(entry) = later.try_next().await? {
-        if let EntryPayload::Membership(membership) = entry.payload {
-            voters = membership.voter_ids().collect();
-        }
-    }
-    Ok(voters)
 }
 
 fn raft_config(config: &JournalConfig) -> Config {

@@ -18,7 +18,7 @@
 //! The edit truncates and appends, which is not atomic. The caller stores the [`Tail`] first, and
 //! repeats the edit from it after a crash.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, mpsc};
 
@@ -33,6 +33,7 @@ use crate::error::{LogFailure, OpenError};
 use crate::group::state_machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
 use crate::log::inventory::Inventory;
+use crate::log::recovery::recover;
 use crate::log::{Completion, EntryId, Log, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
 
@@ -212,6 +213,18 @@ impl Node {
 pub fn is_absent(files: &dyn Files, config: &JournalConfig) -> bool {
     Inventory::read(files, &config.log_config(0))
         .is_ok_and(|found| found.segments.is_empty() && found.ends.file.is_none())
+}
+
+/// The position up to which each journal is trimmed. Changes no file.
+pub fn trimmed_positions(
+    files: &dyn Files,
+    config: &JournalConfig,
+) -> Result<BTreeMap<JournalId, Position>, OpenError> {
+    let groups = recover(&Inventory::read(files, &config.log_config(0))?)?.groups.into_iter();
+    let positions = groups.filter_map(|(group, found)| {
+        Some((JournalId(group), MachineState::decode(&found.metadata.snapshot?).ok()?.position))
+    });
+    Ok(positions.collect())
 }
 
 /// A WAL that is opened without starting its Raft groups. All methods block.

@@ -355,10 +355,6 @@ impl StateMachine {
         }
     }
 
-    pub fn state(&self) -> &MachineState {
-        &self.state
-    }
-
     /// The position of the durable snapshot. Entries up to it cannot be delivered again. Valid only
     /// before [`StateMachine::replay`].
     pub fn trimmed(&self) -> Position {

@@ -14,13 +14,12 @@ use runtime::files::Files;
 use super::LogConfig;
 use super::end::{EndFile, EndRecord, end_file};
 use super::inventory::Inventory;
+use super::preflight::Expected;
 use super::recovery::{Recovered, recover};
 use super::salvage::{Salvaged, replace_wal};
 use super::segment::segment_path;
 use crate::Mutation;
-use crate::agreement::StoredPrefix;
 use crate::error::OpenError;
-use crate::group::state_machine::MachineState;
 
 /// The most that a repair copies into its new segment, which recovery reads into memory.
 const SALVAGE_BYTES_MAX: u64 = 256 << 20;
@@ -39,7 +38,7 @@ pub enum Peers {
 pub(super) fn recover_or_repair(
     files: &dyn Files,
     config: &LogConfig,
-    stored: &[StoredPrefix],
+    expected: &Expected,
 ) -> Result<(Recovered, EndRecord), OpenError> {
     let mut inventory = Inventory::read(files, config)?;
     let may_repair = config.peers == Peers::CanRepair && inventory.ends.file.is_some();
@@ -59,9 +58,6 @@ pub(super) fn recover_or_repair(
         }
         Err(damage) => return Err(damage),
     };
-    if config.peers == Peers::None {
-        check_snapshots(&recovered, stored)?;
-    }
     let ends = &inventory.ends;
     let is_torn = ends.newest_in_header().is_some_and(|end| end.written > recovered.end());
     if (is_torn || recovered.torn) && !is_damage {
@@ -69,6 +65,7 @@ pub(super) fn recover_or_repair(
     }
     let last = |group| recovered.groups.get(&group)?.last();
     let missing = ends.missing(last, is_damage, is_torn && config.peers != Peers::None);
+    expected.check(config, &recovered, &missing)?;
     let recorded = ends.file.iter().filter(|_| !Mutation::ForgetLostVote.is_active());
     for (group, vote) in recorded.flat_map(|record| &record.votes) {
         let own = &mut recovered.groups.entry(*group).or_default().metadata.vote;
@@ -89,20 +86,6 @@ pub(super) fn recover_or_repair(
         .map_err(OpenError::files(&config.directory, "prepare the directory"))?;
     let end = ends.file.as_ref().map(|record| record.end.clone()).unwrap_or_default();
     Ok((recovered, EndRecord { end, votes, missing }))
-}
-
-/// Fails if storage lacks entries that are trimmed, as it does when its files are missing.
-fn check_snapshots(recovered: &Recovered, stored: &[StoredPrefix]) -> Result<(), OpenError> {
-    for prefix in stored {
-        let group = recovered.groups.get(&prefix.journal.0);
-        let snapshot = group.and_then(|found| found.metadata.snapshot.as_deref());
-        // The state machine reports a snapshot that cannot be decoded.
-        if let Some(Ok(state)) = snapshot.map(MachineState::decode) {
-            prefix.check_commit(state.position, state.last_commit)?;
-            prefix.check_start(state.position)?;
-        }
-    }
-    Ok(())
 }
 
 /// Fails if the intact records end before durable ones did.

@@ -141,6 +141,8 @@ pub(crate) enum Request {
 pub(crate) struct LiveSegment {
     pub path: PathBuf,
     pub file: Arc<dyn File>,
+    /// The offset at which its durable records end.
+    pub end: u64,
 }
 
 /// Accounting of free and reserved WAL space.

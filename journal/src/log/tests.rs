@@ -374,7 +374,7 @@ fn bulk_append_gets_a_segment_without_zeros_and_later_small_appends_survive() {
 async fn idle_simulated_writer_prepares_the_segment_that_a_reservation_needs() {
     let latency = DiskLatency(Arc::new(std::time::Duration::default));
     let files = Arc::new(SimulatedFiles::new());
-    let log = Log::open_with(files, config(), &[], Some(latency)).expect("opens");
+    let log = Log::open_with(files, config(), &Default::default(), Some(latency)).expect("opens");
     tokio::task::yield_now().await;
     let reservation = log.reserve(2 * SEGMENT_BYTES_MIN as usize);
     let limit = std::time::Duration::from_secs(30);

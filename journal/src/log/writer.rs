@@ -401,6 +401,7 @@ impl Writer {
         let sequence = self.sequence();
         {
             let mut state = self.shared.state.lock();
+            state.segments.entry(sequence).and_modify(|segment| segment.end = self.end);
             state.written(&batch.placed, sequence, self.shared.config.cache_bytes);
             let reserved = state.space.reserved.checked_sub(reserved_bytes);
             state.space.reserved = reserved.expect("a reservation is released once");
@@ -516,7 +517,7 @@ impl Writer {
 
     /// Makes a segment that was just added to the WAL the one that the writer appends to.
     fn adopt(&mut self, spare: Spare, path: PathBuf, sequence: u64) {
-        let segment = LiveSegment { path: path.clone(), file: spare.file.clone() };
+        let segment = LiveSegment { path: path.clone(), file: spare.file.clone(), end: DATA_START };
         let replaced = self.shared.state.lock().segments.insert(sequence, segment);
         assert!(replaced.is_none(), "a segment's sequence number is used once");
         self.file = spare.file;
