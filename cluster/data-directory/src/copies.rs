@@ -57,7 +57,7 @@ struct Location {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct LastStart {
+pub(crate) struct LastStart {
     place: Option<Location>,
     /// The cluster id under which the node runs if its data directory was found to be a copy.
     copy_id: Option<Uuid>,
@@ -163,9 +163,8 @@ fn take_id(identity: &mut Identity, cluster_id: Uuid) {
     (identity.cluster_id, identity.standby_of) = (cluster_id, None);
 }
 
-/// Detects whether the directory is a copy, and if so switches it to the derived cluster id. Also
-/// records the location of this start. Must run before the node contacts any other node or the
-/// archive.
+/// Detects whether the directory is a copy, and if so switches it to the derived cluster id. Must
+/// run before the node contacts any other node or the archive.
 pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exit> {
     let path = directory.path.clone();
     let last = if directory.is_new { LastStart::default() } else { LastStart::read(&path)? };
@@ -189,14 +188,21 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;
     }
-    // If the write fails, only log a warning, because a node with a full disk must still start.
-    // Nothing is lost, because the next start computes `next` again.
-    if next != last
-        && let Err(error) = next.write(&path)
+    directory.unrecorded = (next != last).then_some(next);
+    if directory.is_new {
+        record(directory);
+    }
+    Ok(())
+}
+
+/// Records what [`examine`] has found. Call it once the node has opened its files.
+pub fn record(directory: &mut DataDirectory) {
+    // A node with a full disk must still start. Nothing is lost, because the next start finds the same.
+    if let Some(start) = directory.unrecorded.take()
+        && let Err(error) = start.write(&directory.path)
     {
         tracing::warn!(%error, "could not record where this node runs");
     }
-    Ok(())
 }
 
 /// Whether this data directory is the original rather than a copy, judged by comparing its location

@@ -16,7 +16,7 @@ use protocol::storage_shard::StorageShard;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use crate::copies::Provenance;
+use crate::copies::{LastStart, Provenance};
 use crate::origin;
 use crate::small_files::SmallFile;
 
@@ -66,6 +66,8 @@ pub struct DataDirectory {
     pub is_new: bool,
     /// Whether the directory is the original or a copy. Set by [`crate::copies::examine`].
     pub provenance: Provenance,
+    /// What [`crate::copies::record`] has yet to write.
+    pub(crate) unrecorded: Option<LastStart>,
     _lock: File,
 }
 
@@ -205,7 +207,14 @@ impl DirectoryLock {
             ));
         }
         let provenance = Provenance::Original;
-        Ok(DataDirectory { path: self.path, identity, is_new, provenance, _lock: self.lock })
+        Ok(DataDirectory {
+            path: self.path,
+            identity,
+            is_new,
+            provenance,
+            unrecorded: None,
+            _lock: self.lock,
+        })
     }
 }
 

@@ -53,6 +53,7 @@ impl SystemPlatform {
             Folder::Storage => "storage",
             Folder::PartialSnapshot => "storage.partial",
             Folder::CompleteSnapshot => "storage.new",
+            Folder::DamagedStorage => "damaged/storage",
         })
     }
 
@@ -131,6 +132,18 @@ impl Platform for SystemPlatform {
         Ok(origin::attach_base(&self.directory, Arc::new(engine))?)
     }
 
+    fn rebuild_storage_files(&self) -> bool {
+        storage::rebuild_table_files(&self.path(Folder::Storage))
+    }
+
+    fn evict_wal(&self) {
+        let entries = std::fs::read_dir(self.path(Folder::Journal)).into_iter().flatten().flatten();
+        for file in entries.filter_map(|entry| std::fs::File::open(entry.path()).ok()) {
+            // After a failure, the cached bytes are verified.
+            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
+
     fn exists(&self, folder: Folder) -> bool {
         self.path(folder).exists()
     }
@@ -145,7 +158,9 @@ impl Platform for SystemPlatform {
     }
 
     fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError> {
-        std::fs::rename(self.path(from), self.path(to))
+        let target = self.path(to);
+        std::fs::create_dir_all(target.parent().unwrap_or(&self.directory))
+            .and_then(|()| std::fs::rename(self.path(from), &target))
             .and_then(|()| std::fs::File::open(&self.directory)?.sync_all())
             .map_err(|error| from_io(&self.path(from), "rename", &error).into())
     }

@@ -23,13 +23,14 @@ use transport::{Caller, Class, Route, Service};
 
 use self::report::differing_slots;
 pub use self::report::{Differences, DifferingKey, Report};
-use crate::member::Context;
+use crate::member::{Context, wal_scrub};
 use crate::platform::blocking;
-use crate::{NodeState, Role, wire};
+use crate::{Membership, NodeState, Role, wire};
 
 /// The size of a range on the node that is asked first. The others may read twice as much.
 const RANGE_BYTES: u32 = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const WAL_TIMEOUT: Duration = Duration::from_secs(300);
 const WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node is left out after this many failures at one range. They outlast the repair of a bad block.
 const FAILURES_MAX: u32 = 12;
@@ -39,6 +40,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 enum Request {
     Digest(DigestRequest),
     Finished(Report),
+    VerifyWal,
 }
 
 /// A digest, and how long it took to compute.
@@ -66,10 +68,13 @@ impl Comparison {
             ));
         }
         let mut records = context.membership.nodes();
-        records.retain(|one| one.role != Role::Witness && one.state != NodeState::Joining);
+        records.retain(|one| one.role != Role::Witness);
+        let joining = records.extract_if(.., |one| one.state == NodeState::Joining);
+        let absent = joining.map(|one| (one.node, "it is still joining".to_owned())).collect();
+        let report = Report { absent, ..Report::default() };
         records.sort_by_key(|one| std::cmp::Reverse(one.held_slots().len()));
         let nodes = records.iter().map(|one| one.node).collect();
-        let (next, failures, busy, report) = Default::default();
+        let (next, failures, busy) = Default::default();
         Ok(Comparison { context, nodes, next, failures, busy, report })
     }
 
@@ -176,6 +181,11 @@ fn route(node: u64) -> Route {
     Route { node, class: Class::Bulk, service: ServiceId::Comparison }
 }
 
+/// Makes `node` verify its WAL. Without an answer, that WAL does not count as intact.
+pub(crate) async fn has_intact_wal(membership: &Membership, node: u64) -> bool {
+    membership.call::<bool>(route(node), &Request::VerifyWal, WAL_TIMEOUT).await == Ok(true)
+}
+
 async fn ask(context: &Context, node: u32, request: DigestRequest) -> Result<Timed, String> {
     if node == context.membership.node_id() {
         return answer(context, request).await;
@@ -201,6 +211,11 @@ impl Service for ComparisonService {
         Box::pin(async move {
             match wire::decode(&body)? {
                 Request::Digest(request) => Ok(wire::encode(&answer(&context, request).await?)),
+                Request::VerifyWal => {
+                    let platform = context.platform.clone();
+                    blocking(&*platform, move || wire::encode(&wal_scrub::is_intact(&context)))
+                        .await
+                }
                 Request::Finished(report) => {
                     context.compared.lock().update(report);
                     Ok(wire::encode(&()))

@@ -9,7 +9,8 @@
 //! The caller watches [`Member::failed`] throughout and ends the process when it resolves.
 
 mod routing;
-mod startup;
+pub(crate) mod startup;
+pub(crate) mod wal_scrub;
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -27,9 +28,9 @@ use protocol::{Feature, JournalId};
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
+use tokio::sync::watch;
 use transport::Network;
 
-use self::startup::Startup;
 use crate::changes::MembershipChanges;
 use crate::clocks::{ClockStatus, ClockSync};
 use crate::cluster_version::Versions;
@@ -46,7 +47,7 @@ use crate::platform::blocking;
 use crate::quorum::QuorumMonitor;
 use crate::remote_reads::RemoteReplicas;
 use crate::repair::{Missing, RepairState};
-use crate::resync::Resync;
+use crate::resync::{Cause, Resync};
 use crate::{
     ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
     Platform,
@@ -107,8 +108,8 @@ pub struct MemberConfig {
 /// The result of opening a data directory.
 pub enum Opened {
     Running(Arc<Member>),
-    /// This node's storage needs journal entries that have been trimmed. The node must first
-    /// replace its storage with a copy from another node.
+    /// This node's storage needs journal entries that have been trimmed, or is damaged. The node must
+    /// first restore its storage from other nodes.
     Behind(Box<Resync>),
 }
 
@@ -126,6 +127,8 @@ pub(crate) struct Context {
     pub repair: Arc<RepairState>,
     /// What the comparisons of replicas have found.
     pub compared: Mutex<Report>,
+    /// What the last complete pass over the WAL has found.
+    pub wal_damage: watch::Sender<Option<String>>,
 }
 
 impl Context {
@@ -175,7 +178,7 @@ impl Member {
     /// Opens the roles without waiting for a quorum.
     pub fn open(config: MemberConfig) -> BoxFuture<'static, Result<Opened, NodeError>> {
         // Boxed so that openraft's generics are compiled once here, not in every caller.
-        Box::pin(async { Startup::begin(config).await?.finish().await })
+        Box::pin(startup::open(config))
     }
 
     pub fn storage(&self) -> &Arc<Storage> {
@@ -385,6 +388,18 @@ impl Member {
                 Ok(Some(reason)) => NodeError::Failed(format!("the journal failed: {reason}")),
                 _ => NodeError::Failed("the journal has stopped".to_owned()),
             },
+        }
+    }
+
+    /// Prepares to replace the storage of a node that damage has stopped. Its journals must be shut down.
+    pub fn resync(&self, identity: Identity, reason: String) -> Resync {
+        self.abort();
+        Resync {
+            identity,
+            membership: self.membership().clone(),
+            network: self.network.clone(),
+            platform: self.context.platform.clone(),
+            cause: Cause::Damaged { reason, repairer: None },
         }
     }
 

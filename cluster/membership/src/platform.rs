@@ -22,6 +22,8 @@ pub enum Folder {
     /// The folder of a completely downloaded, durable copy of another node's storage. It replaces
     /// this node's storage at the next start.
     CompleteSnapshot,
+    /// The damaged storage that such a copy has replaced. It is kept for the operator.
+    DamagedStorage,
 }
 
 /// A node's access to its data directory and to threads. The `quorate` binary and the simulator
@@ -41,6 +43,13 @@ pub trait Platform: Send + Sync {
 
     /// Opens the storage engine in `folder`. Creates an empty engine if the folder does not exist.
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError>;
+
+    /// Restores the damaged files of [`Folder::Storage`] that have all their rows. Returns whether
+    /// there were any.
+    fn rebuild_storage_files(&self) -> bool;
+
+    /// Makes the next reads of the WAL come from the disk, and not from the kernel's cache.
+    fn evict_wal(&self);
 
     fn exists(&self, folder: Folder) -> bool;
 

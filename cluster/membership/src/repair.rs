@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use protocol::paging::RemoteReadError;
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::{Feature, ServiceId};
+use runtime::Clock;
 use storage::engine::KeyRange;
 use storage::repair::{Fetch, FetchError, RangePart, RangeRequest, Repair};
 use storage::scattered::Replicas;
@@ -27,7 +28,7 @@ use transport::{Caller, Class, Route, Service};
 use crate::member::Context;
 use crate::platform::blocking;
 use crate::remote_reads::RemoteReplicas;
-use crate::{Membership, Role, wire};
+use crate::{Membership, Platform, Role, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a repair waits for a watermark, which a bad block may have stopped.
@@ -90,35 +91,69 @@ enum Failure {
 }
 
 pub(crate) struct Repairer {
-    context: Arc<Context>,
-    replicas: RemoteReplicas,
+    pub storage: Arc<Storage>,
+    pub membership: Arc<Membership>,
+    pub platform: Arc<dyn Platform>,
+    pub state: Arc<RepairState>,
+    pub replicas: RemoteReplicas,
 }
 
 impl Repairer {
-    pub fn new(context: Arc<Context>) -> Repairer {
-        let replicas = RemoteReplicas::new(context.membership.clone(), context.heartbeats.clone());
-        Repairer { context, replicas }
-    }
-
-    /// Runs until the process ends.
-    pub async fn run(self) {
-        let Some(repair) = Repair::of(&self.context.storage) else { return };
-        loop {
-            self.context.repair.found_damage.notified().await;
-            self.repair_all(&repair).await;
-            *self.context.repair.missing.lock() = None;
+    pub fn new(context: &Context) -> Repairer {
+        Repairer {
+            storage: context.storage.clone(),
+            membership: context.membership.clone(),
+            platform: context.platform.clone(),
+            state: context.repair.clone(),
+            replicas: RemoteReplicas::new(context.membership.clone(), context.heartbeats.clone()),
         }
     }
 
-    async fn repair_all(&self, repair: &Repair<'_>) {
-        let Context { repair: state, membership, .. } = &*self.context;
+    /// Runs until the process ends.
+    pub async fn run(self, clock: Arc<dyn Clock>) {
+        let Some(repair) = Repair::of(&self.storage) else { return };
+        loop {
+            self.state.found_damage.notified().await;
+            self.repair_all(&repair, &*clock).await;
+            *self.state.missing.lock() = None;
+        }
+    }
+
+    /// One attempt on a node whose journals do not run. Returns whether it has had bad blocks, and has
+    /// repaired all of them durably.
+    pub async fn repair_once(&self) -> bool {
+        let is_damaged = || Repair::of(&self.storage).is_some_and(|it| it.damage().is_some());
+        if !is_damaged() {
+            return false;
+        }
+        for _ in 0..SETBACKS_MAX {
+            let restored = match self.on_disk(|repair| repair.lost_ranges()).await {
+                Ok(_) if !is_damaged() => return true,
+                Ok(ranges) => self.restore_all(ranges).await,
+                Err(EngineError::BadBlock { .. }) => continue,
+                Err(error) => Err(error.into()),
+            };
+            if let Err(reason) = restored {
+                tracing::warn!(%reason, "could not repair a bad block");
+                break;
+            }
+        }
+        false
+    }
+
+    async fn repair_all(&self, repair: &Repair<'_>, clock: &dyn Clock) {
+        let Repairer { state, membership, storage, .. } = self;
         let (mut pause, mut setbacks, mut progressed_at) = (PAUSE_MIN, 0, Instant::now());
         while repair.damage().is_some() {
             let begun = Instant::now();
             let lost = self.on_disk(|repair| repair.lost_ranges()).await;
             let searched = begun.elapsed();
+            if lost.as_ref().is_ok_and(|ranges| !ranges.is_empty()) && !repair.is_apply_blocked() {
+                // The watermark of an idle node may be below the donors' horizons.
+                let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(clock.now().earliest)).await;
+            }
             let (ranges, restored) = match lost {
-                Ok(ranges) => (ranges.clone(), self.restore_all(ranges, repair).await),
+                Ok(ranges) => (ranges.clone(), self.restore_all(ranges).await),
                 Err(error) => (Vec::new(), Err(error.into())),
             };
             let failure = match restored {
@@ -164,18 +199,13 @@ impl Repairer {
         &self,
         work: impl FnOnce(Repair<'_>) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
-        let storage = self.context.storage.clone();
+        let storage = self.storage.clone();
         let work = move || work(Repair::of(&storage).expect("only such a storage reports damage"));
-        blocking(&*self.context.platform, work).await.map_err(EngineError::Fatal)?
+        blocking(&*self.platform, work).await.map_err(EngineError::Fatal)?
     }
 
     /// Fails only if no range was restored.
-    async fn restore_all(&self, ranges: Vec<KeyRange>, repair: &Repair<'_>) -> Result<(), Failure> {
-        let Context { storage, clock, .. } = &*self.context;
-        if !ranges.is_empty() && !repair.is_apply_blocked() {
-            // The watermark of an idle node may be below the donors' horizons.
-            let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(clock.now().earliest)).await;
-        }
+    async fn restore_all(&self, ranges: Vec<KeyRange>) -> Result<(), Failure> {
         let restores = futures::stream::iter(ranges).map(|range| self.restore(range));
         let results: Vec<_> = restores.buffered(CONCURRENT_RANGES).collect().await;
         match results.iter().any(Result::is_ok) {
@@ -194,7 +224,7 @@ impl Repairer {
 
     /// Asks the other nodes until `fetch` has its whole range.
     pub async fn complete(&self, fetch: &mut Fetch) -> Result<(), FetchError> {
-        let Context { membership, repair: state, .. } = &*self.context;
+        let Repairer { membership, state, .. } = self;
         let holders = || match state.has_donors(membership) {
             true => self.replicas.holders(membership.node_id().into()),
             false => Vec::new(),
@@ -208,7 +238,7 @@ impl Repairer {
 
     async fn ask(&self, node: u32, request: &RangeRequest) -> Result<RangePart, ReadError> {
         let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Repair };
-        let answer = self.context.membership.call_measured(route, request, REQUEST_TIMEOUT).await;
+        let answer = self.membership.call_measured(route, request, REQUEST_TIMEOUT).await;
         let (part, bytes): (Result<RangePart, RemoteReadError>, usize) =
             answer.map_err(ReadError::Unreachable)?;
         metrics::counter!("quorate_storage_repair_received_bytes_total").increment(bytes as u64);
@@ -217,19 +247,18 @@ impl Repairer {
 }
 
 /// The donor's side. It keeps no state between requests.
-pub(crate) struct RepairService(pub Arc<Context>);
+pub(crate) struct RepairService(pub Arc<Storage>, pub Arc<dyn Platform>);
 
 impl Service for RepairService {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let context = self.0.clone();
+        let (storage, platform) = (self.0.clone(), self.1.clone());
         Box::pin(async move {
-            let (request, storage): (RangeRequest, _) =
-                (wire::decode(&body)?, context.storage.clone());
+            let request: RangeRequest = wire::decode(&body)?;
             // If the wait fails, the answer says that this node is behind.
             let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(request.tau)).await;
             let read =
                 move || wire::encode(&request.answer(&storage).map_err(RemoteReadError::from));
-            blocking(&*context.platform, read).await
+            blocking(&*platform, read).await
         })
     }
 }

@@ -1,5 +1,5 @@
 //! Resync: replaces the storage of a member that needs journal entries which the other nodes have
-//! already trimmed.
+//! already trimmed, or whose storage is too damaged to start.
 //!
 //! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying entries and
 //!    restarts its process.
@@ -14,22 +14,41 @@
 //! Each step is determined by what is on disk, so after a crash the node repeats the interrupted
 //! step. The node keeps its Raft log and votes, and therefore its id. The old rows stay until the
 //! copy is durable, and are never served.
+//!
+//! Damaged storage begins at step 2, and is kept after step 3. No step needs a quorum, so one intact node
+//! can heal all others. If storage opens, the node first tries to [repair](crate::repair) its bad blocks,
+//! and supplies its intact ranges to the repairs of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use journal::recovery::trimmed_positions;
 use protocol::JournalId;
 use protocol::journal::Position;
 use storage::StorageOptions;
 use transport::Network;
 
-use crate::platform::{Folder, open_storage};
+use crate::member::startup::journal_config;
+use crate::platform::{Folder, blocking, open_storage};
+use crate::repair::Repairer;
 use crate::snapshot::{FetchError, Fetcher, may_gain};
-use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
+use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform, view};
 
 /// The pause before the next attempt, after copying storage has failed from every source node.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// A node with damaged storage exits after this many attempts.
+const DAMAGED_ATTEMPTS_MAX: u32 = 16;
+
+/// Why storage must be replaced.
+pub(crate) enum Cause {
+    /// It must reach this position in each journal.
+    Behind(BTreeMap<JournalId, Position>),
+    Damaged {
+        reason: String,
+        repairer: Option<Box<Repairer>>,
+    },
+}
 
 /// A node whose storage must be replaced before it can run.
 pub struct Resync {
@@ -37,55 +56,105 @@ pub struct Resync {
     pub(crate) membership: Arc<Membership>,
     pub(crate) network: Network,
     pub(crate) platform: Arc<dyn Platform>,
-    /// The position in each journal that the copied storage snapshot must have reached.
-    pub(crate) required: BTreeMap<JournalId, Position>,
+    pub(crate) cause: Cause,
 }
 
 impl Resync {
-    /// Copies a storage snapshot from another node, retrying until the copy is stored. Returns
-    /// [`NodeError::Restart`] on success.
+    /// Copies a storage snapshot from another node, and returns [`NodeError::Restart`] on success. A
+    /// node that is only behind retries without limit.
     pub async fn run(self) -> NodeError {
         let mut removed = self.network.decommissioned();
         tokio::select! {
             fetched = self.fetch() => {
-                fetched.err().unwrap_or_else(|| NodeError::Restart("storage was copied".to_owned()))
+                fetched.err().unwrap_or_else(|| NodeError::Restart("storage was copied or repaired".to_owned()))
             }
             _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
         }
     }
 
     async fn fetch(&self) -> Result<(), NodeError> {
-        let Resync { identity, network, platform, .. } = self;
-        let partial = Folder::PartialSnapshot;
-        let fetcher = Fetcher { network, platform, folder: partial, identity };
-        loop {
-            for source in self.sources() {
-                tracing::warn!(source, "storage is behind the journals; fetching a snapshot");
-                match fetcher.fetch(source).await {
-                    Ok(()) if self.is_recent(partial).await? => {
-                        platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
-                        return platform.rename(partial, Folder::CompleteSnapshot);
-                    }
-                    Ok(()) => tracing::warn!(source, "that node's storage is behind too"),
-                    Err(FetchError::Remote(reason)) => {
-                        tracing::warn!(source, reason, "could not fetch the snapshot");
-                    }
-                    Err(FetchError::Local(reason)) => {
-                        platform.remove(partial)?;
-                        return Err(NodeError::Failed(format!(
-                            "could not store a snapshot from node {source}: {reason}; the data directory needs free \
-                             space for a second copy of this node's rows"
-                        )));
-                    }
-                }
+        let required = match &self.cause {
+            Cause::Behind(required) => required,
+            Cause::Damaged { reason, repairer } => {
+                return self.heal(reason, repairer.as_deref()).await;
             }
+        };
+        while !self.copy("storage is behind the journals", required).await? {
             tracing::warn!(
                 "no node could supply this node's rows; retrying. Start a node that has them, or join a new node \
                  and run quorate node decommission {}",
-                identity.node_id
+                self.identity.node_id
             );
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+        Ok(())
+    }
+
+    async fn heal(&self, reason: &str, repairer: Option<&Repairer>) -> Result<(), NodeError> {
+        tracing::error!(
+            reason,
+            "storage is damaged, and is restored from the other nodes; check the disk"
+        );
+        let platform = &*self.platform;
+        let (files, directory) = platform.journal_files();
+        let config = journal_config(directory, &self.identity, Duration::ZERO, Duration::ZERO);
+        // The next start deals with a damaged WAL, and copies again if this copy is then too old.
+        let trimmed = move || trimmed_positions(&*files, &config).unwrap_or_default();
+        let required = blocking(platform, trimmed).await.map_err(NodeError::Failed)?;
+        for attempt in 0..DAMAGED_ATTEMPTS_MAX {
+            if attempt > 0 {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            if let Some(repairer) = repairer
+                && repairer.repair_once().await
+            {
+                return platform.remove(Folder::PartialSnapshot);
+            }
+            if self.copy("storage is damaged", &required).await? {
+                if platform.exists(Folder::Storage) {
+                    platform.remove(Folder::DamagedStorage)?;
+                    platform.rename(Folder::Storage, Folder::DamagedStorage)?;
+                }
+                return Ok(());
+            }
+        }
+        platform.remove(Folder::PartialSnapshot)?;
+        Err(NodeError::Corrupt(format!(
+            "{reason}; no other node could supply the rows: start one that has them and then this node, or \
+             restore a backup"
+        )))
+    }
+
+    /// Tries each source once. Returns whether a copy that has reached `required` is stored.
+    async fn copy(
+        &self,
+        why: &str,
+        required: &BTreeMap<JournalId, Position>,
+    ) -> Result<bool, NodeError> {
+        let Resync { identity, network, platform, .. } = self;
+        let partial = Folder::PartialSnapshot;
+        let fetcher = Fetcher { network, platform, folder: partial, identity };
+        for source in self.sources() {
+            tracing::warn!(source, "{why}; fetching a snapshot");
+            match fetcher.fetch(source).await {
+                Ok(()) if self.is_recent(partial, required).await? => {
+                    platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
+                    return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
+                }
+                Ok(()) => tracing::warn!(source, "that node's storage is behind too"),
+                Err(FetchError::Remote(reason)) => {
+                    tracing::warn!(source, reason, "could not fetch the snapshot");
+                }
+                Err(FetchError::Local(reason)) => {
+                    platform.remove(partial)?;
+                    return Err(NodeError::Failed(format!(
+                        "could not store a snapshot from node {source}: {reason}; the data directory needs free \
+                         space for a second copy of this node's rows"
+                    )));
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The nodes from which this node can copy its rows. Those that have most of them come first, and
@@ -107,11 +176,19 @@ impl Resync {
         sources.into_iter().map(|(_, _, node)| node).collect()
     }
 
-    async fn is_recent(&self, folder: Folder) -> Result<bool, NodeError> {
+    async fn is_recent(
+        &self,
+        folder: Folder,
+        required: &BTreeMap<JournalId, Position>,
+    ) -> Result<bool, NodeError> {
         let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
+        if matches!(self.cause, Cause::Damaged { .. }) {
+            // A copy with which the start fails again would be followed by another one.
+            view::read_stored(&storage)?;
+        }
         let positions = storage.applied().positions;
         let reached = |journal| positions.get(journal).copied().unwrap_or_default();
-        Ok(self.required.iter().all(|(journal, required)| reached(journal) >= *required))
+        Ok(required.iter().all(|(journal, required)| reached(journal) >= *required))
     }
 }
 

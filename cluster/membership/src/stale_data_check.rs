@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Route, Service};
 
 use crate::trimming::Trimmer;
-use crate::{Membership, NodeError, Role, wire};
+use crate::{Identity, Membership, NodeError, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -68,11 +68,12 @@ pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
 /// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers.
 /// If only one of the two is old, that is damage. Otherwise the whole data directory is an old copy.
 pub fn check(
-    (own, role): (u32, Role),
+    identity: &Identity,
     acknowledged: &[Acknowledged],
     journals: &Journals,
     stored: &BTreeMap<JournalId, Position>,
 ) -> Result<(), NodeError> {
+    let (own, role) = (identity.node_id, identity.role);
     let damaged = |part: &str, journal: &JournalId| {
         Err(NodeError::Corrupt(format!(
             "{part} is older than what node {own} acknowledged for journal {journal}"
@@ -94,6 +95,8 @@ pub fn check(
             (false, false) => {}
             // No peer knows the last index of a former leader.
             (false, true) if has_whole_log && ends_before(in_storage) => old_copy = Some(journal),
+            // A copy of another node's storage, or an empty one, says nothing about the age of the log.
+            (false, true) if identity.may_lack_slots || has_whole_log && stored.0 == 0 => {}
             (false, true) => old_storage = Some(journal),
             (true, false) if ends_before(stored) => return damaged("the log", journal),
             (true, _) => old_copy = Some(journal),

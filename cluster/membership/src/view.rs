@@ -14,18 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::key::{NODE_TABLE, PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::{ActiveVersion, ClusterVersion, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
+use storage::Storage;
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::record::{ClusterSettings, NodeRecord, NodeState, Role};
 use crate::replacement::Claim;
-use crate::{Platform, wire};
+use crate::{NodeError, Platform, wire};
 
 /// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 64;
@@ -111,6 +112,13 @@ pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<MembershipSnaps
     Ok(snapshot)
 }
 
+/// Reads the table from a storage that has just been opened.
+pub(crate) fn read_stored(storage: &Storage) -> Result<MembershipSnapshot, NodeError> {
+    read(storage, storage.applied().watermark).map_err(|error| {
+        NodeError::Corrupt(format!("could not read the membership table: {error}"))
+    })
+}
+
 /// The latest membership that this node has applied.
 pub struct Membership {
     node_id: u32,
@@ -127,6 +135,8 @@ pub struct Membership {
     /// up.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
+    /// Held while the address cache is written.
+    storing: Mutex<()>,
     version: ActiveVersion,
     changed: watch::Sender<u64>,
     pub(crate) claims: watch::Sender<Option<Claim>>,
@@ -134,7 +144,7 @@ pub struct Membership {
 
 impl Membership {
     /// Creates this node's view of the membership. It combines the table in storage (`known`) with
-    /// the nodes that so far appear only in the on-disk address cache.
+    /// the nodes that so far appear only in the on-disk address cache. Changes no file.
     pub(crate) fn open(
         node_id: u32,
         network: Network,
@@ -156,6 +166,7 @@ impl Membership {
             settings: RwLock::default(),
             reported_state: RwLock::default(),
             is_multi_node: AtomicBool::new(false),
+            storing: Mutex::default(),
             version: ActiveVersion::new(version),
             changed: watch::Sender::new(0),
             claims: watch::Sender::new(None),
@@ -166,7 +177,8 @@ impl Membership {
 
     /// Writes the node list to the address cache on disk. This runs before subscribers are notified
     /// of a change, so a node's address is durable before that node becomes a voter.
-    fn store_cache(&self) {
+    pub(crate) fn store_cache(&self) {
+        let _storing = self.storing.lock();
         let cached = |record: NodeRecord| {
             let (role, state) = (record.role, record.state);
             CachedNode { record, role, state }
@@ -178,7 +190,8 @@ impl Membership {
         }
     }
 
-    fn update(&self, settings: ClusterSettings, mut records: Vec<NodeRecord>) {
+    /// Returns whether a node's record has changed.
+    fn update(&self, settings: ClusterSettings, mut records: Vec<NodeRecord>) -> bool {
         records.retain(|one| one.state == NodeState::Gone || !self.lost.contains(&one.node));
         *self.settings.write() = settings;
         let is_changed =
@@ -194,10 +207,7 @@ impl Membership {
             }
             self.nodes.write().insert(record.node, record);
         }
-        if is_changed {
-            self.store_cache();
-        }
-        self.changed.send_modify(|version| *version += 1);
+        is_changed
     }
 
     /// Whether the cluster has, or has ever had, a node other than this one.
@@ -394,7 +404,10 @@ impl DeliverySink for Membership {
             }
         }
         if let Some(MembershipSnapshot { settings, nodes }) = snapshot {
-            self.update(settings, nodes);
+            if self.update(settings, nodes) {
+                self.store_cache();
+            }
+            self.changed.send_modify(|version| *version += 1);
         }
         Ok(())
     }

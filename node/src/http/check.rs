@@ -84,6 +84,7 @@ impl CheckService {
 
 fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
     const OBJECT: &str = "storage files";
+    const WAL: &str = "write-ahead log";
     let mut progress = reporter.progress(OBJECT);
     let verified = scrub::verify(status, &mut |bytes| {
         reporter.totals().storage_bytes += bytes;
@@ -95,6 +96,10 @@ fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
         Ok(()) => {}
         Err(EngineError::Corrupt(reason)) => reporter.corrupt_storage(OBJECT, &reason),
         Err(error) => return Err(SqlError::new(sqlstate::IO_ERROR, error.to_string())),
+    }
+    let damage = status.member.verify_wal(&mut |_| reporter.progress(WAL).is_ok());
+    if let Some(damage) = damage.map_err(|why| SqlError::new(sqlstate::IO_ERROR, why))? {
+        reporter.corrupt_storage(WAL, &damage);
     }
     if let Some(missing) = status.member.missing_ranges() {
         let names = status.key_names();

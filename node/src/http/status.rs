@@ -101,7 +101,10 @@ impl NodeStatus {
     }
 
     fn condition(&self) -> String {
-        if self.member.storage().corruption().is_some() || self.member.missing_ranges().is_some() {
+        if self.member.storage().corruption().is_some()
+            || self.member.missing_ranges().is_some()
+            || self.member.wal_damage().is_some()
+        {
             return CORRUPT.to_owned();
         }
         if self.space.is_full() {

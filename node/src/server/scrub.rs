@@ -1,4 +1,4 @@
-//! Verifies this node's storage files and compares the replicas, slowly and in the background.
+//! Verifies this node's storage files and WAL, and compares the replicas, slowly and in the background.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,6 +30,8 @@ fn pause_after(work: Duration) -> Duration {
 
 /// Starts the passes, which run until the runtime shuts down. `interval` is [`Duration::MAX`] for never.
 pub fn start(status: Arc<NodeStatus>, interval: Duration) -> Result<(), Exit> {
+    let member = status.member.clone();
+    runtime::spawn(async move { member.repair_wal().await });
     if interval == Duration::MAX {
         return Ok(());
     }
@@ -48,12 +50,16 @@ fn verify_files(status: &NodeStatus, interval: Duration, stopped: &Receiver<()>)
     let mut pause = interval.min(FIRST_VERIFICATION);
     while runs_after(pause) {
         let mut resumed = Instant::now();
-        let verified = verify(status, &mut |bytes| {
+        let mut proceed = |bytes: u64| {
             metrics::counter!("quorate_scrub_read_bytes_total").increment(bytes);
             let proceeds = runs_after(pause_after(resumed.elapsed()));
             resumed = Instant::now();
             proceeds
-        });
+        };
+        if let Err(reason) = status.member.verify_wal(&mut proceed) {
+            tracing::warn!(reason, "could not verify the WAL");
+        }
+        let verified = verify(status, &mut proceed);
         // Storage has reported any damage itself.
         if let Err(EngineError::Fatal(reason)) = verified {
             tracing::warn!(reason, "could not verify the storage files");

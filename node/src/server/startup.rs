@@ -73,6 +73,7 @@ impl Server {
                 };
             }
         };
+        data_directory::copies::record(&mut directory);
         member.storage().evaluate_with(query_processor::services::pushdown::evaluate);
         recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
@@ -195,7 +196,7 @@ fn member_config(
     }
 }
 
-/// Opens the node's roles. If corrupt or missing files prevent that, this function asks the other
+/// Opens the node's roles. If a corrupt or missing WAL prevents that, this function asks the other
 /// nodes for permission to discard this node's data and join again. If another node gives
 /// permission, the function returns an error that requests a restart. The node rejoins the cluster
 /// after the restart.

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use exit::{Code, Exit};
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{FusedFuture, join_all};
 use membership::replacement::Claim;
 use membership::{Identity, Member};
 use protocol::ServiceId;
@@ -42,11 +43,12 @@ impl Monitor<'_> {
     }
 
     /// Handles the failure of a running node. If corrupt files have caused it, tries to discard the
-    /// node's data and rejoin the cluster under a new id.
+    /// node's data and rejoin the cluster under a new id, or else to replace only its storage.
     pub async fn after_failure(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         let Monitor { member, directory, .. } = *self;
         let failure = member.journals().failure().borrow().clone();
         let has_raft_stopped = matches!(failure, Some(journal::LogFailure::Consensus { .. }));
+        let is_log_usable = failure.is_none();
         let damage = match failure {
             Some(journal::LogFailure::Mismatch(mismatch)) => Some(mismatch.to_string()),
             _ => recorded_corruption(directory),
@@ -73,7 +75,30 @@ impl Monitor<'_> {
             return damage.map_or(exit, |damage| Exit::new(Code::Restart, damage));
         }
         let Some(damage) = damage else { return exit };
-        let restart = self.candidate().replace(Exit::new(Code::Corrupt, damage), stop).await;
+        let mut stop = std::pin::pin!(stop.fuse());
+        let corrupt = Exit::new(Code::Corrupt, damage.clone());
+        let mut restart = self.candidate().replace(corrupt, stop.as_mut()).await;
+        // A copy of the rows needs no quorum.
+        if restart.code != Code::Restart
+            && is_log_usable
+            && has_stopped
+            && !stop.is_terminated()
+            && !member.membership().peers().is_empty()
+            && let Some(identity) = crate::identity(&directory.path)
+        {
+            for service in [
+                ServiceId::Heartbeat,
+                ServiceId::Clock,
+                ServiceId::Snapshot,
+                ServiceId::ResumableSnapshot,
+            ] {
+                self.rpc.remove(service);
+            }
+            tokio::select! {
+                ended = member.resync(identity, damage).run() => restart = ended.into(),
+                () = stop => {}
+            }
+        }
         if restart.code == Code::Restart { restart } else { exit }
     }
 

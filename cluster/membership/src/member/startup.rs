@@ -42,17 +42,17 @@ use crate::join::JoinService;
 use crate::moves::TransferService;
 use crate::placement::reconciler::Reconciler;
 use crate::placer::{MeteredSink, Placer};
-use crate::platform::{Folder, open_storage};
+use crate::platform::{Folder, blocking, open_storage};
 use crate::quorum::QuorumMonitor;
 use crate::recovery::RecoveryService;
-use crate::remote_reads::ReadService;
+use crate::remote_reads::{ReadService, RemoteReplicas};
 use crate::repair::{RepairService, RepairState, Repairer};
 use crate::replacement::ReleaseService;
-use crate::resync::{self, Resync};
+use crate::resync::{self, Cause, Resync};
 use crate::snapshot::{ResumableSnapshotService, SnapshotService};
 use crate::stale_data_check::{self, StaleDataService};
 use crate::trimming::{GapGuard, StorageEvents, TrimService, Trimmer};
-use crate::view::{self, AddressService};
+use crate::view::{self, AddressService, MembershipSnapshot};
 use crate::witness::WitnessSink;
 use crate::{FailureSignal, Identity, Membership, NodeError, Platform, Role, streams};
 
@@ -60,7 +60,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: usize = 4;
 
 /// The parts of a node that exist before its journals open.
-pub(super) struct Startup {
+struct Startup {
     config: MemberConfig,
     storage: Arc<Storage>,
     /// The position that storage has applied in each journal.
@@ -80,14 +80,77 @@ pub(super) struct Startup {
     failure: FailureSignal,
 }
 
+/// Why storage cannot be used, and storage itself if it opens.
+type Unusable = (NodeError, Option<Arc<Storage>>);
+
+pub(super) async fn open(config: MemberConfig) -> Result<Opened, NodeError> {
+    resync::install_snapshot(&*config.platform)?;
+    let mut opened = open_rows(&config).await;
+    if matches!(opened, Err((NodeError::Corrupt(_), _))) {
+        let platform = config.platform.clone();
+        if blocking(&*config.platform, move || platform.rebuild_storage_files()).await == Ok(true) {
+            drop(opened);
+            opened = open_rows(&config).await;
+        }
+    }
+    match opened {
+        Ok((storage, stored)) => Startup::begin(config, storage, stored).finish().await,
+        Err((NodeError::Corrupt(reason), storage)) => open_damaged(config, reason, storage),
+        Err((error, _)) => Err(error),
+    }
+}
+
+async fn open_rows(config: &MemberConfig) -> Result<(Arc<Storage>, MembershipSnapshot), Unusable> {
+    let share = config.identity.role.rows(config.identity.share);
+    let options = StorageOptions { share, ..config.storage.clone() };
+    let storage = open_storage(&config.platform, Folder::Storage, options).await;
+    let storage = storage.map_err(|error| (error, None))?;
+    match view::read_stored(&storage) {
+        Ok(stored) => Ok((storage, stored)),
+        Err(error) => Err((error, Some(storage))),
+    }
+}
+
+fn open_membership(config: &MemberConfig, stored: MembershipSnapshot) -> Arc<Membership> {
+    let MemberConfig { identity, platform, network, .. } = config;
+    let (version, lost) = (identity.cluster_version, identity.lost_nodes.clone());
+    Membership::open(identity.node_id, network.clone(), platform.clone(), stored, version, lost)
+}
+
+/// Prepares to restore storage from the nodes in the address cache.
+fn open_damaged(
+    config: MemberConfig,
+    reason: String,
+    storage: Option<Arc<Storage>>,
+) -> Result<Opened, NodeError> {
+    let membership = open_membership(&config, MembershipSnapshot::default());
+    if membership.peers().is_empty() {
+        return Err(NodeError::Corrupt(reason));
+    }
+    let MemberConfig { identity, platform, network, services, .. } = config;
+    let repairer = storage.map(|storage| {
+        services.register(
+            ServiceId::Repair,
+            Arc::new(RepairService(storage.clone(), platform.clone())),
+        );
+        let heartbeats =
+            Heartbeats::new(membership.clone(), network.clone(), None, storage.clone());
+        Box::new(Repairer {
+            state: RepairState::listen(&storage, &membership, identity.role),
+            replicas: RemoteReplicas::new(membership.clone(), heartbeats),
+            storage,
+            membership: membership.clone(),
+            platform: platform.clone(),
+        })
+    });
+    let cause = Cause::Damaged { reason, repairer };
+    Ok(Opened::Behind(Box::new(Resync { identity, membership, network, platform, cause })))
+}
+
 impl Startup {
-    /// Opens storage and the membership view, and starts to answer clock probes and heartbeats.
-    pub async fn begin(config: MemberConfig) -> Result<Startup, NodeError> {
-        let MemberConfig { identity, platform, network, services, .. } = &config;
-        resync::install_snapshot(&**platform)?;
-        let share = identity.role.rows(identity.share);
-        let options = StorageOptions { share, ..config.storage.clone() };
-        let storage = open_storage(platform, Folder::Storage, options).await?;
+    /// Opens the membership view, and starts to answer clock probes and heartbeats.
+    fn begin(config: MemberConfig, storage: Arc<Storage>, stored: MembershipSnapshot) -> Startup {
+        let MemberConfig { identity, network, services, .. } = &config;
         let (applied, heads) = storage.applied_with_heads();
         // A witness does not apply most commits, so its heads are not those of the journals.
         let heads = heads.filter(|_| identity.role != Role::Witness).unwrap_or_default();
@@ -96,17 +159,7 @@ impl Startup {
             |journal| (journal, applied.positions.get(&journal).copied().unwrap_or_default());
         let positions =
             identity.shards().shards().map(|shard| position(JournalId(shard.0))).collect();
-        let stored = view::read(storage.as_ref(), applied.watermark).map_err(|error| {
-            NodeError::Corrupt(format!("could not read the membership table: {error}"))
-        })?;
-        let membership = Membership::open(
-            identity.node_id,
-            network.clone(),
-            platform.clone(),
-            stored,
-            identity.cluster_version,
-            identity.lost_nodes.clone(),
-        );
+        let membership = open_membership(&config, stored);
         let (clock, clock_sync) = match &config.clock {
             ClockSource::External(clock) => (clock.clone(), None),
             ClockSource::System { max_offset } => {
@@ -131,7 +184,7 @@ impl Startup {
             storage.clone(),
         );
         services.register(ServiceId::Heartbeat, heartbeats.clone());
-        Ok(Startup {
+        Startup {
             repair: RepairState::listen(&storage, &membership, identity.role),
             config,
             storage,
@@ -147,12 +200,12 @@ impl Startup {
             reading_nodes: watch::Sender::default(),
             prompt_nodes: watch::Sender::default(),
             failure: FailureSignal::default(),
-        })
+        }
     }
 
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
-    pub async fn finish(self) -> Result<Opened, NodeError> {
+    async fn finish(self) -> Result<Opened, NodeError> {
         let clock_check = async {
             let Some(sync) = &self.clock_sync else { return Ok(()) };
             sync.begin().await
@@ -179,13 +232,14 @@ impl Startup {
             }
             Ok(journals) => journals,
         };
-        let node = (self.membership.node_id(), self.config.identity.role);
+        let node = &self.config.identity;
         if let Err(error) = stale_data_check::check(node, &acknowledged, &journals, &self.positions)
         {
             crossbar.stop();
             journals.shutdown().await;
             return Err(error);
         }
+        self.membership.store_cache();
         let member = self.assemble(crossbar, Arc::new(journals));
         let (context, changes) = (member.context.clone(), member.changes.clone());
         let trimmer = Trimmer::new(&self.config, context, changes, self.failure.clone());
@@ -255,7 +309,13 @@ impl Startup {
         services.remove(ServiceId::Clock);
         let mut required = self.positions;
         required.insert(journal, trimmed);
-        Resync { identity, membership: self.membership, network, platform, required }
+        Resync {
+            identity,
+            membership: self.membership,
+            network,
+            platform,
+            cause: Cause::Behind(required),
+        }
     }
 
     fn assemble(&self, crossbar: Arc<Crossbar>, journals: Arc<Journals>) -> Member {
@@ -272,6 +332,7 @@ impl Startup {
             hooks: config.hooks.clone(),
             repair: self.repair.clone(),
             compared: Default::default(),
+            wal_damage: Default::default(),
         });
         let logs = context.journal_ids().map(|id| journals.journal(id).expect("opened")).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
@@ -366,7 +427,10 @@ impl Startup {
         rpc.register(ServiceId::QuorumRecovery, Arc::new(RecoveryService(context.clone())));
         let release = ReleaseService { context: context.clone(), changes: changes.clone() };
         rpc.register(ServiceId::Replacement, Arc::new(release));
-        rpc.register(ServiceId::Repair, Arc::new(RepairService(context.clone())));
+        rpc.register(
+            ServiceId::Repair,
+            Arc::new(RepairService(context.storage.clone(), context.platform.clone())),
+        );
         rpc.register(ServiceId::Comparison, Arc::new(ComparisonService(context.clone())));
         rpc.register(ServiceId::RemoteRead, Arc::new(reads));
         rpc.register(ServiceId::SlotTransfer, Arc::new(TransferService(context.clone())));
@@ -378,7 +442,7 @@ impl Startup {
         runtime::spawn(self.heartbeats.clone().run());
         runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
-        runtime::spawn(Repairer::new(member.context.clone()).run());
+        runtime::spawn(Repairer::new(&member.context).run(self.clock.clone()));
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();
@@ -416,7 +480,7 @@ pub(super) fn open_failed(
     kind(error.to_string())
 }
 
-fn journal_config(
+pub(crate) fn journal_config(
     directory: PathBuf,
     identity: &Identity,
     longest_round_trip: Duration,

@@ -195,7 +195,7 @@ async fn restore(context: &Arc<Context>, snapshot: CopyOut) -> Result<CopyOut, S
     let (fetch, mut snapshot) =
         blocking(platform, move || (snapshot.fetch_lost(), snapshot)).await?;
     let mut fetch = fetch.map_err(|error| error.to_string())?.ok_or("the copy cannot continue")?;
-    Repairer::new(context.clone()).complete(&mut fetch).await.map_err(|error| error.to_string())?;
+    Repairer::new(context).complete(&mut fetch).await.map_err(|error| error.to_string())?;
     let restored = blocking(platform, move || snapshot.restore(fetch).map(|()| snapshot)).await?;
     restored.map_err(|error| error.to_string())
 }

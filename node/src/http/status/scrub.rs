@@ -46,6 +46,9 @@ impl NodeStatus {
         let mut messages = Vec::from_iter(self.member.storage().corruption().map(|reason| {
             format!("Storage is corrupt ({reason}): replace this node, or restore from a backup.")
         }));
+        messages.extend(self.member.wal_damage().map(|damage| {
+            format!("The WAL is damaged ({damage}): keep this node running, and take a backup.")
+        }));
         if let Some(Missing { ranges, reason }) = self.member.missing_ranges() {
             let names = self.key_names();
             let tables = |range: &KeyRange| match range.space == Space::Latest {

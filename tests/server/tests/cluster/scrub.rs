@@ -14,7 +14,7 @@ use tests::command::{check, run};
 use tests::connect::{failure, rows};
 use tests::server::{http_get, metric};
 use tests::wait::poll;
-use tests::{Options, Server, forming};
+use tests::{Options, Server, forming, wal};
 use xxhash_rust::xxh3::xxh3_128;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -40,17 +40,29 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// Flips a bit in every stored copy of the row, or flips it back.
 fn flip_bit(server: &Server, id: i32) {
-    let (part, mut flipped) = (part_of_row(id), 0);
-    let folder = server.data_directory().join("storage/keyspaces/1/tables");
-    for path in files(&folder) {
+    flip_bit_after(server, &part_of_row(id));
+}
+
+fn table_files(server: &Server) -> Vec<PathBuf> {
+    files(&server.data_directory().join("storage/keyspaces/1/tables"))
+}
+
+fn largest_file(server: &Server) -> PathBuf {
+    let size = |path: &PathBuf| path.metadata().expect("exists").len();
+    table_files(server).into_iter().max_by_key(size).expect("a file")
+}
+
+fn flip_bit_after(server: &Server, part: &[u8]) {
+    let mut flipped = 0;
+    for path in table_files(server) {
         let bytes = std::fs::read(&path).expect("read");
-        for at in memmem::find_iter(&bytes, &part).map(|at| at + part.len()) {
+        for at in memmem::find_iter(&bytes, part).map(|at| at + part.len()) {
             let file = File::options().write(true).open(&path).expect("opened");
             file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("written");
             flipped += 1;
         }
     }
-    assert!(flipped > 0, "row {id} is in no file");
+    assert!(flipped > 0, "{part:?} is in no file");
 }
 
 fn wait_for(server: &Server, what: &str, holds: impl Fn(&serde_json::Value) -> bool) {
@@ -229,4 +241,115 @@ async fn rows_without_an_intact_copy_are_refused_and_named_until_one_returns() {
     fixture.servers.iter().for_each(wait_repaired);
     fixture.assert_rows().await;
     fixture.assert_equal();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_whose_storage_does_not_open_heal_and_keep_their_ids() {
+    let mut fixture = Fixture::new().await;
+    let servers = &fixture.servers;
+    std::fs::remove_file(largest_file(&servers[0])).expect("removed");
+    std::fs::write(largest_file(&servers[1]), []).expect("emptied");
+    // Only the footers have this text.
+    flip_bit_after(&servers[2], b"block_count#");
+    fixture.start("never");
+    fixture.assert_rows().await;
+    for (server, has_copied) in fixture.servers.iter().zip([true, true, false]) {
+        assert_eq!(forming::voters(server), [1, 2, 3]);
+        assert_eq!(server.data_directory().join("damaged/storage").exists(), has_copied);
+    }
+    assert_eq!(check(&fixture.servers[0], &["--replicas"])["ok"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_block_of_the_membership_table_heals_beside_two_other_damaged_nodes() {
+    let mut fixture = Fixture::new().await;
+    // The first address in a compressed page is stored as it is.
+    flip_bit_after(&fixture.servers[0], b"127.0");
+    flip_bit(&fixture.servers[1], 900);
+    std::fs::remove_file(largest_file(&fixture.servers[2])).expect("removed");
+    fixture.start("never");
+    fixture.assert_rows().await;
+    let first = &fixture.servers[0];
+    assert!(first.log().contains("could not read the membership table"), "{}", first.log());
+    assert_eq!(forming::voters(first), [1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lagging_node_heals_two_others_and_their_wals_supply_the_later_commits() {
+    let mut fixture = Fixture::new().await;
+    fixture.start("never");
+    fixture.servers[2].stop();
+    let client = connect_soon(&fixture.servers[0]).await;
+    rows(&client, "delete from t where id % 7 = 0").await;
+    fixture.summary = rows(&client, SUMMARY).await;
+    drop(client);
+    for server in &mut fixture.servers[..2] {
+        server.stop();
+        std::fs::remove_file(largest_file(server)).expect("removed");
+    }
+    fixture.start("never");
+    fixture.assert_rows().await;
+
+    // This time the third node remembers what the others had stored.
+    for server in &mut fixture.servers[..2] {
+        server.stop();
+        std::fs::remove_dir_all(server.data_directory().join("storage")).expect("removed");
+    }
+    fixture.servers[..2].iter_mut().for_each(Server::spawn);
+    fixture.servers.iter().for_each(|one| wait_for(one, "ready", |it| it["state"] == "ready"));
+    fixture.assert_rows().await;
+    fixture.assert_equal();
+    assert_eq!(forming::voters(&fixture.servers[0]), [1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_all_lack_a_file_name_it_and_keep_the_others() {
+    let mut fixture = Fixture::new().await;
+    let mut before = Vec::new();
+    for server in &mut fixture.servers {
+        let lost = largest_file(server);
+        let bytes = std::fs::read(&lost).expect("read");
+        std::fs::remove_file(&lost).expect("removed");
+        before.push((lost, bytes, (table_files(server), wal::segments(server))));
+        server.spawn();
+    }
+    for (server, (lost, _, kept)) in fixture.servers.iter_mut().zip(&before) {
+        poll(LIMIT, || (!server.is_running()).then_some(())).expect("it exits");
+        assert_eq!(server.wait_exit().code(), Some(8), "{}", server.log());
+        let message = format!("{} is missing; no other node", lost.display());
+        assert!(server.log().contains(&message), "{}", server.log());
+        assert_eq!(&(table_files(server), wal::segments(server)), kept);
+    }
+    std::fs::write(&before[1].0, &before[1].1).expect("put back");
+    fixture.start("never");
+    fixture.assert_rows().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_wal_is_reported_and_repaired_once_a_majority_is_intact() {
+    let mut fixture = Fixture::new().await;
+    fixture.start("1s");
+    let flip = |server: &Server| {
+        let path = wal::segments(server).pop().expect("a segment");
+        let (file, mut byte) = (File::options().read(true).write(true).open(path), [0]);
+        let file = file.expect("opened");
+        file.read_exact_at(&mut byte, 4100).expect("read");
+        file.write_all_at(&[byte[0] ^ 1], 4100).expect("written");
+    };
+    let (first, second) = (&fixture.servers[0], &fixture.servers[1]);
+    fixture.servers[..2].iter().for_each(flip);
+    for server in [first, second] {
+        wait_for(server, "found", |it| it["messages"].to_string().contains("The WAL is damaged"));
+        assert_eq!(check(server, &[])["problems"][0]["object"], "write-ahead log");
+        assert_eq!(metric(server, "quorate_storage_corrupt"), Some(1.0));
+    }
+    fixture.assert_rows().await;
+    let has_repaired = |server: &Server| server.log().contains("repaired from the other nodes");
+    assert!(!has_repaired(first));
+    flip(second);
+    poll(LIMIT, || has_repaired(first).then_some(())).expect("it restarts");
+    wait_for(first, "ready", |status| status["state"] == "ready");
+    fixture.assert_rows().await;
+    fixture.assert_equal();
+    assert!(!has_repaired(second));
 }

@@ -60,6 +60,14 @@ impl Platform for Setup {
         Ok(engine.map_err(|error| NodeError::Corrupt(error.to_string()))?)
     }
 
+    /// The simulated engines have no files.
+    fn rebuild_storage_files(&self) -> bool {
+        false
+    }
+
+    /// Simulated damage is never hidden by a cache.
+    fn evict_wal(&self) {}
+
     fn exists(&self, folder: Folder) -> bool {
         match folder {
             Folder::Journal => {

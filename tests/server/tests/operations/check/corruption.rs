@@ -70,13 +70,17 @@ async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
 }
 
 #[tokio::test]
-async fn startup_exits_with_8_if_storage_is_too_corrupt_to_open() {
+async fn startup_rebuilds_a_footer_and_exits_with_8_if_rows_are_lost() {
     let mut server = Server::start(Options::default());
     rows(&connect(&server).await, "create table t as select 1 as v").await;
     server.stop();
     // The end of a file says where its parts are.
     let table = largest_sstable(&server);
     flip_bit(&table, size(&table) - 60);
+    server.restart();
+    assert_intact(&server);
+    server.stop();
+    std::fs::write(largest_sstable(&server), []).expect("emptied");
     server.spawn();
     assert_eq!(server.wait_exit().code(), EXIT_CORRUPT);
 }

@@ -26,8 +26,8 @@ const COMMITS_PER_CASE: u32 = 8;
 const FIRST_COMMITS: u32 = 140;
 const FILLER: &str = "create table if not exists filler as
     select repeat('abcdefghij', 100000) from generate_series(1, 10)";
-/// The files that describe a process or cache its peers' addresses, which every start may write.
-const REWRITTEN: [&str; 4] = ["lock", "running.json", "nodes.json", "nodes.json.copy"];
+/// The files that describe a process, which every start may write.
+const REWRITTEN: [&str; 2] = ["lock", "running.json"];
 
 /// Why a node does not serve all rows.
 #[derive(Debug)]
@@ -246,6 +246,13 @@ impl Subject {
         let log = self.node.log().split_off(logged);
         let has_only_copy = is_alone && holds_data(kind);
         let outcome = match result {
+            Ok(())
+                if kind == TABLE
+                    && log.contains("could not be opened")
+                    && log.contains("new id") =>
+            {
+                Err("gave up its id although its WAL is intact".to_owned())
+            }
             Ok(()) => {
                 Ok(log.split('"').find(|text| text.contains("under a new id")).unwrap_or("served"))
             }
@@ -254,24 +261,11 @@ impl Subject {
             Err(Failure::Wrong(problem)) => Err(problem),
             Err(Failure::Exited(code)) => {
                 let after = self.listing();
-                let changed = Vec::from_iter(before.difference(&after).map(|file| &file.0));
+                let changed =
+                    Vec::from_iter(before.symmetric_difference(&after).map(|file| &file.0));
                 // A node can meet a bad block after it has opened, and has written to its WAL.
                 let has_opened = kind == TABLE && after.iter().any(|it| it.0 == "storage/corrupt");
-                // A node learns from its WAL that storage is outdated, and begins a segment to open it.
-                let has_opened_wal =
-                    kind == "storage" && changed.iter().all(|it| it.starts_with("journal"));
                 match code {
-                    Some(8) if is_alone && has_opened_wal => {
-                        faults::copy(
-                            &self.copy("latest").join(kind),
-                            &self.node.data_directory().join(kind),
-                        );
-                        self.node.spawn();
-                        let result = self.verify(COMMITS_PER_CASE).await;
-                        result
-                            .map(|()| "exited")
-                            .map_err(|it| format!("with its storage back: {it:?}"))
-                    }
                     Some(8) if has_only_copy && (has_opened || changed.is_empty()) => Ok("exited"),
                     _ => Err(format!("exited with {code:?}, and changed or deleted {changed:?}")),
                 }
