@@ -9,6 +9,7 @@ mod immutability;
 mod indexes;
 mod migration;
 pub(crate) mod refresh;
+pub(crate) mod system_objects;
 
 use catalog::bound::{self, Owner, Reference, Stored, Tree, Usage};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
@@ -83,11 +84,7 @@ pub(crate) fn require_decodable(
     environment: &dyn DdlEnvironment,
     bound: &BoundDefinition,
 ) -> SqlResult<()> {
-    if bound.properties.functions.iter().any(|one| functions::extensions::needs_version_5(one.oid))
-    {
-        environment
-            .require_version(Feature::DsqlFunctions, "this function in a stored definition")?;
-    }
+    system_objects::require_all(environment, bound)?;
     if bound
         .properties
         .functions

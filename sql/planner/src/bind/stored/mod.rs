@@ -116,6 +116,9 @@ pub struct Properties {
     pub is_unassignable: bool,
     /// Whether the definition has SQL that nodes know only from cluster version 4.
     pub has_newer_sql: bool,
+    /// The types that the definition names, and the objects of constants such as `regclass` ones.
+    /// Unlike the tree's references, these include built-in objects.
+    pub named_objects: BTreeSet<Oid>,
 }
 
 impl BoundDefinition {
@@ -403,6 +406,7 @@ impl<'a> Builder<'a> {
     }
 
     fn depends_on_type(&mut self, ty: Oid) {
+        self.properties.named_objects.insert(ty);
         self.depends_on_extension(functions::extensions::of_type(ty));
         if ty >= oid::FIRST_USER_OID {
             self.references.insert(Reference::Type(ty));
