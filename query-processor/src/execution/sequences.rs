@@ -8,11 +8,9 @@
 //! its own block.
 
 use catalog::{Catalog, Relation, Sequence};
-use protocol::TableId;
-use protocol::transaction::Refusal;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::errors;
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::ask_cluster;
 use crate::services::Services;
@@ -71,8 +69,7 @@ fn newest_definition(
     if let Some((table, _)) = known.owned_by
         && rows(&present, table) != rows(catalog, table)
     {
-        let refusal = Refusal::Schema { table: TableId(table) };
-        return Err(errors::from_refusal(refusal, |_, _| None));
+        return Err(changed_concurrently(catalog, table));
     }
     Ok(newest.clone())
 }

@@ -32,6 +32,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use self::step::{Definitions, Step, StepOutput};
 use crate::errors;
+use crate::execution::ddl::conflict_errors::{changed_concurrently, object_label};
 use crate::execution::ddl::conflicts;
 use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::ddl::rewrite_plan::{RewritePlan, decoded, encoded};
@@ -198,7 +199,9 @@ impl<'a> Rewrite<'a> {
                 return Ok(());
             }
         }
-        Err(Stop::Ended(State::failed(&errors::conflict())))
+        let table = object_label(&self.first_catalog, self.definitions.old.oid);
+        let detail = format!("Other transactions kept writing to {table} during its rewrite.");
+        Err(Stop::Ended(State::failed(&errors::conflict().detail(detail))))
     }
 
     /// Takes the table's DDL lease. The lease makes writers wait while the rewrite copies the last
@@ -376,8 +379,8 @@ impl<'a> Rewrite<'a> {
         let has_changed = |oid: &Oid| {
             first.user_type(*oid).map(|one| &one.kind) != now.user_type(*oid).map(|one| &one.kind)
         };
-        if needed.iter().any(has_changed) {
-            return Err(schema_conflict(&self.definitions.old));
+        if let Some(oid) = needed.iter().copied().find(has_changed) {
+            return Err(schema_conflict(first, oid));
         }
         // Bind the new table's expressions against the current catalog. This fails if a function or
         // a type that they use has been dropped.
@@ -421,13 +424,11 @@ fn check_unchanged(catalog: &Catalog, old: &Relation, new: &Relation) -> Result<
     if is_same(now, old) {
         return Ok(());
     }
-    Err(schema_conflict(old))
+    Err(schema_conflict(catalog, old.oid))
 }
 
-fn schema_conflict(old: &Relation) -> Stop {
-    let refusal = protocol::transaction::Refusal::Schema { table: TableId(old.oid) };
-    let error = errors::from_refusal(refusal, |_, _| Some(errors::table_detail(&old.name, None)));
-    Stop::Ended(State::failed(&error))
+fn schema_conflict(catalog: &Catalog, oid: Oid) -> Stop {
+    Stop::Ended(State::failed(&changed_concurrently(catalog, oid)))
 }
 
 /// Compares two definitions, ignoring `writers_wait_until`.

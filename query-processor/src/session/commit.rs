@@ -16,6 +16,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::audit::Outcome;
+use crate::execution::ddl::conflict_errors::describe_relation_conflict;
 use crate::execution::environment::describe_key;
 use crate::execution::session_cell::SessionCell;
 use crate::services::{Services, advisory, interruptible};
@@ -405,6 +406,12 @@ fn refusal_error(
     let (catalog, role) = (session.current_catalog()?, session.cell.current_user().0);
     let formats = session.cell.with_settings(|settings| Arc::clone(settings.formats()));
     let error = errors::from_refusal(refusal.clone(), |table, key| {
+        let oid = crate::services::commit::relation_of(table);
+        if matches!(refusal, Refusal::Schema { .. }) && catalog.committed().relation(oid).is_some()
+        {
+            let is_locked = transaction.tables.locked_ids().contains(&table);
+            return Some(describe_relation_conflict(&catalog, oid, is_locked));
+        }
         // The transaction may have dropped the table.
         describe_key(&catalog, role, table, key, &formats)
             .or_else(|| describe_key(catalog.committed(), role, table, key, &formats))

@@ -9,6 +9,7 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{guarded, panicked};
 use crate::execution::audit::audited;
+use crate::execution::ddl::conflict_errors::name_replanning_cause;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
@@ -53,10 +54,12 @@ impl BoundPlan {
         environment: Arc<StatementEnvironment>,
     ) -> SqlResult<BoundPlan> {
         let given = self.given.unwrap_or(self.parameters);
-        let chosen = guarded(|| prepared.choose_again(&given, &environment))?;
+        let (old, new) = (&self.environment.catalog, &environment.catalog);
+        let with_cause = |error| name_replanning_cause(error, &self.plan, old, new);
+        let chosen = guarded(|| prepared.choose_again(&given, &environment)).map_err(with_cause)?;
         let (plan, (parameters, given)) = (chosen.plan, split_values(chosen.values, given));
         if prepared.described.is_none() && plan.parameters != self.plan.parameters {
-            return Err(stale_schema());
+            return Err(with_cause(stale_schema()));
         }
         let columns = result_columns(prepared, &plan, &environment)?;
         let mut formats = self.formats;

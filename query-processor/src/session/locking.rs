@@ -12,7 +12,7 @@ use locks::{Mode, Wait};
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Refusal, SchemaUse};
-use types::{Oid, SqlResult, sqlstate};
+use types::{Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::ddl::conflict_errors::changed_concurrently;
@@ -185,14 +185,7 @@ pub(super) async fn run_locking(
         }
         if let Some(replaced) = Box::pin(catch_up_statement(session, &environment, changes)).await?
         {
-            bound = bound.replanned(prepared, replaced).map_err(|error| match changes {
-                Changes::Definitions(oid)
-                    if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE =>
-                {
-                    changed_concurrently(&environment.catalog, oid)
-                }
-                Changes::None | Changes::Rows | Changes::Definitions(_) => error,
-            })?;
+            bound = bound.replanned(prepared, replaced)?;
         }
     }
     Err(not_repeatable())

@@ -293,7 +293,11 @@ async fn remove(
         report(session, Severity::Notice, outcome);
         match evaluate(session, statement).await? {
             Some(again) if again.subscription.oid == oid => evaluated = again,
-            Some(_) => return Err(crate::errors::conflict()),
+            Some(again) => {
+                let name = &again.subscription.name;
+                let detail = format!("Another transaction replaced subscription \"{name}\".");
+                return Err(crate::errors::conflict().detail(detail));
+            }
             None => return Ok(()),
         }
     }

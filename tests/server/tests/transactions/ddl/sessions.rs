@@ -102,7 +102,7 @@ async fn async_ddl_starts_at_commit_and_its_end_aborts_no_migration() {
 async fn ddl_conflict_names_the_object_and_the_cause() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
-    run(&one, "create schema s; create type mood as enum ()").await;
+    run(&one, "create schema s; create type mood as enum (); create table w ()").await;
     for (first, second, cause) in [
         (
             "create table s.t ()",
@@ -118,6 +118,11 @@ async fn ddl_conflict_names_the_object_and_the_cause() {
             "create table t ()",
             "create sequence t",
             r#"created, renamed or dropped an object named "t" in schema "public""#,
+        ),
+        (
+            "insert into w default values",
+            "alter table w add n int",
+            r#"changed or locked table "public.w", which this one uses"#,
         ),
     ] {
         run(&one, &format!("begin; {first}")).await;
