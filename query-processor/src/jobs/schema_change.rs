@@ -1,5 +1,6 @@
 //! Claims a schema change job, runs it and records its result in the catalog.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,7 +144,10 @@ fn final_descriptor(catalog: &Catalog, job: &Job) -> Option<(Relation, Option<Ve
         Task::Constraint { is_new } => {
             let (relation, position) = constraint_of(catalog, job)?;
             let mut changed = (**relation).clone();
-            match (succeeded, *is_new) {
+            // A table that has become a child meanwhile must keep the constraints of its parents.
+            let is_inherited =
+                !catalog.constraint_parents(relation, &relation.constraints[position]).is_empty();
+            match (succeeded, *is_new && !is_inherited) {
                 (true, _) => changed.constraints[position].validated = true,
                 (false, true) => drop(changed.constraints.remove(position)),
                 (false, false) => return None,
@@ -171,16 +175,21 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
         job.finished_at = Some(system.services.now());
         let mut garbage = Vec::new();
         if let Some((relation, dropped)) = final_descriptor(&environment.catalog, &job) {
+            let mut changed = vec![relation];
             if job.state != State::Succeeded {
+                changed.extend(without_inherited_check(&environment.catalog, &job));
                 // The job did not succeed, so its index or constraint is removed. Declare a change
                 // to the table's definition, which aborts concurrent writers that still maintain
                 // that index or constraint.
-                environment.transaction.schema_use(SchemaUse::Definition(TableId(relation.oid)));
+                for table in &changed {
+                    environment.transaction.schema_use(SchemaUse::Definition(TableId(table.oid)));
+                }
             }
             garbage.extend(dropped);
-            let change = DescriptorChange::Put(Descriptor::Relation(Box::new(relation)));
+            let put = |table| DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
+            let changes: Vec<_> = changed.into_iter().map(put).collect();
             // A success invalidates nothing, so it does not conflict with new dependents.
-            write_descriptors_as(&environment, &[change], |_| {
+            write_descriptors_as(&environment, &changes, |_| {
                 match job.state == State::Succeeded {
                     true => ConflictClass::NonKeyUpdate,
                     false => ConflictClass::Exclusive,
@@ -205,6 +214,31 @@ async fn end(system: &SystemSession, mut job: Job, state: State) -> SqlResult<()
     system.services.jobs.notify_ended();
     tracing::info!(job = job.object, rows = job.rows, state = ?job.state, "job finished");
     Ok(())
+}
+
+/// The descendants that have the job's CHECK only because they have inherited it since the job began,
+/// each without it. As with DROP CONSTRAINT, a table keeps a check that it also declares itself or
+/// inherits from another parent.
+fn without_inherited_check(catalog: &Catalog, job: &Job) -> Vec<Relation> {
+    let Some((root, position)) = constraint_of(catalog, job) else { return Vec::new() };
+    let mut changed = BTreeMap::new();
+    let mut pending: Vec<Oid> = root.children().collect();
+    while let Some(oid) = pending.pop() {
+        let Some(table) = catalog.relation(oid) else { continue };
+        let Some(copy) = table.copy_of(&root.constraints[position]) else { continue };
+        let loses_check = |parent: &Oid| *parent == root.oid || changed.contains_key(parent);
+        if !changed.contains_key(&oid)
+            && !table.is_local_constraint(copy.oid)
+            && catalog.constraint_parents(table, copy).iter().all(loses_check)
+        {
+            let mut child = (**table).clone();
+            child.constraints.retain(|one| one.oid != copy.oid);
+            child.inheritance.checks.retain(|one| *one != copy.oid);
+            changed.insert(oid, child);
+            pending.extend(table.children());
+        }
+    }
+    changed.into_values().collect()
 }
 
 /// Whether a table has inherited the job's CHECK since the job began, without validating it.

@@ -132,3 +132,27 @@ async fn ddl_conflict_names_the_object_and_the_cause() {
         assert_eq!(detail, Some(&*format!("Another transaction {cause}.")));
     }
 }
+
+#[tokio::test]
+async fn failed_check_job_leaves_parents_and_children_consistent() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let tables = "create table t as select 0 n;
+        create table other (n int); alter table other add constraint c check (n > 0) not valid";
+    let children = "create table a () inherits (t); create table b () inherits (a);
+        create table diamond () inherits (t, b); create table two () inherits (t, other);
+        create table own (constraint c check (n > 0)) inherits (t)";
+    for (meanwhile, left) in
+        [(children, "other 0,own 0,two 1"), ("alter table t inherit other", "other 0,t 1")]
+    {
+        run(&client, tables).await;
+        let add = "begin; alter table async t add constraint c check (n > 0)";
+        let job = rows(&client, add).await.remove(0);
+        run(&client, &format!("{meanwhile}; commit")).await;
+        assert_eq!(failure(&client, &format!("select sys.wait_for_job({job})")).await, "23514");
+        let checks = "select conrelid::regclass::text || ' ' || coninhcount from pg_constraint
+            where conname = 'c' order by 1";
+        assert_eq!(rows(&client, checks).await.join(","), left);
+        run(&client, "drop table t, other cascade").await;
+    }
+}
