@@ -25,6 +25,7 @@ mod join_shortcuts;
 mod large_objects;
 mod large_values;
 mod loops;
+mod monitors;
 mod newer_sql;
 mod parallel;
 mod pgcrypto;
