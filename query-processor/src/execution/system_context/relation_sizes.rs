@@ -47,7 +47,10 @@ fn read(
     };
     let mut cursor = environment.services.storage.scan(request).map_err(errors::from_read)?;
     let step = match only_first {
-        true => STEP_ENTRIES,
+        true => {
+            Survey::SIZES.push_down(&mut *cursor);
+            STEP_ENTRIES
+        }
         // Each entry stands for a whole page of a holder.
         false if Survey::COUNT.push_down(&mut *cursor) => 1,
         false => BATCH_ROWS.get(),
