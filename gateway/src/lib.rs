@@ -34,6 +34,7 @@ mod negotiation;
 mod proxy_header;
 pub mod service;
 mod socket_options;
+pub mod stacks;
 mod startup;
 mod threads;
 mod token_login;

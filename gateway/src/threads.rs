@@ -58,6 +58,7 @@ impl ConnectionThreads {
                     .max_blocking_threads(BLOCKING_THREADS)
                     .thread_name(format!("connections-{number}"))
                     .thread_stack_size(limits::STACK_BYTES)
+                    .on_thread_start(crate::stacks::exclude_from_data_limit)
                     .enable_all()
                     .build()?;
                 Ok(Thread { runtime: Some(runtime), connections: Arc::default() })

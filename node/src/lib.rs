@@ -42,6 +42,7 @@ pub fn run() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(limits::STACK_BYTES)
+        .on_thread_start(gateway::stacks::exclude_from_data_limit)
         .max_blocking_threads(BLOCKING_THREADS)
         .build();
     let runtime = match runtime {
