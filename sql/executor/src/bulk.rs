@@ -129,10 +129,14 @@ impl RowCopier {
         RowCopier { env, target }
     }
 
-    /// Copies generated columns as they are, and skips CHECK constraints. Their expressions may no
-    /// longer give the result that they gave when the row was written.
-    pub fn keep_rows(&mut self) {
-        self.target.generated.clear();
+    /// Computes only the generated columns at these positions, and copies the others. Their
+    /// expressions may no longer give the result that they gave when the row was written.
+    pub fn generate_only(&mut self, positions: &[usize]) {
+        self.target.generated.retain(|(position, _)| positions.contains(position));
+    }
+
+    /// Skips CHECK constraints.
+    pub fn skip_checks(&mut self) {
         self.target.checks.clear();
     }
 

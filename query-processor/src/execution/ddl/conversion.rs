@@ -22,6 +22,9 @@ pub struct Conversion {
     /// For each new column, an expression over the old row. `None` copies the old column of the
     /// same number.
     columns: Vec<Option<Expr>>,
+    /// The positions of the columns that are new or have a USING expression. A generated column is
+    /// computed only if it is among them.
+    pub replaced: Vec<usize>,
 }
 
 impl Conversion {
@@ -34,6 +37,13 @@ impl Conversion {
         new: &Arc<Relation>,
         texts: &[Option<String>],
     ) -> SqlResult<Conversion> {
+        let is_replaced = |at: &usize| {
+            let text = texts.get(*at).and_then(Option::as_ref);
+            old.columns.get(*at).is_none_or(|column| {
+                text.is_some_and(|text| *text != catalog::quote_identifier(&column.name))
+            })
+        };
+        let replaced = (0..new.columns.len()).filter(is_replaced).collect();
         let texts = texts.iter().map(Option::as_ref).chain(std::iter::repeat(None));
         let columns = new.columns.iter().zip(texts).map(|(column, text)| {
             let Some(text) = text else { return Ok(None) };
@@ -45,7 +55,7 @@ impl Conversion {
             bind(old, text, Some(ty), environment).map(Some)
         });
         let columns = columns.collect::<SqlResult<_>>()?;
-        Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns })
+        Ok(Conversion { old: RowCodec::new(old)?, new: RowCodec::new(new)?, columns, replaced })
     }
 
     /// Converts a stored row to the new table definition, and returns it with a row id. The id is

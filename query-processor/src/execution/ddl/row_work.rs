@@ -268,8 +268,9 @@ fn rewrite(
             return Batches::new(&owner.services, &new, sorter)?.load(owner);
         }
         let mut copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
+        copier.generate_only(&conversion.replaced);
         if composites.is_none() && conversion.keeps_rows() {
-            copier.keep_rows();
+            copier.skip_checks();
         }
         let mut sorter = RowCopier::can_encode(&target).then(|| new_sorter(&owner.services));
         each_row(environment, old, |stored| {

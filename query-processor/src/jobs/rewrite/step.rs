@@ -87,8 +87,9 @@ impl Step {
             Conversion::new(environment, &definitions.old, &definitions.new, &definitions.columns)?;
         let target = environment.target(definitions.new.oid)?;
         let mut copier = RowCopier::new(Arc::clone(environment) as Arc<dyn Environment>, &target);
+        copier.generate_only(&conversion.replaced);
         if conversion.keeps_rows() {
-            copier.keep_rows();
+            copier.skip_checks();
         }
         let convert = |rows: &[(Bytes, Bytes)]| -> SqlResult<Vec<CopiedRow>> {
             rows.iter().map(|(key, row)| conversion.convert(key, row, environment)).collect()
