@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use commit::CommitFailure;
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::execution::ddl::job_record::{Job, Task, WorkerName};
+use crate::execution::ddl::job_record::{self, Job};
 use crate::jobs::schema_change::PAUSE;
+use crate::services::Services;
 
 /// The most attempts without lasting progress.
 const ATTEMPTS_MAX: u8 = 10;
@@ -21,12 +22,45 @@ const DELAY_MAX: Duration = Duration::from_secs(8);
 /// An attempt ends if one of its commits has failed for this long.
 const COMMIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The number of attempts once `worker` has claimed the job.
-pub fn after_claim(job: &Job, worker: WorkerName) -> u8 {
-    // A validation reports no progress, so other nodes join a long one that has not failed.
-    let joins = matches!(job.task, Task::Constraint { .. })
-        && job.worker.is_some_and(|earlier| earlier.node != worker.node);
-    job.attempts.saturating_add((!joins).into())
+/// A job that writes no rows reports progress this often, so that no other node takes it over.
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Waits for `work`, and meanwhile reports progress as long as the job has no other worker.
+pub async fn with_reports<T>(services: &Services, job: &Job, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        if let Ok(result) = tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
+            return result;
+        }
+        let Ok(Some(seen)) = job_record::read(services, job.object) else { continue };
+        if seen.is_open(job) && seen.worker == job.worker {
+            let later = Job { rows: seen.rows + 1, ..seen.clone() };
+            // The next report makes up for one that fails.
+            let _ = job_record::replace(services, &seen, &later).await;
+        }
+    }
+}
+
+/// Repeats `request` for up to [`COMMIT_LIMIT`] while the cluster is unavailable, as in an election.
+pub async fn until_available<T, F: Future<Output = SqlResult<T>>>(
+    services: &Services,
+    request: impl Fn() -> F,
+) -> SqlResult<T> {
+    let began = Instant::now();
+    loop {
+        match request().await {
+            Err(error)
+                if is_temporary(&error)
+                    && began.elapsed() < COMMIT_LIMIT
+                    && !services.node.is_standby() => {}
+            result => return result,
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn is_temporary(error: &SqlError) -> bool {
+    matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
 }
 
 /// Fails if the job was claimed after its last attempt, which then has ended without a result.
@@ -43,7 +77,7 @@ pub fn check(job: &Job) -> SqlResult<()> {
 pub fn may_retry(job: &Job, error: &SqlError) -> bool {
     let lacks_memory = error.sqlstate() == sqlstate::OUT_OF_MEMORY;
     let most = if lacks_memory { OUT_OF_MEMORY_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
-    job.attempts < most && matches!(error.sqlstate().get(..2), Some("53" | "57" | "40" | "08"))
+    job.attempts < most && is_temporary(error)
 }
 
 /// The pause between a failed attempt and the next one.

@@ -40,6 +40,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use protocol::Timestamp;
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
@@ -99,6 +100,14 @@ impl Worker {
         if services.node.is_standby() {
             self.watched.clear();
             return Ok(());
+        }
+        if !self.watched.is_empty() {
+            // No job makes progress while the cluster cannot commit, so that time does not count.
+            let began = Instant::now();
+            if services.committer.fresh_snapshot(Timestamp::ZERO).await.is_err() {
+                self.watched.clear();
+            }
+            self.watched.values_mut().for_each(|(_, since)| *since += began.elapsed());
         }
         // Find running jobs by polling the job table, which is small. Watching the catalog is not
         // enough, because not every job starts with a catalog change, and other nodes send no

@@ -38,7 +38,7 @@ use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::ddl::rewrite_plan::{RewritePlan, decoded, encoded};
 use crate::execution::ddl::row_work::{while_rewriting, write_descriptors};
 use crate::execution::environment::StatementEnvironment;
-use crate::jobs::attempts::CommitRetries;
+use crate::jobs::attempts::{CommitRetries, REPORT_INTERVAL, until_available};
 use crate::jobs::schema_change::PAUSE;
 use crate::jobs::system_session::SystemSession;
 use crate::services::commit::read_id;
@@ -65,8 +65,6 @@ const WAIT_MICROSECONDS: i64 = 600_000;
 const SHORT_ATTEMPTS: u32 = 6;
 /// The number of attempts to switch to the new table before the job fails.
 const SWITCH_ATTEMPTS: u32 = 9;
-/// A rewrite that waits for its lease reports progress this often, so that no other node takes it over.
-const WAITING_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Whether a running rewrite is filling `table`. No descriptor refers to such a table yet.
 pub fn is_rewrite_target(services: &Services, table: TableId) -> SqlResult<bool> {
@@ -214,7 +212,7 @@ impl<'a> Rewrite<'a> {
         while !lease.try_add(services, &[TableId(self.definitions.old.oid)].into()).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
-            if reported.elapsed() >= WAITING_REPORT_INTERVAL {
+            if reported.elapsed() >= REPORT_INTERVAL {
                 self.commit_batch(&Run::default(), 1).await?;
                 reported = Instant::now();
             }
@@ -256,22 +254,36 @@ impl<'a> Rewrite<'a> {
     /// Returns `false` if the transaction must be retried.
     async fn commit(&mut self, request: CommitRequest, after: &Job) -> Result<bool, Stop> {
         let id = request.id;
-        match self.system.services.committer.commit_visibly(request).await {
-            Ok(_) => {
-                self.job.clone_from(after);
-                self.retries = CommitRetries::default();
-                Ok(true)
-            }
-            Err(failure @ CommitFailure::Refused(_)) => {
+        if let Err(failure) = self.system.services.committer.commit_visibly(request).await {
+            let has_committed = match &failure {
+                CommitFailure::Refused(_) => false,
+                // The job's record cannot show the outcome, so the job restarts with an empty table.
+                CommitFailure::Unknown { attempt, reason } if *after == *self.job => {
+                    return Err(errors::outcome_unknown(attempt.unwrap_or(id), reason).into());
+                }
+                CommitFailure::Unknown { .. } => self.has_committed(after).await?,
+            };
+            if !has_committed {
                 self.retries.pause(&failure).await?;
-                Ok(false)
-            }
-            // It is unknown whether this commit's rows were written. Fail, so that the job restarts
-            // with an empty new table.
-            Err(CommitFailure::Unknown { attempt, reason }) => {
-                Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason).into())
+                return Ok(false);
             }
         }
+        self.job.clone_from(after);
+        self.retries = CommitRetries::default();
+        Ok(true)
+    }
+
+    /// Settles the unknown outcome of a commit that changes the job's record to `after`. The record
+    /// is written again as it is, so that commit conflicts if it is still on its way.
+    async fn has_committed(&self, after: &Job) -> SqlResult<bool> {
+        let services = &self.system.services;
+        let settle = move |tau: Timestamp| -> SqlResult<_> {
+            let Some(now) = job_record::read_at(services, after.object, tau)? else {
+                return Ok((Vec::new(), false));
+            };
+            Ok((vec![now.write(Some(ConflictClass::Exclusive))?], now == *after))
+        };
+        until_available(services, move || services.committer.run_internal_transaction(settle)).await
     }
 
     /// Like [`Rewrite::begin_transaction`], but the transaction sees the table's new definition.
@@ -285,7 +297,8 @@ impl<'a> Rewrite<'a> {
     /// Begins a transaction at a fresh snapshot. Fails if the job record or the table's definition
     /// in that snapshot differs from what this rewrite expects.
     async fn begin_transaction(&self) -> Result<Arc<StatementEnvironment>, Stop> {
-        let environment = self.system.begin().await?;
+        let system = self.system;
+        let environment = until_available(&system.services, move || system.begin()).await?;
         self.check(&environment)?;
         Ok(environment)
     }

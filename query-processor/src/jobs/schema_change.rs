@@ -44,7 +44,9 @@ pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlR
     };
     let done = match job.task.clone() {
         Task::Index => backfill::fill(&system, &mut job).await.map(state_of),
-        Task::Constraint { .. } => validate(&system, &job).await.map(state_of),
+        Task::Constraint { .. } => {
+            attempts::with_reports(services, &job, validate(&system, &job)).await.map(state_of)
+        }
         Task::Rewrite(plan) => rewrite::run(&system, &mut job, plan).await,
     };
     let state = match done {
@@ -62,7 +64,7 @@ async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlRe
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
     let attempts =
-        if services.has(Feature::JobAttempts) { attempts::after_claim(&seen, worker) } else { 0 };
+        if services.has(Feature::JobAttempts) { seen.attempts.saturating_add(1) } else { 0 };
     services
         .committer
         .run_internal_transaction(|_| {

@@ -16,6 +16,7 @@ use types::{SqlError, sqlstate};
 use super::step::{Pairs, Step};
 use super::{Rewrite, STEP_BYTES, STEP_ROWS, Stop, rows_of};
 use crate::errors;
+use crate::jobs::attempts::until_available;
 
 /// The number of rows that are read with one request, before their large values.
 const READ_ROWS: usize = 16;
@@ -47,7 +48,8 @@ impl Rewrite<'_> {
     /// Copies the rows that have changed since `copied_until`. Returns their number.
     pub(super) async fn catch_up(&mut self) -> Result<usize, Stop> {
         let services = Arc::clone(&self.system.services);
-        let now = services.committer.fresh_snapshot(self.copied_until).await?;
+        let (committer, least) = (&services.committer, self.copied_until);
+        let now = until_available(&services, move || committer.fresh_snapshot(least)).await?;
         let pin = services.storage.pin_snapshot(now);
         let (storage, watch) = (Arc::clone(&services.storage), Arc::clone(&self.watch));
         let (rows, interval) = (rows_of(self.definitions.old.table_id), (self.copied_until, now));
