@@ -4,6 +4,8 @@
 //! allocation of its own. Operators read rows as slices. An operator that keeps rows iterates over
 //! the batch by value, which moves each row into a vector.
 
+use std::sync::Arc;
+
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
@@ -22,6 +24,45 @@ pub struct Batch {
     width: usize,
     /// The number of rows. It cannot be derived from `values`, because a row may have no columns.
     len: usize,
+    /// The number of values that [`Batch::has_room`] has seen, and their size.
+    measured: usize,
+    measured_bytes: usize,
+}
+
+/// Estimates the heap memory of a value that may be large, without visiting all elements of an array.
+#[inline]
+fn rough_bytes(value: &Datum) -> usize {
+    match value {
+        Datum::Text(text) | Datum::Citext(text) | Datum::Ltree(text) => text.heap_bytes(),
+        Datum::Array(array) => sampled_bytes(&array.elements),
+        Datum::Bytea(_)
+        | Datum::Jsonb(_)
+        | Datum::Record(_)
+        | Datum::Bits(_)
+        | Datum::Multirange(_)
+        | Datum::Vector(_)
+        | Datum::HalfVector(_)
+        | Datum::SparseVector(_)
+        | Datum::Hstore(_) => datum_bytes(value),
+        _ => 0,
+    }
+}
+
+fn sampled_bytes(elements: &[Datum]) -> usize {
+    const SAMPLED_ELEMENTS: usize = 8;
+    let step = elements.len().div_ceil(SAMPLED_ELEMENTS).max(1);
+    step * elements.iter().step_by(step).map(datum_bytes).sum::<usize>()
+}
+
+/// Whether two values are known to be in the same memory.
+fn is_shared(one: &Datum, other: &Datum) -> bool {
+    match (one, other) {
+        (Datum::Text(one), Datum::Text(other)) => std::ptr::eq(one.as_bytes(), other.as_bytes()),
+        (Datum::Jsonb(one), Datum::Jsonb(other)) => std::ptr::eq(one.as_bytes(), other.as_bytes()),
+        (Datum::Bytea(one), Datum::Bytea(other)) => Arc::ptr_eq(one, other),
+        (Datum::Array(one), Datum::Array(other)) => Arc::ptr_eq(one, other),
+        _ => false,
+    }
 }
 
 impl Batch {
@@ -45,9 +86,19 @@ impl Batch {
         Ok(batch)
     }
 
-    /// Whether the batch has about [`BATCH_BYTES`], judging by its last row.
-    pub(crate) fn seems_full(&self) -> bool {
-        self.len * row_bytes(self.last()) >= BATCH_BYTES.get()
+    /// Whether a growing batch has fewer than `rows` rows, and less than about [`BATCH_BYTES`]. A value
+    /// that a row shares with the one before it, as the rows of a join do, counts once.
+    #[inline]
+    pub(crate) fn has_room(&mut self, rows: usize) -> bool {
+        for at in std::mem::replace(&mut self.measured, self.values.len())..self.values.len() {
+            let bytes = rough_bytes(&self.values[at]);
+            if bytes > 0
+                && !(at >= self.width && is_shared(&self.values[at - self.width], &self.values[at]))
+            {
+                self.measured_bytes += bytes;
+            }
+        }
+        self.len < rows && self.measured_bytes < BATCH_BYTES.get()
     }
 
     /// Makes room for `rows` more rows of `width` values.
@@ -239,7 +290,7 @@ impl IntoIterator for Batch {
     type IntoIter = BatchReader;
 
     fn into_iter(self) -> BatchReader {
-        let Batch { values, width, len } = self;
+        let Batch { values, width, len, .. } = self;
         let is_one_row = len == 1 && values.capacity() == width;
         BatchReader { values: values.into_iter(), width, len, lent: 0, is_one_row }
     }
@@ -333,7 +384,7 @@ impl BatchReader {
         self.drop_lent();
         if output.is_empty() && count == self.len {
             let BatchReader { values, width, len, .. } = std::mem::take(self);
-            *output = Batch { values: values.collect(), width, len };
+            *output = Batch { values: values.collect(), width, len, ..Batch::new() };
             return;
         }
         output.reserve(count, self.width);

@@ -634,7 +634,7 @@ impl AggregateState {
         let grouping = Grouping::of(node);
         let scope = context.scope();
         let size = self.size.take();
-        while batch.len() < size && !self.done {
+        while batch.has_room(size) && !self.done {
             if self.input.is_between_batches() {
                 self.input.look_ahead(lookahead::inputs_of(node), &node.input, context)?;
             }

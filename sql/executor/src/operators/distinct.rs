@@ -156,7 +156,7 @@ impl DistinctOnState {
     ) -> SqlResult<Option<Batch>> {
         let scope = context.scope();
         let (mut output, size) = (Batch::new(), self.size.take());
-        while output.len() < size
+        while output.has_room(size)
             && let Some(row) = self.input.next_slice(input, context)?
         {
             let key = key_of(keys, row, &scope)?;

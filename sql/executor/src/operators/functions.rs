@@ -281,7 +281,7 @@ impl ProjectSetState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let mut output = Batch::new();
-        while output.len() < BATCH_ROWS.get() {
+        while output.has_room(BATCH_ROWS.get()) {
             let Some(current) = &mut self.current else {
                 if !output.is_empty() && items.iter().any(has_effects) {
                     break;

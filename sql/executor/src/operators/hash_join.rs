@@ -374,11 +374,8 @@ impl HashJoinState {
         let scope = context.scope();
         let (mut output, mut left) = (Batch::new(), Row::new());
         let (mut probed, size) = (0usize, self.size.take());
-        while output.len() < size {
+        while output.has_room(size) {
             probed += 1;
-            if probed.is_multiple_of(16) && output.seems_full() {
-                break;
-            }
             if probed.is_multiple_of(1024) {
                 context.check_interrupts()?;
             }

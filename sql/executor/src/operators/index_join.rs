@@ -2,6 +2,7 @@
 //! rows in an index.
 
 use bytes::Bytes;
+use encoding::references::references;
 use planner::expression::Expr;
 use planner::plan::{EqualTo, IndexJoin, IndexRange, JoinKind, Plan};
 use protocol::pushdown::{Columns, Pushdown, RangeReads};
@@ -10,11 +11,12 @@ use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
 use super::scan::{BytePool, Decoder, fetch_rows, index_of, reads_rows, remote_columns, row_keys};
-use crate::batch::{Batch, BatchReader};
+use crate::batch::{BATCH_BYTES, Batch, BatchReader};
 use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::evaluate::holds;
 use crate::inspect::is_pushable;
+use crate::large_values::{LargeValues, Wanted, needs_loading};
 use crate::memory::Reservation;
 use crate::modify::prefetch::{self, RANGES};
 use crate::node::{BATCH_ROWS, BatchSize, Input, Node};
@@ -31,6 +33,8 @@ const FIRST_CANDIDATES: Threshold = Threshold::new(16, 1..=2);
 pub struct IndexJoinState {
     left: Input,
     ready: BatchReader,
+    /// The part of the last round that is not joined yet.
+    rest: Option<Fetched>,
     done: bool,
     /// The number of left rows whose index lookups are done together in one batch.
     size: BatchSize,
@@ -72,6 +76,39 @@ struct Found {
     row: StoredRow,
 }
 
+/// The left rows of a round, and their right rows, whose large values are not loaded yet.
+struct Fetched {
+    lefts: Batch,
+    found: Vec<Found>,
+    first_has_matched: bool,
+    values: Option<LargeValues>,
+    _reservation: Reservation,
+}
+
+impl Fetched {
+    /// The number of the first right rows whose large values fill a batch.
+    fn fitting(&self, join: &IndexJoin) -> usize {
+        let (mut wanted, mut bytes) = (None::<Wanted>, 0);
+        let fills = |Found { row, .. }: &Found| {
+            if needs_loading(&row.value, &join.scan.columns) {
+                let wanted = wanted.get_or_insert_with(|| Wanted::of_scan(&join.scan));
+                let loaded = references(&row.value).filter(|one| wanted.includes(one.0));
+                bytes += loaded.map(|one| one.1.bytes()).sum::<usize>();
+            }
+            bytes >= BATCH_BYTES.get()
+        };
+        self.found.iter().position(fills).map_or(self.found.len(), |last| last + 1)
+    }
+
+    /// Drops the first `rights` right rows, and the first `lefts` left rows with all their right rows.
+    fn skip(&mut self, lefts: usize, rights: usize) {
+        let rights = rights.max(self.found.partition_point(|found| found.left < lefts));
+        self.found.drain(..rights);
+        self.found.iter_mut().for_each(|found| found.left -= lefts);
+        self.lefts = std::mem::take(&mut self.lefts).into_iter().skip(lefts).collect();
+    }
+}
+
 impl IndexJoinState {
     pub fn left(&mut self) -> &mut Node {
         &mut self.left.node
@@ -81,6 +118,7 @@ impl IndexJoinState {
         IndexJoinState {
             left: Input::new(left),
             ready: BatchReader::default(),
+            rest: None,
             done: false,
             size: BatchSize::default(),
             unfinished: None,
@@ -91,7 +129,7 @@ impl IndexJoinState {
     pub fn rescan(&mut self, join: &IndexJoin) {
         self.left.rescan(&join.left, true);
         (self.ready, self.size) = (BatchReader::default(), BatchSize::default());
-        (self.done, self.unfinished, self.prefetched) = (false, None, 0);
+        (self.done, self.unfinished, self.rest, self.prefetched) = (false, None, None, 0);
     }
 
     pub fn expect_rows(&mut self, join: &IndexJoin, rows: usize) {
@@ -104,15 +142,19 @@ impl IndexJoinState {
             if let Some(batch) = self.ready.next_batch(BATCH_ROWS.get()) {
                 return Ok(Some(batch));
             }
-            if self.done {
+            if self.done && self.rest.is_none() {
                 return Ok(None);
             }
             context.check_interrupts()?;
-            self.ready = self.round(join, context)?.into_iter();
+            let fetched = match self.rest.take() {
+                Some(rest) => rest,
+                None => self.round(join, context)?,
+            };
+            self.ready = self.join_fetched(join, fetched, context)?.into_iter();
         }
     }
 
-    fn round(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Batch> {
+    fn round(&mut self, join: &IndexJoin, context: &Context) -> SqlResult<Fetched> {
         let codec = context.codec(&join.scan.relation)?;
         let mut round = Round {
             lefts: Batch::new(),
@@ -131,14 +173,56 @@ impl IndexJoinState {
             None => self.add_probes(join, &codec, size, &mut round, context)?,
         }
         round.read_points(join, context)?;
-        let Round { lefts, found, mut reservation, .. } = round;
+        let Round { lefts, mut found, reservation, .. } = round;
         let index = index_of(&join.scan, &codec);
         let (scans, rows) = ((lefts.len() - resumed) as u64, found.len() as u64);
         context.env().note_read(&join.scan, index, scans, rows);
-        let (owners, rights) = right_rows(join, &codec, &found, context)?;
+        if !reads_rows(&join.scan, &codec)? && !join.scan.index_only {
+            let keys = row_keys(&codec, found.iter().map(|found| &found.row))?;
+            let values = fetch_rows(&join.scan, &keys, context)?;
+            for ((found, key), value) in found.iter_mut().zip(keys).zip(values) {
+                found.row = StoredRow { key, value };
+            }
+        }
+        Ok(Fetched { lefts, found, first_has_matched, values: None, _reservation: reservation })
+    }
+
+    /// Joins the first rows of a round whose large values fit into a batch, and keeps the others.
+    fn join_fetched(
+        &mut self,
+        join: &IndexJoin,
+        mut fetched: Fetched,
+        context: &Context,
+    ) -> SqlResult<Batch> {
+        let codec = context.codec(&join.scan.relation)?;
+        let has_rows = !join.scan.index_only || reads_rows(&join.scan, &codec)?;
+        let count = if has_rows { fetched.fitting(join) } else { fetched.found.len() };
+        // The left row that is joined last, and again with the remaining right rows.
+        let divided = fetched.found.get(count).map(|found| found.left);
+        let lefts: Batch = match divided {
+            Some(last) => {
+                fetched.values.get_or_insert_with(|| context.env().large_values(false));
+                fetched.lefts.iter().take(last + 1).map(<[Datum]>::to_vec).collect()
+            }
+            None => std::mem::take(&mut fetched.lefts),
+        };
+        let filter = join.scan.filter.as_ref().filter(|_| is_filtered_early(join));
+        let mut decoder = Decoder::new(&join.scan, &codec, filter, context);
+        decoder.values.clone_from(&fetched.values);
+        let (owners, rights) = right_rows(join, decoder, &fetched.found[..count], has_rows)?;
+        let mut reservation = Reservation::new(context.memory());
         reservation.grow(rights.size_bytes());
-        let ends = (first_has_matched, self.unfinished.is_some());
+        let ends = (fetched.first_has_matched, divided.is_some() || self.unfinished.is_some());
         let (output, last_has_matched) = combine(join, lefts, (&owners, rights), ends, context)?;
+        if let Some(last) = divided {
+            let is_decided = last_has_matched && needs_one_match(join);
+            fetched.skip(last + usize::from(is_decided), count);
+            fetched.first_has_matched = last_has_matched && !is_decided;
+            if !fetched.lefts.is_empty() {
+                self.rest = Some(fetched);
+                return Ok(output);
+            }
+        }
         if last_has_matched && needs_one_match(join) {
             self.unfinished = None;
         } else if let Some(probe) = &mut self.unfinished {
@@ -157,7 +241,7 @@ impl IndexJoinState {
         context: &Context,
     ) -> SqlResult<()> {
         let (scope, mut row, mut key) = (context.scope(), Row::new(), Vec::with_capacity(64));
-        while round.lefts.len() < size {
+        while round.lefts.has_room(size) {
             if !self.left.read_into(&mut row, &join.left, context)? {
                 self.done = true;
                 break;
@@ -188,7 +272,7 @@ impl IndexJoinState {
     ) -> SqlResult<()> {
         let (scope, mut row) = (context.scope(), Row::new());
         let entries = if size < BATCH_ROWS.get() { size } else { MAXIMUM_ROUND_ENTRIES.get() };
-        while round.lefts.len() < size && round.found.len() < entries && !round.is_full {
+        while round.lefts.has_room(size) && round.found.len() < entries && !round.is_full {
             let mut probe = match self.unfinished.take() {
                 Some(mut probe) => {
                     row = std::mem::take(&mut probe.row);
@@ -286,26 +370,19 @@ impl Round {
 /// row.
 fn right_rows(
     join: &IndexJoin,
-    codec: &RowCodec,
+    mut decoder: Decoder<'_>,
     found: &[Found],
-    context: &Context,
+    has_rows: bool,
 ) -> SqlResult<(Vec<usize>, Batch)> {
-    let filter = join.scan.filter.as_ref().filter(|_| is_filtered_early(join));
-    let mut decoder = Decoder::new(&join.scan, codec, filter, context);
     let mut rights = Batch::with_capacity(found.len(), join.scan.columns.len());
     let mut owners = Vec::with_capacity(found.len());
-    if reads_rows(&join.scan, codec)? {
+    if has_rows {
         let rows = found.iter().map(|found| (&found.row.key, &found.row.value));
         decoder.push_stored(rows, &mut rights, |at| owners.push(found[at].left))?;
-    } else if join.scan.index_only {
+    } else {
         for Found { left, row } in found {
             owners.extend(decoder.push_entry(&row.key, &row.value, &mut rights)?.then_some(*left));
         }
-    } else {
-        let keys = row_keys(codec, found.iter().map(|found| &found.row))?;
-        let values = fetch_rows(&join.scan, &keys, context)?;
-        let rows = keys.iter().zip(&values);
-        decoder.push_stored(rows, &mut rights, |at| owners.push(found[at].left))?;
     }
     Ok((owners, rights))
 }

@@ -191,7 +191,7 @@ impl KeptJoinState {
     ) -> SqlResult<Option<Batch>> {
         let needs_match = needs_match(join, context);
         let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
-        while output.len() < size {
+        while output.has_room(size) {
             steps += 1;
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;

@@ -62,7 +62,7 @@ impl MergeAppendState {
             }
         };
         let (mut batch, size) = (Batch::new(), self.size.take());
-        while batch.len() < size {
+        while batch.has_room(size) {
             for input in to_read.drain(..) {
                 let Some(row) = self.inputs[input].next_row(&plans[input], context)? else {
                     continue;

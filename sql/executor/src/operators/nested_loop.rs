@@ -211,7 +211,7 @@ impl RightSide {
         (output, size): (&mut Batch, usize),
         context: &Context,
     ) -> SqlResult<bool> {
-        while output.len() < size
+        while output.has_room(size)
             && let Some(stored) = &mut self.stored
         {
             match stored.next((join, &mut self.input), left, context)? {
@@ -363,7 +363,7 @@ impl NestedLoopState {
         // A match takes the values of the left row, and `moved` is then their number. They are copied
         // back from the output only if the row is needed again.
         let (mut moved, mut spare) = (None, Row::new());
-        while output.len() < size {
+        while output.has_room(size) {
             if self.current.is_none() {
                 let begins_batch = self.left.is_between_batches();
                 if !join.parameters.is_empty()
@@ -462,7 +462,7 @@ impl NestedLoopState {
         let right_width = join.right.columns.len();
         let mut output = Batch::new();
         let mut steps = 0usize;
-        while output.len() < BATCH_ROWS.get() {
+        while output.has_room(BATCH_ROWS.get()) {
             steps += 1;
             if steps.is_multiple_of(1024) {
                 context.check_interrupts()?;

@@ -123,7 +123,7 @@ impl WindowState {
     fn next_ready(&mut self) -> SqlResult<Batch> {
         let mut batch = Batch::new();
         let Some((rows, results)) = &mut self.ready else { return Ok(batch) };
-        while batch.len() < BATCH_ROWS.get()
+        while batch.has_room(BATCH_ROWS.get())
             && let Some(mut row) = rows.take()?
         {
             for result in results.iter_mut() {

@@ -47,6 +47,8 @@ pub(crate) struct Decoder<'a> {
     /// The row that is being tested.
     row: Row,
     loading: Option<Loading<'a>>,
+    /// The source of large values, for rows that were read before the current batch.
+    pub values: Option<LargeValues>,
 }
 
 impl<'a> Decoder<'a> {
@@ -74,7 +76,16 @@ impl<'a> Decoder<'a> {
             }
             order.sort_unstable();
         }
-        Decoder { scan, codec, context, conditions, order, row: Row::new(), loading: None }
+        Decoder {
+            scan,
+            codec,
+            context,
+            conditions,
+            order,
+            row: Row::new(),
+            loading: None,
+            values: None,
+        }
     }
 
     /// Limits what [`Decoder::push_stored`] loads.
@@ -138,7 +149,8 @@ impl<'a> Decoder<'a> {
             let all = waiting.into_iter().zip(positions).zip(is_kept);
             (waiting, positions) = all.filter_map(|(row, is_kept)| is_kept.then_some(row)).unzip();
         }
-        let backlog = Backlog { rows: waiting, values: self.context.env().large_values(false) };
+        let values = self.values.clone().unwrap_or_else(|| self.context.env().large_values(false));
+        let backlog = Backlog { rows: waiting, values };
         Ok(bytes + self.push_backlog(backlog, batch, |at| passed(positions[at]))?)
     }
 
