@@ -215,6 +215,11 @@ pub trait Environment: EvalContext {
         Err(internal("the role cannot be changed here"))
     }
 
+    /// See [`planner::trigger_columns::of_table`].
+    fn trigger_columns(&self, table: &catalog::Relation, _events: i16) -> Option<Vec<usize>> {
+        table.triggers.is_empty().then(Vec::new)
+    }
+
     /// Evaluates a trigger's WHEN condition.
     fn trigger_applies(&self, firing: &Firing<'_>) -> SqlResult<bool>;
 

@@ -25,6 +25,7 @@ pub mod plan;
 mod sort_keys;
 pub mod syntax_walk;
 mod tree;
+pub mod trigger_columns;
 pub mod walk;
 
 use std::sync::Arc;

@@ -260,6 +260,10 @@ impl Environment for StatementEnvironment {
         })
     }
 
+    fn trigger_columns(&self, table: &catalog::Relation, events: i16) -> Option<Vec<usize>> {
+        planner::trigger_columns::of_table(&self.catalog, table, events)
+    }
+
     fn trigger_applies(&self, firing: &executor::modify::triggers::Firing<'_>) -> SqlResult<bool> {
         evaluate_trigger(self, firing, crate::execution::routines::triggers::applies)
     }

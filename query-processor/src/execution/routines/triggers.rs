@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use catalog::triggers::{BEFORE, INSTEAD, ROW};
 use catalog::{Catalog, Relation, RelationKind, Routine, bound};
+use encoding::references::{SKIPPED, is_skipped};
 use executor::modify::triggers::{Event, Firing};
 use executor::spill::RowBuffer;
 use planner::optimize::system_catalogs::ROWS_OPTION;
@@ -123,6 +124,8 @@ struct CompiledFunction {
     fields: Fields,
     /// Whether the body may refer to `OLD.tableoid` or `NEW.tableoid`.
     reads_table_oid: bool,
+    /// The positions of the columns that the body uses; `None` if it may use any.
+    columns: Option<Vec<usize>>,
     /// The `TG_` variables that the body may refer to. The others are not declared.
     variables: Vec<&'static (&'static str, Oid, TriggerValue)>,
 }
@@ -194,7 +197,7 @@ type Site = (Oid, Oid, Event);
 enum Runner {
     /// The expression is set if the condition needs no executor.
     Condition(Arc<[Binding]>, Option<SimpleExpression>),
-    Function(Box<Interpreter>),
+    Function(Box<Interpreter>, Arc<CompiledFunction>),
 }
 
 impl Activation for TriggerActivation {
@@ -281,7 +284,49 @@ fn activate_condition(
     Ok(Box::new(TriggerActivation { site: site_of(firing), call, runner }))
 }
 
+/// The positions of the large values that the statement has not loaded, because no trigger uses them.
+fn skipped_columns(environment: &StatementEnvironment, firing: &Firing<'_>) -> Vec<usize> {
+    let columns = firing.old.into_iter().flatten().zip(&firing.relation.columns).enumerate();
+    let skipped = columns.filter(|(_, (value, column))| {
+        is_skipped(value)
+            && !column.dropped
+            && functions::type_catalog::base_type(environment, column.type_oid) != oid::CHAR
+    });
+    skipped.map(|(at, _)| at).collect()
+}
+
 impl TriggerActivation {
+    /// Runs the function with NULL in the `skipped` columns. Fails if it uses one of them.
+    fn run_without(&mut self, skipped: &[usize], firing: &Firing<'_>) -> SqlResult<Datum> {
+        if skipped.is_empty() {
+            return self.run(firing);
+        }
+        if let Runner::Function(_, function) = &self.runner
+            && function
+                .columns
+                .as_ref()
+                .is_none_or(|used| used.iter().any(|at| skipped.contains(at)))
+        {
+            let message = format!(
+                "the function of trigger \"{}\" was replaced during the statement",
+                firing.trigger.name
+            );
+            return Err(SqlError::new(sqlstate::OBJECT_IN_USE, message));
+        }
+        let [old, new] = [firing.old, firing.new].map(|row| {
+            let mut row = row?.clone();
+            skipped.iter().for_each(|at| row[*at] = Datum::Null);
+            Some(row)
+        });
+        self.run(&Firing {
+            old: old.as_ref(),
+            new: new.as_ref(),
+            old_rows: None,
+            new_rows: None,
+            ..*firing
+        })
+    }
+
     /// Returns the value of the condition or the result of the function.
     fn run(&mut self, firing: &Firing<'_>) -> SqlResult<Datum> {
         let value = match &mut self.runner {
@@ -297,7 +342,7 @@ impl TriggerActivation {
                     self.call.execute_source(source, bindings, values, RowLimit::StopAfter(1))?;
                 result.rows.into_iter().flatten().next()
             }
-            Runner::Function(interpreter) => {
+            Runner::Function(interpreter, _) => {
                 interpreter.set_argument(0, record(firing.relation, firing.old));
                 interpreter.set_argument(1, record(firing.relation, firing.new));
                 interpreter.run(self.call.compiled.block()?)?.pop()
@@ -329,13 +374,14 @@ pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResul
     let routine = environment.catalog.routine(trigger.function).ok_or_else(|| {
         SqlError::new(sqlstate::UNDEFINED_FUNCTION, "the trigger's function does not exist")
     })?;
+    let skipped = skipped_columns(environment, firing);
     let result = with_stack(environment, || {
         let _settings = SettingOverrides::new(environment, routine)?;
         let mut activation = match resume(environment, firing, false) {
             Some(idle) => idle,
             None => activate_function(environment, firing, routine)?,
         };
-        let result = activation.run(firing)?;
+        let result = activation.run_without(&skipped, firing)?;
         // The rows of transition tables belong to the activation's environment.
         if trigger.old_table.is_none() && trigger.new_table.is_none() {
             activations::finish(environment, activation);
@@ -344,7 +390,11 @@ pub fn fire(environment: &StatementEnvironment, firing: &Firing<'_>) -> SqlResul
     })?;
     Ok(match result {
         Datum::Record(_) if firing.event == Event::Delete => firing.old.cloned(),
-        Datum::Record(fields) => Some(row_of(firing.relation, &fields)),
+        Datum::Record(fields) => {
+            let mut row = row_of(firing.relation, &fields);
+            skipped.iter().for_each(|at| row[*at] = SKIPPED);
+            Some(row)
+        }
         _ => None,
     })
 }
@@ -364,6 +414,7 @@ fn activate_function(
         Ok(CompiledFunction {
             compiled: Arc::new(Compiled::new(&inner, parse_body(&inner, routine)?)),
             fields: columns_of(relation).into(),
+            columns: planner::trigger_columns::of_text(relation, &routine.body),
             reads_table_oid: may_use("tableoid"),
             variables: VARIABLES.iter().filter(|variable| may_use(variable.0)).collect(),
         })
@@ -406,7 +457,7 @@ fn activate_function(
     if found.reads_table_oid {
         interpreter.declare_table_oid(relation.oid);
     }
-    let runner = Runner::Function(Box::new(interpreter));
+    let runner = Runner::Function(Box::new(interpreter), Arc::clone(&found));
     Ok(Box::new(TriggerActivation { site: site_of(firing), call, runner }))
 }
 
@@ -427,7 +478,7 @@ pub(super) fn is_self_contained(
     }
     let _settings = SettingOverrides::new(environment, routine)?;
     let TriggerActivation { call, runner, .. } = *activate_function(environment, firing, routine)?;
-    let (Runner::Function(mut interpreter), block) = (runner, call.compiled.block()?) else {
+    let (Runner::Function(mut interpreter, _), block) = (runner, call.compiled.block()?) else {
         return Ok(false);
     };
     let test = |sql: &str, variables: &[Binding]| call.is_self_contained(sql, variables);

@@ -411,13 +411,16 @@ impl<'a> TableWriter<'a> {
     /// key changed.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
-        self.count(Event::Update);
         let changed: SmallVec<[bool; 64]> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
         let differs = |attributes: &[Option<usize>]| {
             attributes.iter().flatten().any(|&attribute| changed.get(attribute) == Some(&true))
         };
         let moves = self.codec.primary().is_some_and(|primary| differs(&primary.attributes));
+        if moves && let Some((old, new)) = self.with_skipped_values(key, old, new)? {
+            return self.update(key, &old, &new);
+        }
+        self.count(Event::Update);
         let new_key = if moves { self.codec.row_key(new, || [0; 16])? } else { key.clone() };
         let checks_all_keys = self.checks_unchanged_keys(key, new_key != *key)?;
         let keeps = |column: usize| new_key == *key && !changed[column];

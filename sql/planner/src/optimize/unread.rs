@@ -2,6 +2,7 @@
 //! an UPDATE, DELETE or MERGE. Their large values, which are stored apart from the row, need not be
 //! loaded. Also drops the aggregates that only HAVING reads.
 
+use catalog::triggers::{DELETE, UPDATE};
 use types::vector::VectorType;
 use types::{SqlResult, oid};
 
@@ -11,18 +12,25 @@ use crate::logical::{
     BoundDelete, BoundMerge, BoundMergeAction, BoundUpdate, ColumnId, Logical, Table,
 };
 use crate::plan::Target;
-use crate::{tree, walk};
+use crate::{tree, trigger_columns, walk};
 
 /// The first column id of the target's scan, and the positions of its unread columns.
 pub(super) type Unread = Option<(ColumnId, Vec<usize>)>;
 
-/// Whether only the statement itself sees the rows that it changes, and they are all in one table.
-fn is_simple(planner: &Planner<'_>, target: &Target) -> bool {
+/// The columns that the triggers for `events` use. `None` if the statement needs whole rows, as when
+/// they are not all in one table.
+fn used_by_triggers(planner: &Planner<'_>, target: &Target, events: i16) -> Option<Vec<usize>> {
     let relation = &target.relation;
-    relation.triggers.is_empty()
-        && !relation.is_partitioned()
-        && relation.inheritance.children().is_empty()
-        && !planner.settings.is_reference
+    if relation.is_partitioned()
+        || !relation.inheritance.children().is_empty()
+        || planner.settings.is_reference
+    {
+        return None;
+    }
+    if relation.triggers.is_empty() {
+        return Some(Vec::new());
+    }
+    trigger_columns::of_table(planner.catalog.catalog_snapshot(), relation, events)
 }
 
 /// For each column of a table, whether it is read.
@@ -34,16 +42,19 @@ impl Reads {
     fn changed_by<'a>(
         target: &mut Target,
         assignments: impl Iterator<Item = &'a (usize, Expr)>,
+        triggered: &[usize],
         prunes: bool,
     ) -> Option<Reads> {
         let mut changed = Reads(vec![false; target.relation.columns.len()]);
         assignments.for_each(|(column, _)| changed.column(0, *column));
-        if prunes {
+        if prunes && !target.relation.triggers.iter().any(|one| one.is_for(UPDATE, true, true)) {
             target.generated.retain(|(column, expr)| changed.0[*column] || changed.any_in(expr));
         }
         target.generated.iter().for_each(|(column, _)| changed.column(0, *column));
         let primary = target.indexes.iter().filter(|one| one.index.primary);
         let moves = primary.flat_map(|one| &one.keys).any(|key| changed.any_in(key));
+        // If a trigger changes the primary key, the executor loads the other values.
+        triggered.iter().for_each(|column| changed.column(0, *column));
         (!moves).then_some(changed)
     }
 
@@ -121,10 +132,11 @@ impl Reads {
 /// Also drops the generated columns that the update cannot change from its target.
 pub(super) fn of_update(planner: &Planner<'_>, update: &mut BoundUpdate) -> Unread {
     let BoundUpdate { target, input, old, new, .. } = update;
-    if !is_simple(planner, target) || !update.view_checks.is_empty() {
+    let triggered = used_by_triggers(planner, target, UPDATE)?;
+    if !update.view_checks.is_empty() {
         return None;
     }
-    let changed = Reads::changed_by(target, update.assignments.iter(), true)?;
+    let changed = Reads::changed_by(target, update.assignments.iter(), &triggered, true)?;
     let mut reads = Reads::of_new_version(target, &changed);
     reads.of_write(target, input, *old, Some(&changed));
     let values = update.assignments.iter().map(|(_, expr)| expr);
@@ -139,10 +151,10 @@ pub(super) fn of_update(planner: &Planner<'_>, update: &mut BoundUpdate) -> Unre
 
 pub(super) fn of_delete(planner: &Planner<'_>, delete: &mut BoundDelete) -> Unread {
     let BoundDelete { target, input, old, returning } = delete;
-    if !is_simple(planner, target) {
-        return None;
-    }
     let mut reads = Reads(vec![false; target.relation.columns.len()]);
+    used_by_triggers(planner, target, DELETE)?
+        .into_iter()
+        .for_each(|column| reads.column(0, column));
     reads.of_write(target, input, *old, None);
     let returned = returning.iter().flat_map(|returning| &returning.expressions);
     returned.for_each(|expr| reads.expression(*old, expr));
@@ -152,9 +164,7 @@ pub(super) fn of_delete(planner: &Planner<'_>, delete: &mut BoundDelete) -> Unre
 /// Unless it inserts, also drops the generated columns that the statement cannot change from its target.
 pub(super) fn of_merge(planner: &Planner<'_>, merge: &mut BoundMerge) -> Unread {
     let BoundMerge { target, input, old, new, actions, .. } = merge;
-    if !is_simple(planner, target) {
-        return None;
-    }
+    let triggered = used_by_triggers(planner, target, UPDATE | DELETE)?;
     let (mut assignments, mut used) = (Vec::new(), Vec::new());
     let (mut inserts, mut deletes) = (false, false);
     for (_, condition, action) in actions.iter() {
@@ -169,7 +179,7 @@ pub(super) fn of_merge(planner: &Planner<'_>, merge: &mut BoundMerge) -> Unread 
             BoundMergeAction::Nothing => {}
         }
     }
-    let changed = Reads::changed_by(target, assignments.iter().copied(), !inserts)?;
+    let changed = Reads::changed_by(target, assignments.iter().copied(), &triggered, !inserts)?;
     let mut reads = Reads::of_new_version(target, &changed);
     reads.of_write(target, input, *old, (!deletes).then_some(&changed));
     used.extend(assignments.iter().map(|(_, expr)| expr));

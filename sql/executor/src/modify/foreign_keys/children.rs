@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::triggers::{DELETE, UPDATE};
 use catalog::{ConstraintKind, IndexState, Relation};
 use encoding::references::has_references;
 use functions::collations::KeyFormat;
@@ -94,11 +95,16 @@ fn used_by_action(
     // A row that gets another key takes its large values along.
     let may_move =
         table.is_partitioned() || primary.flat_map(used_columns::of_index).any(may_change);
-    let has_triggers = !child.triggers.is_empty() || !table.triggers.is_empty();
-    let reads_all = has_triggers || !deletes && may_move;
-    let used =
-        if deletes { used_columns::of_delete(&target) } else { used_columns::of_update(&target) };
-    Ok(if reads_all { Wanted::All } else { Wanted::whole_rows(child, |at| used.contains(&at)) })
+    let (mut used, event) = match deletes {
+        true => (used_columns::of_delete(&target), DELETE),
+        false => (used_columns::of_update(&target), UPDATE),
+    };
+    let reads_all = !deletes && may_move || env.trigger_columns(&table, event).is_none();
+    let Some(triggered) = env.trigger_columns(child, event).filter(|_| !reads_all) else {
+        return Ok(Wanted::All);
+    };
+    used.extend(triggered);
+    Ok(Wanted::whole_rows(child, |at| used.contains(&at)))
 }
 
 /// What the caller does with the rows that it searches for.

@@ -139,6 +139,31 @@ impl TableWriter<'_> {
         of.iter().try_for_each(|(column, _)| self.write(record_key(row_key, *column), None, None))
     }
 
+    /// Both versions of a row with all large values, which it takes along if a trigger has changed
+    /// its key. `None` if no value was skipped.
+    pub(super) fn with_skipped_values(
+        &self,
+        key: &[u8],
+        old: &[Datum],
+        new: &[Datum],
+    ) -> SqlResult<Option<(Row, Row)>> {
+        if !old.iter().any(is_skipped) {
+            return Ok(None);
+        }
+        let mut skipped = self.references_of(key, old)?;
+        skipped.retain(|(at, _)| is_skipped(&old[*at]) && !self.relation().columns[*at].dropped);
+        if skipped.is_empty() {
+            return Ok(None);
+        }
+        let stored = self.env.get_latest(key)?.ok_or_else(crate::locking::outdated)?;
+        let (view, mut old, mut new) = (RowView::new(&stored)?, old.to_vec(), new.to_vec());
+        for (column, _) in skipped {
+            old[column] = self.codec.column(&view, column)?;
+            new[column] = old[column].clone();
+        }
+        Ok(Some((old, new)))
+    }
+
     /// Replaces the skipped values in `row` by those of the row at `key`, as the statement's scans
     /// see it. Returns whether there were any.
     pub(in crate::modify) fn load_skipped(&self, key: &[u8], row: &mut Row) -> SqlResult<bool> {
