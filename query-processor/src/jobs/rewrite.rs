@@ -209,7 +209,8 @@ impl<'a> Rewrite<'a> {
         let services = &system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
-        while !lease.try_add(services, &[TableId(self.definitions.old.oid)].into()).await? {
+        let tables = [TableId(self.definitions.old.oid)].into();
+        while !until_available(services, || lease.try_add(services, &tables)).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
             if reported.elapsed() >= REPORT_INTERVAL {

@@ -24,6 +24,7 @@ pub enum Operation {
     Load,
     OnlineDdl(&'static str),
     Sorts,
+    Joins,
     Triggers,
     Cascade,
     VacuumFull,
@@ -31,17 +32,21 @@ pub enum Operation {
 }
 
 /// The steps in their order, with their names.
-pub const OPERATIONS: [(&str, Operation); 8] = [
+pub const OPERATIONS: [(&str, Operation); 9] = [
     ("load for the operations", Operation::Load),
     ("online index build", Operation::OnlineDdl("create index concurrently on operated (v)")),
     ("rewrite", Operation::OnlineDdl("alter table operated alter v type bigint")),
     ("ANALYZE and sorts", Operation::Sorts),
+    ("joins", Operation::Joins),
     ("triggers", Operation::Triggers),
     ("cascade", Operation::Cascade),
     ("VACUUM FULL", Operation::VacuumFull),
     ("paused standby", Operation::PausedStandby),
 ];
 
+const NARROW_TRIGGER: &str = "
+    create function set_counter() returns trigger language plpgsql as $$ begin new.v = old.v + 1; return new; end $$;
+    create trigger narrow before update on operated for each row execute function set_counter()";
 const TRIGGERS: &str = "
     create function compare_rows() returns trigger language plpgsql
         as $$ begin assert new.v = old.v + 1 and new.body = old.body; return null; end $$;
@@ -74,10 +79,15 @@ impl Operations {
                 self.beside_updates(&nodes.connect("admin").await?, sql).await?
             }
             Operation::Sorts => self.sort().await?,
+            Operation::Joins => self.join().await?,
             Operation::Triggers => {
+                self.client.batch_execute(NARROW_TRIGGER).await?;
+                self.table.update(&self.client, None).await?;
                 self.client.batch_execute(TRIGGERS).await?;
                 self.table.update(&self.client, None).await?;
-                self.client.batch_execute("drop function compare_rows, count_rows cascade").await?;
+                self.client
+                    .batch_execute("drop function set_counter, compare_rows, count_rows cascade")
+                    .await?;
             }
             Operation::Cascade => {
                 for sql in [OWNER, "update owner set id = 2", "delete from owner"] {
@@ -127,6 +137,19 @@ impl Operations {
             let top = format!("select body from operated order by {order} limit {limit}");
             let sql = format!("select count(length(body)) from ({top}) top");
             expect_answer(&sql, &numbers(&self.client, &sql).await?, &[limit as i64])?;
+        }
+        Ok(())
+    }
+
+    async fn join(&self) -> Outcome {
+        let methods = ["nestloop", "hashjoin", "mergejoin"];
+        for method in methods {
+            let settings =
+                methods.map(|one| format!("set local enable_{one} = {};", one == method)).concat();
+            self.client.batch_execute(&format!("begin; {settings}")).await?;
+            let sql = "select count(length(b.body) + a.v) from operated a left join operated b on b.id = a.id";
+            expect_answer(method, &numbers(&self.client, sql).await?, &[self.rows as i64])?;
+            self.client.batch_execute("commit").await?;
         }
         Ok(())
     }

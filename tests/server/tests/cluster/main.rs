@@ -10,6 +10,7 @@ mod feed;
 mod handover;
 mod home_regions;
 mod import;
+mod jobs;
 mod membership;
 mod moves;
 mod placement;

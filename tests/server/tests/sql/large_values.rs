@@ -454,3 +454,127 @@ async fn vacuum_full_frees_the_values_of_dropped_columns() {
     check_cases(&client, &cases).await;
     assert_intact(&server);
 }
+
+#[tokio::test]
+async fn triggers_load_only_the_large_values_that_they_use() {
+    let definitions = "
+        create table owner (id int primary key); insert into owner values (1);
+        create table doc (id int primary key, n int, at int, owner int references owner on update cascade on delete cascade,
+                          body text not null, check (at < 99)) with (autovacuum_enabled = false);
+        insert into doc select g, 0, 0, 1, long(g) from generate_series(1, 50) g;
+        create table log (id int, body text);
+        create function touch() returns trigger language plpgsql as $$ begin
+            new.at = old.at + 1; if new.n < 0 then new.id = -new.id; end if; return new; end $$;
+        create function note() returns trigger language plpgsql as $$ begin
+            insert into log (id, body) values (old.id, 'new'); return coalesce(NEW, OLD); end $$;
+        create trigger a before update on doc for each row execute function touch();
+        create trigger b before update or delete on doc for each row execute function note();
+        create trigger c after update or delete on doc for each row when (old.n >= 0) execute function note()";
+    let (server, client) = start(&[], definitions).await;
+    let read = || metric(&server, "quorate_storage_read_bytes_total").expect("counted");
+    for sql in [
+        "update doc set n = 1",
+        "merge into doc using owner on true when matched then update set n = 2",
+        "update owner set id = 2",
+        "begin; delete from doc; rollback",
+        "begin; delete from owner; rollback",
+    ] {
+        let before = read();
+        rows(&client, sql).await;
+        assert!(read() - before < 300_000.0, "{sql} read {} bytes", read() - before);
+    }
+    for used in [
+        "new.body",
+        "to_jsonb(old) ->> 'body'",
+        "(new).body",
+        "(select body from (select new.*) s)",
+    ] {
+        let sql = format!(
+            "create or replace function note() returns trigger language plpgsql
+                 as $$ begin assert {used} = long(old.id); return new; end $$"
+        );
+        rows(&client, &sql).await;
+        rows(&client, "update doc set n = 1").await;
+    }
+    let cases = [
+        ("drop function note cascade; update doc set n = -1 where id <= 10", ""),
+        ("select count(*), min(id), min(at) from doc where body = long(abs(id))", "50|-10|7"),
+        (
+            "create trigger d before update on doc for each row when (old.body like '50%') execute function touch();
+             alter table doc rename body to text; update doc set n = -1 where id = 50 returning id",
+            "50",
+        ),
+        (
+            "drop trigger d on doc;
+             create or replace function touch() returns trigger language plpgsql as $$ begin
+                 create or replace function touch() returns trigger language plpgsql
+                     as 'begin new.text = upper(new.text); return new; end';
+                 return new; end $$",
+            "",
+        ),
+        ("update doc set n = 1", "ERROR 55006"),
+    ];
+    check_cases(&client, &cases).await;
+    assert_intact(&server);
+}
+
+#[tokio::test]
+async fn joins_return_more_large_values_than_fit_in_memory() {
+    let definitions = "
+        create table wide (id int primary key, k int, body text); create index on wide (k);
+        create table narrow (id int primary key); insert into narrow select generate_series(1, 201)";
+    let (_server, client) =
+        start(&["--max-statement-memory=48MiB", "--query-memory=4MiB"], definitions).await;
+    for from in (1..200).step_by(20) {
+        let values = "g, 1, repeat(repeat('x', 1000), 300)";
+        rows(
+            &client,
+            &format!(
+                "insert into wide select {values} from generate_series({from}, {from} + 19) g"
+            ),
+        )
+        .await;
+    }
+    let by_id = "narrow n left join wide w on w.id = n.id";
+    let by_key = "narrow n left join wide w on k = n.id";
+    for (method, join, expected) in [
+        ("nestloop", by_id, "201|200"),
+        ("nestloop", by_key, "400|200"),
+        ("nestloop", "wide w left join narrow n on n.id = k", "200|200"),
+        ("nestloop", "wide w left join narrow n on n.id + k < 3", "200|200"),
+        ("hashjoin", "wide w left join narrow n on n.id = k", "200|200"),
+        ("mergejoin", by_id, "201|200"),
+        ("mergejoin", "narrow n full join wide w on k = n.id and w.id > 9", "400|191"),
+    ] {
+        let sql = format!(
+            "set enable_nestloop = off; set enable_hashjoin = off; set enable_mergejoin = off; set enable_{method} = on;
+             select count(*), count(octet_length(body) + n.id) from {join}");
+        assert_eq!(rows(&client, &sql).await, [expected], "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn rewrite_computes_only_new_generated_columns() {
+    let (_server, client) = start(&[], "").await;
+    let function = "create or replace function f(int) returns int immutable language sql";
+    for count in [3, 1_100] {
+        for sql in [
+            &format!(
+                "{function} as 'select $1'; drop table if exists t;
+                 create table t (n int, x int, g int generated always as (f(n)) stored);
+                 insert into t select generate_series(1, {count}); {function} as 'select 0'"
+            ),
+            "alter table t alter x type bigint",
+            "alter table t add primary key (n)",
+            "alter table t alter g type bigint",
+            "alter table t add h int generated always as (f(n) - n) stored",
+            "update t set n = 0 where n = 1",
+        ] {
+            rows(&client, sql).await;
+        }
+        assert_eq!(
+            rows(&client, "select count(*) from t where g = n and h = -n").await,
+            [count.to_string()]
+        );
+    }
+}

@@ -9,6 +9,7 @@ mod citext;
 mod collations;
 mod computed_columns;
 mod current_snapshot;
+mod data_limit;
 mod databases;
 mod descriptions;
 mod dsql;
