@@ -9,9 +9,8 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{guarded, panicked};
 use crate::execution::audit::audited;
-use crate::execution::ddl::conflict_errors::name_replanning_cause;
+use crate::execution::ddl::conflict_errors::parameters_changed;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::lock_visibility::stale_schema;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::self_contained::fires_self_contained_triggers;
@@ -54,12 +53,11 @@ impl BoundPlan {
         environment: Arc<StatementEnvironment>,
     ) -> SqlResult<BoundPlan> {
         let given = self.given.unwrap_or(self.parameters);
-        let (old, new) = (&self.environment.catalog, &environment.catalog);
-        let with_cause = |error| name_replanning_cause(error, &self.plan, old, new);
-        let chosen = guarded(|| prepared.choose_again(&given, &environment)).map_err(with_cause)?;
+        let chosen = guarded(|| prepared.choose_again(&given, &environment))?;
         let (plan, (parameters, given)) = (chosen.plan, split_values(chosen.values, given));
         if prepared.described.is_none() && plan.parameters != self.plan.parameters {
-            return Err(with_cause(stale_schema()));
+            let (old, new) = (&self.environment.catalog, &environment.catalog);
+            return Err(parameters_changed(&self.plan, old, new));
         }
         let columns = result_columns(prepared, &plan, &environment)?;
         let mut formats = self.formats;

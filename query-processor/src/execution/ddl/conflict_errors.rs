@@ -5,7 +5,7 @@ use catalog::{Catalog, Descriptor, own_changes};
 use planner::plan::Statement;
 use protocol::TableId;
 use protocol::key::{DESCRIPTOR_TABLE, JOB_TABLE, NAME_TABLE, PREFIX_BYTES, SEQUENCE_TABLE};
-use types::{Oid, SqlError, sqlstate};
+use types::{Oid, SqlError};
 
 use crate::execution::ddl::conflicts::is_created;
 use crate::execution::ddl::events::name_of;
@@ -47,43 +47,17 @@ pub fn changed_concurrently(catalog: &Catalog, oid: Oid) -> SqlError {
     stale_schema().detail(format!("Another transaction {cause} {}.", object_label(catalog, oid)))
 }
 
-/// Names the changed object in a 40001 from planning a statement again. `plan` was made with the
-/// catalog `old`.
-pub fn name_replanning_cause(
-    error: SqlError,
-    plan: &Statement,
-    old: &Catalog,
-    new: &Catalog,
-) -> SqlError {
-    if error.fields().detail != stale_schema().fields().detail
-        || error.sqlstate() != sqlstate::SERIALIZATION_FAILURE
-    {
-        return error;
-    }
+/// The error for a statement whose parameters have other types under the catalog `new` than in `plan`,
+/// which was made with `old`. It names a changed object, preferably one that the plan lists.
+pub fn parameters_changed(plan: &Statement, old: &Catalog, new: &Catalog) -> SqlError {
     let relations = plan.relations.iter().map(|used| used.relation.oid);
-    let used: Vec<Oid> = relations.chain(plan.routines.iter().copied()).collect();
-    let name = |catalog: &Catalog, oid: Oid| {
-        let relation = catalog.relation(oid).map(|one| one.name.clone());
-        relation.or_else(|| catalog.routine(oid).map(|one| one.name.clone()))
-    };
-    let names: Vec<String> = used.iter().filter_map(|oid| name(old, *oid)).collect();
-    // The cause is an object of the plan, or one that has taken the name of such an object. Otherwise it
-    // is one that plans do not list, such as a type or an operator.
-    let rank = |oid: &Oid| {
-        let has_used_name = name(new, *oid).is_some_and(|name| names.contains(&name));
-        (used.contains(oid), has_used_name, old.relation(*oid).or(new.relation(*oid)).is_none())
-    };
-    let changed = own_changes::changed_by_others(old, new.committed()).into_iter();
-    let changed = changed.filter(|oid| old.descriptor(*oid) != new.descriptor(*oid));
-    let Some(oid) = changed.max_by_key(rank) else { return error };
-    let (verb, object) = match (old.contains(oid), new.contains(oid)) {
-        (true, true) => ("changed", object_label(old, oid)),
-        (true, false) => ("dropped", object_label(old, oid)),
-        (false, _) => ("created", object_label(new, oid)),
-    };
-    error.detail(format!(
-        "Another transaction {verb} {object}, so the statement's parameters have other types."
-    ))
+    let changed = relations
+        .chain(plan.routines.iter().copied())
+        .chain(own_changes::changed_by_others(old, new.committed()))
+        .find(|oid| old.descriptor(*oid) != new.descriptor(*oid));
+    changed.map_or_else(stale_schema, |oid| {
+        changed_concurrently(if old.contains(oid) { old } else { new }, oid)
+    })
 }
 
 /// The DETAIL of a commit that was refused because of a whole relation. `is_locked` says whether the

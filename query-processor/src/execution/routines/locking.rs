@@ -6,7 +6,7 @@ use std::sync::Arc;
 use planner::plan::Statement;
 use types::{Datum, SqlResult};
 
-use crate::execution::ddl::conflict_errors::{changed_concurrently, name_replanning_cause};
+use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::lock_visibility::follow_catalog_in_function;
 use crate::execution::locking::attempt::{
     MAXIMUM_ATTEMPTS, Runner, begin_attempt, not_repeatable, refresh_in_function, undo_attempt,
@@ -40,14 +40,7 @@ pub(super) fn run_locking(
             Changes::None => {}
             Changes::Rows => environment.attempt.set_snapshot(transaction.tau_start()),
             Changes::Definitions(_) if follow_catalog_in_function(&environment, true)? => {
-                plan = replan(parameters).map_err(|error| {
-                    name_replanning_cause(
-                        error,
-                        &plan,
-                        &environment.catalog,
-                        &call.environment().catalog,
-                    )
-                })?;
+                plan = replan(parameters)?;
                 continue;
             }
             Changes::Definitions(oid) => {
