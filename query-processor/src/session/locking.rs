@@ -12,7 +12,7 @@ use locks::{Mode, Wait};
 use protocol::Timestamp;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Refusal, SchemaUse};
-use types::{Oid, SqlResult};
+use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::ddl::conflict_errors::changed_concurrently;
@@ -186,6 +186,32 @@ pub(super) async fn run_locking(
         if let Some(replaced) = Box::pin(catch_up_statement(session, &environment, changes)).await?
         {
             bound = bound.replanned(prepared, replaced)?;
+        }
+    }
+    Err(not_repeatable())
+}
+
+/// Locks the tables of the statement that EXPLAIN ANALYZE will run. Returns an environment that has
+/// their definitions as they are after any wait.
+pub async fn lock_for_explain(
+    session: &mut Session,
+    (prepared, parameters): (&Arc<Prepared>, &[Datum]),
+    mut environment: Arc<StatementEnvironment>,
+) -> SqlResult<Arc<StatementEnvironment>> {
+    if session.block.get().is_some_and(|block| matches!(block.age(), Age::At(_))) {
+        return Ok(environment);
+    }
+    for _ in 0..MAXIMUM_ATTEMPTS {
+        let (prepared, values, current) =
+            (Arc::clone(prepared), parameters.to_vec(), Arc::clone(&environment));
+        let plan =
+            run_blocking(session, move || prepared.plan_again_for(&values, &current)).await?;
+        let changes = session.client.wait_for_lock(lock_plan(&environment, &plan)).await?;
+        if changes == Changes::None {
+            return Ok(environment);
+        }
+        if let Some(replaced) = catch_up_statement(session, &environment, changes).await? {
+            environment = replaced;
         }
     }
     Err(not_repeatable())

@@ -34,6 +34,7 @@ use crate::session::Session;
 use crate::session::admission::count_writes;
 use crate::session::ddl::drop_temporary_objects;
 use crate::session::execute::run_blocking;
+use crate::session::locking::lock_for_explain;
 use crate::session::portal::Portals;
 use crate::session::prepared::PreparedStatements;
 use crate::session::snapshot::{statement_environment, unpin_catalog};
@@ -259,6 +260,10 @@ async fn run_explain(
             prepared.is_cursor = matches!(other, Statement::Declare(declare) if cursors::wants_first_rows_early(declare));
             (Arc::new(prepared), arguments.values)
         }
+    };
+    let environment = match options.analyze && environment.transaction.is_locking() {
+        true => Box::pin(lock_for_explain(session, (&inner, &parameters), environment)).await?,
+        false => environment,
     };
     let explained = guarded(|| Ok(explain::explained_text(explain, text).map(Arc::<str>::from)))?;
     let given_types = arguments.given_types;
