@@ -35,6 +35,8 @@ use crate::rows::{RowCodec, entry_bytes, entry_prefix_bytes, split_entry, suffix
 const SUFFIX_OVERHEAD_BYTES: usize = 48;
 /// Looking up this many rows in a posting list costs no more than reading its first batch.
 const FEW_ROWS: Threshold = Threshold::new(16, 1..=4);
+/// One lookup in a posting list costs as much as reading this many of its entries.
+const ENTRIES_PER_LOOKUP: usize = 6;
 
 /// A set of rows, as their sorted row keys without the table prefix. `None` means all rows of the
 /// table.
@@ -243,11 +245,13 @@ impl Reader<'_> {
                 None => found = intersection(found, Some(posting.rows)),
             }
         }
+        // The list whose first batch reaches furthest is probably the shortest.
+        long.sort_by(|left, right| right.1.rows.last().cmp(&left.1.rows.last()));
         for (start, posting) in long {
-            found = match found {
-                Some(known) if known.len() <= BATCH_ROWS.get() => Some(self.among(&start, &known)?),
-                known => intersection(known, Some(self.read_all(posting)?)),
-            };
+            found = Some(match found {
+                Some(known) => self.narrow(&known, &start, posting)?,
+                None => self.read_all(posting)?,
+            });
         }
         for part in others {
             if found.as_ref().is_some_and(RowKeys::is_empty) {
@@ -257,6 +261,31 @@ impl Reader<'_> {
             found = intersection(found, rows);
         }
         Ok(found)
+    }
+
+    /// Returns those of `rows` that are in a partly read posting list, which has the key prefix
+    /// `start`. Reads on until it costs less to look up the remaining rows.
+    fn narrow(
+        &mut self,
+        rows: &RowKeys,
+        start: &Bytes,
+        mut posting: Posting,
+    ) -> SqlResult<RowKeys> {
+        let (mut found, mut undecided) = (RowKeys::default(), rows.iter().peekable());
+        loop {
+            let (batch, before) = (std::mem::take(&mut posting.rows), undecided.len());
+            found.add_shared(&batch, &mut undecided);
+            let left = undecided.len();
+            if left == 0 || posting.unread.is_none() {
+                return Ok(found);
+            }
+            let is_long = batch.len() > (before - left) * ENTRIES_PER_LOOKUP;
+            if left <= BATCH_ROWS.get() && (is_long || self.context.env().reads_remotely()) {
+                found.append(&self.among(start, &undecided.collect::<RowKeys>())?);
+                return Ok(found);
+            }
+            self.read(&mut posting, BATCH_ROWS.get())?;
+        }
     }
 
     /// Returns those of `rows` that have an index entry with the key prefix `start`. Looks up each

@@ -49,6 +49,9 @@ use crate::rows::RowCodec;
 const FIRST_BATCH_ROWS: Threshold = Threshold::new(64, 1..=4);
 /// Rows that are fetched by key come in batches of about this size, judging by the previous batch.
 const FETCHED_BYTES: usize = 8 << 20;
+/// The batches of a bitmap scan of local rows stop growing at this size, so that the
+/// rows are still in the CPU's cache when they are used.
+const CACHED_BYTES: usize = 32 << 10;
 /// The most rows that are skipped between two checks for interrupts.
 const SKIPPED_ROWS_MAX: Threshold = Threshold::new(4096, 1..=4);
 /// A scan becomes parallel after it has examined this many rows.
@@ -330,6 +333,13 @@ impl ScanState {
                             &mut batch,
                         )?;
                         self.note_fetched(count, bytes);
+                        if scan.bitmap.is_some()
+                            && bytes >= CACHED_BYTES
+                            && !context.env().reads_remotely()
+                        {
+                            self.batch_rows =
+                                self.batch_rows.min(count.max(FIRST_BATCH_ROWS.get()));
+                        }
                         let waiting = self.backlog.as_ref().map_or(0, |backlog| backlog.rows.len());
                         self.unreported_rows += (batch.len() + waiting) as u64;
                     }

@@ -324,3 +324,22 @@ async fn gin_catalogs_plans_and_errors_match_postgresql() {
     let plan = rows(&client, "explain (costs off) select id from g where t > 'x' order by t").await;
     assert!(!plan.concat().contains("gh"), "{plan:?}");
 }
+
+#[tokio::test]
+async fn long_posting_lists_of_any_density_are_intersected() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let setup = "create table g (id int primary key, a int[]);
+        insert into g select n, array(select d from unnest('{1,2,3,7,50}'::int[]) d where n % d = 0)
+            || (-1 - n / 1000) from generate_series(1, 2500) n;
+        create index on g using gin (a);
+        set enable_seqscan = off";
+    run(&client, setup).await;
+    for wanted in ["1,2", "2,3,7", "1,7", "50,1", "3,50", "-1,-3", "-3,2", "7,-1", "50,-2,1"] {
+        let query =
+            |value| format!("select id from g where {value} @> '{{{wanted}}}' order by id + 0");
+        let expected = rows(&client, &query("a[:]")).await;
+        assert_eq!(expected.is_empty(), wanted == "-1,-3");
+        assert_eq!(rows(&client, &query("a")).await, expected, "{wanted}");
+    }
+}

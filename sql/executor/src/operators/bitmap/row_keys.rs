@@ -1,5 +1,7 @@
 //! A list of row keys without their table prefix, in one buffer.
 
+use std::iter::Peekable;
+
 #[derive(Default)]
 pub(super) struct RowKeys {
     bytes: Vec<u8>,
@@ -26,7 +28,12 @@ impl RowKeys {
         self.bytes.extend_from_slice(&other.bytes);
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn last(&self) -> Option<&[u8]> {
+        let (_, earlier) = self.ends.split_last()?;
+        Some(&self.bytes[earlier.last().copied().unwrap_or(0)..])
+    }
+
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let mut start = 0;
         self.ends.iter().map(move |end| &self.bytes[std::mem::replace(&mut start, *end)..*end])
     }
@@ -47,12 +54,31 @@ impl RowKeys {
 
     /// The keys that two sorted lists have in common.
     pub fn intersection(&self, other: &RowKeys) -> RowKeys {
-        let mut others = other.iter().peekable();
-        let is_shared = |key: &&[u8]| {
-            while others.next_if(|other| *other < *key).is_some() {}
-            others.peek().is_some_and(|other| *other == *key)
-        };
-        self.iter().filter(is_shared).collect()
+        let mut shared = RowKeys::default();
+        shared.add_shared(self, &mut other.iter().peekable());
+        shared
+    }
+
+    /// Adds the keys that two sorted lists have in common. Consumes `others` up to the last key of
+    /// `list`.
+    pub fn add_shared<'k>(
+        &mut self,
+        list: &RowKeys,
+        others: &mut Peekable<impl Iterator<Item = &'k [u8]>>,
+    ) {
+        let mut keys = list.iter().peekable();
+        while let (Some(&key), Some(&other)) = (keys.peek(), others.peek()) {
+            let order = key.cmp(other);
+            if order.is_eq() {
+                self.push(key);
+            }
+            if order.is_le() {
+                keys.next();
+            }
+            if order.is_ge() {
+                others.next();
+            }
+        }
     }
 }
 
