@@ -1,11 +1,12 @@
 //! What a reusable custom plan assumes about its parameters, and whether other values fit.
 //!
-//! A parameter whose value can change the form of a plan, such as a boolean, a LIMIT or a pattern,
+//! A parameter whose value can change the form of a plan, such as a boolean, a LIMIT or a prefix,
 //! is *fixed*: it becomes a constant. One that is only compared with rows stays a parameter, and its
 //! value is used for estimates and to prune partitions.
 //!
 //! The plan is correct if the fixed parameters have the same values, the compared ones are not NULL,
-//! and no other partition is needed. It is also suitable if the conditions keep about as many rows.
+//! and no other partition is needed. It is also suitable if the conditions keep about as many rows,
+//! and each LIKE pattern that stayed a parameter again searches for a substring.
 
 use std::slice::from_ref;
 
@@ -16,9 +17,11 @@ use types::{Datum, SqlResult, SqlType, oid};
 use super::fold::fold;
 use super::frequencies::Frequencies;
 use super::index_shape::index_shape;
+use super::patterns::is_substring_search;
 use super::physical::Planner;
 use super::sample_rows::Samples;
 use super::selectivity::{Comparison, Estimator, comparison, ordinal};
+use super::stable_values::present_value;
 use crate::catalog_view::CatalogView;
 use crate::explain::deparse::operator_name;
 use crate::expression::{Call, Expr};
@@ -88,15 +91,23 @@ pub struct Assumptions {
     /// The numbers of the counted parameters, with their values.
     counted: Vec<(usize, Datum)>,
     estimates: Vec<Estimate>,
+    /// The LIKE patterns whose parameters are compared.
+    patterns: Vec<Expr>,
     /// The columns to which `estimates` refer.
     facts: Vec<ColumnFacts>,
 }
 
 impl Assumptions {
     /// Replaces the fixed parameters of a bound statement with their `values`.
-    pub(crate) fn apply(root: &mut Bound, columns: &mut Columns, values: &[Datum]) -> Assumptions {
+    pub(crate) fn apply(
+        root: &mut Bound,
+        columns: &mut Columns,
+        values: &[Datum],
+        catalog: &dyn CatalogView,
+    ) -> Assumptions {
         let Columns { ctes, subqueries, relations, .. } = columns;
-        let mut uses = Uses { found: vec![Use::Ignored; values.len()], values, relations };
+        let found = vec![Use::Ignored; values.len()];
+        let mut uses = Uses { found, patterns: Vec::new(), values, relations, catalog };
         let mut trees: Vec<_> = ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]).collect();
         for bound in &mut trees {
             tree::each_statement_node(bound, subqueries, &mut |node| uses.add_node(node));
@@ -107,7 +118,8 @@ impl Assumptions {
             });
         }
         let (fixed, counted, partitions, estimates, facts) = Default::default();
-        Assumptions { uses: uses.found, fixed, counted, partitions, estimates, facts }
+        let Uses { found: uses, patterns, .. } = uses;
+        Assumptions { uses, fixed, counted, partitions, estimates, patterns, facts }
     }
 
     /// Records the conditions of a tree that has been rewritten, and prunes its partitions.
@@ -134,7 +146,9 @@ impl Assumptions {
         let mut uses = Uses {
             found: std::mem::take(&mut self.uses),
             values: planner.parameters,
+            patterns: Vec::new(),
             relations: &[],
+            catalog: planner.catalog,
         };
         for term in &mut table.filter {
             if !walk::all_columns(term, &|id| !restricted.contains(&id)) {
@@ -233,6 +247,7 @@ impl Assumptions {
                 && self.uses.iter().zip(values).all(is_allowed)
                 && self.encode_fixed(values) == self.fixed
                 && self.partitions.iter().all(has_partitions)
+                && self.patterns.iter().all(|one| searches_substring(one, values, catalog))
                 && of_counts.chain(of_conditions).try_fold(1.0, add_ratio).is_some();
             Ok(match is_similar {
                 true if are_unchanged(&self.counted, values) => Fit::Reusable,
@@ -254,6 +269,11 @@ fn are_unchanged(planned: &[(usize, Datum)], values: &[Datum]) -> bool {
             bytes[0] == bytes[1]
         }
     })
+}
+
+fn searches_substring(pattern: &Expr, values: &[Datum], catalog: &dyn CatalogView) -> bool {
+    let value = present_value(pattern, values, catalog.evaluation());
+    matches!(value.as_deref(), Some(Datum::Text(text)) if is_substring_search(text))
 }
 
 /// The number of rows that a counted parameter gives.
@@ -389,7 +409,9 @@ fn reads_rows(expr: &Expr) -> bool {
 struct Uses<'v> {
     found: Vec<Use>,
     values: &'v [Datum],
+    patterns: Vec<Expr>,
     relations: &'v [RelationUse],
+    catalog: &'v dyn CatalogView,
 }
 
 impl Uses<'_> {
@@ -488,6 +510,15 @@ impl Uses<'_> {
                     && (comparison(condition).is_some() || is_search(call.function.oid)) =>
             {
                 self.add_pair(&call.arguments[0], &call.arguments[1]);
+            }
+            Expr::Call(call)
+                if let [operand, pattern] = call.arguments.as_slice()
+                    && matches!(operator_name(call.function.oid), Some("~~" | "~~*"))
+                    && has_parameter(pattern)
+                    && searches_substring(pattern, self.values, self.catalog) =>
+            {
+                self.patterns.push(pattern.clone());
+                self.add_pair(operand, pattern);
             }
             Expr::InList { operand, list, .. } => {
                 list.iter().for_each(|item| self.add_pair(operand, item));

@@ -33,7 +33,7 @@ pub fn plan_statement(
 ) -> SqlResult<Statement> {
     let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
     let assumptions =
-        reusable_for.map(|values| Assumptions::apply(&mut bound, &mut columns, values));
+        reusable_for.map(|values| Assumptions::apply(&mut bound, &mut columns, values, catalog));
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
     let mut planner = Planner::new(catalog, columns);
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);

@@ -76,6 +76,15 @@ pub fn is_plain(pattern: &str) -> bool {
     !pattern.contains(['%', '_', '\\'])
 }
 
+/// Whether a LIKE pattern has the form `%word%`. All such patterns allow the same access paths: they
+/// have no fixed prefix, but at least one trigram.
+pub fn is_substring_search(pattern: &str) -> bool {
+    let mut words = pattern.split(|character: char| !character.is_alphanumeric());
+    pattern.starts_with('%')
+        && pattern.ends_with('%')
+        && words.any(|word| word.chars().nth(2).is_some())
+}
+
 /// Returns the fixed prefix of a LIKE pattern, and whether the prefix is the whole pattern. Returns
 /// `None` if the pattern ends in a lone backslash before any wildcard.
 pub fn like_fixed_prefix(pattern: &str) -> Option<(String, bool)> {

@@ -363,11 +363,9 @@ impl Estimator<'_> {
     /// The selectivity of LIKE, a regular expression, or their negation.
     fn pattern(&self, call: &Call, name: &str, negated: bool) -> f64 {
         let unknown = if negated { 1.0 - LIKE } else { LIKE };
-        let [operand, Expr::Constant { value: pattern @ Datum::Text(text), .. }] =
-            call.arguments.as_slice()
-        else {
-            return unknown;
-        };
+        let [operand, pattern] = call.arguments.as_slice() else { return unknown };
+        let value = self.value(pattern);
+        let Some(pattern @ Datum::Text(text)) = value.as_deref() else { return unknown };
         let guess = if name.contains("~~") { patterns::guess_like(text) } else { LIKE };
         let of_test = |matching: f64| if negated { 1.0 - matching } else { matching };
         // Without statistics, nothing suggests that most values match.
@@ -389,11 +387,12 @@ impl Estimator<'_> {
     /// The selectivity of an operator between a column and a constant, from its results for the values
     /// in the column's statistics. `guess` counts if those are few.
     fn sampled(&self, call: &Call, guess: f64) -> Option<f64> {
-        let (id, constant, is_swapped) = match call.arguments.as_slice() {
-            [operand, Expr::Constant { value, .. }] => (as_column(operand)?, value, false),
-            [Expr::Constant { value, .. }, operand] => (as_column(operand)?, value, true),
-            _ => return None,
+        let [left, right] = call.arguments.as_slice() else { return None };
+        let (id, value, is_swapped) = match as_column(left) {
+            Some(id) => (id, self.value(right)?, false),
+            None => (as_column(right)?, self.value(left)?, true),
         };
+        let constant = Some(&*value).filter(|value| !value.is_null())?;
         let (known, function) = (&self.facts.get(id)?.sampled, call.function.oid);
         if let Some(known) = known.get()
             && (known.function, known.is_swapped) == (function, is_swapped)

@@ -274,6 +274,7 @@ fn custom_plans_are_reused_only_for_values_that_they_suit() {
     let scaled = "(numeric) as select max(size * $1) from job where $1 is null or id = 3";
     let listed = "(int, int) as select count(name) from job where size in ($1, $2)";
     let pattern = "(text) as select count(team) from job where name like $1";
+    let computed = "(text) as select count(team) from job where name ilike '%' || $1 || '%'";
     let pruned = "(int, int) as select count(*) from log where day between $1 and $2";
     // `#` varies while the plan settles. Each later case has its answer and a bound on the rows read.
     for (statement, usual, later) in [
@@ -290,6 +291,12 @@ fn custom_plans_are_reused_only_for_values_that_they_suit() {
         (skewed, "0 * #", &[("0", "2000", 4000), ("9", "1", 10)]),
         (scaled, "1.0", &[("1.00", "3.00", 1), ("1.0", "3.0", 1)]),
         (listed, "#, null", &[("null, 4", "1", 3000), ("4, 5", "2", 3000)]),
+        (
+            pattern,
+            "'%job 1#99%'",
+            &[("'%job 299%'", "11", 3000), ("'job 2999%'", "1", 10), ("null", "0", 0)],
+        ),
+        (computed, "'job 1#99'", &[("'JOB 299'", "11", 3000), ("''", "3000", 3000)]),
         (pattern, "'%'", &[("'job 2999%'", "1", 10)]),
         (
             pruned,
