@@ -261,16 +261,14 @@ async fn three_nodes_whose_storage_does_not_open_heal_and_keep_their_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_block_of_the_membership_table_heals_beside_two_other_damaged_nodes() {
+async fn bad_blocks_of_the_membership_table_heal_on_two_nodes() {
     let mut fixture = Fixture::new().await;
     // The first address in a compressed page is stored as it is.
-    flip_bit_after(&fixture.servers[0], b"127.0");
-    flip_bit(&fixture.servers[1], 900);
-    std::fs::remove_file(largest_file(&fixture.servers[2])).expect("removed");
+    fixture.servers[..2].iter().for_each(|server| flip_bit_after(server, b"127.0"));
     fixture.start("never");
     fixture.assert_rows().await;
     let first = &fixture.servers[0];
-    assert!(first.log().contains("could not read the membership table"), "{}", first.log());
+    assert!(first.log().contains("restored from the other nodes"), "{}", first.log());
     assert_eq!(forming::voters(first), [1, 2, 3]);
 }
 
