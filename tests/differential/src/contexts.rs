@@ -194,12 +194,12 @@ impl Context {
         Some((self.call(elements, end.sql == "rollback"), nested + 2))
     }
 
-    fn script(self, script: &Script, stored: &[Response], known: &[Known]) -> Script {
+    fn script(self, script: &Script, stored: &[Response], known: &[String]) -> Script {
         let steps: Vec<Step<'_>> = script
             .statements
             .iter()
             .zip(stored)
-            .map(|(one, stored)| Step::new(one, stored, is_known(known, script, one)))
+            .map(|(one, stored)| Step::new(one, stored, is_known(known, one)))
             .collect();
         let created = steps.iter().filter_map(|step| step.sql.strip_prefix("create table "));
         let tables: Vec<&str> =
@@ -218,9 +218,16 @@ impl Context {
     }
 }
 
-fn is_known(known: &[Known], script: &Script, statement: &Statement) -> bool {
-    let explains = |kind| known.iter().any(|one| one.explains(&script.area, &statement.sql, kind));
-    ["rows", "sqlstate", "tag", "lost"].into_iter().any(explains)
+/// The normalized patterns of the statements in `area` whose compared results are known to differ.
+fn patterns_in(area: &str, known: &[Known]) -> Vec<String> {
+    let kinds = ["rows", "sqlstate", "tag", "lost"];
+    let applies = |one: &&Known| kinds.iter().any(|kind| one.covers(area, kind));
+    known.iter().filter(applies).map(|one| known::normalized(&one.statement)).collect()
+}
+
+fn is_known(patterns: &[String], statement: &Statement) -> bool {
+    let sql = known::normalized(&statement.sql);
+    patterns.iter().any(|pattern| known::matches_normalized(pattern, &sql))
 }
 
 /// The rows of each statement in a call, and then the SQLSTATE if the call failed.
@@ -274,8 +281,9 @@ pub fn run(
     let (mut calls, mut differing) = (0, 0);
     for context in contexts {
         for (script, stored) in scripts.iter().zip(stored) {
+            let known = patterns_in(&script.area, &known);
             // A pattern must not hide a whole call whose text it happens to match.
-            let listed = script.statements.iter().filter(|one| is_known(&known, script, one));
+            let listed = script.statements.iter().filter(|one| is_known(&known, one));
             let listed: Vec<&str> = listed.map(|one| one.sql.as_str()).collect();
             let script = context.script(script, stored, &known);
             let [postgres, quorate] =

@@ -33,9 +33,12 @@ pub struct Known {
 
 impl Known {
     pub fn explains(&self, area: &str, sql: &str, kind: &str) -> bool {
+        self.covers(area, kind) && matches(&self.statement, sql)
+    }
+
+    pub fn covers(&self, area: &str, kind: &str) -> bool {
         (self.areas.is_empty() || self.areas.iter().any(|name| name == area))
             && (self.kinds.is_empty() || self.kinds.iter().any(|name| name == kind))
-            && matches(&self.statement, sql)
     }
 }
 
@@ -82,9 +85,15 @@ impl Rates {
 /// Matches `text` against a pattern in which `*` matches any text, ignoring case and the amount of
 /// white space.
 fn matches(pattern: &str, text: &str) -> bool {
-    let plain =
-        |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
-    let (pattern, text) = (plain(pattern), plain(text));
+    matches_normalized(&normalized(pattern), &normalized(text))
+}
+
+/// The text in lower case, with single spaces.
+pub fn normalized(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase()
+}
+
+pub fn matches_normalized(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = text.strip_prefix(first) else { return false };
