@@ -61,6 +61,9 @@ pub struct PlanOptions<'a> {
     pub keeps_calls: bool,
     /// The statement belongs to a function that an [older expression](bind::old_collations) calls.
     pub ignores_collations: bool,
+    /// The type of a row constructor in the result identifies its field names. A function needs that
+    /// to tell it from a `record` result whose names are unknown.
+    pub names_rows: bool,
     /// The variables of the function that contains the statement.
     pub variables: &'a [bind::Variable],
     /// Whether a function's variable takes precedence over a column with the same name.

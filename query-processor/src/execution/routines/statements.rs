@@ -329,6 +329,7 @@ impl Call {
         }
         let options = planner::PlanOptions {
             ignores_collations,
+            names_rows: true,
             parameter_types: &types,
             parameter_values: values,
             is_reusable,

@@ -114,6 +114,7 @@ pub(crate) fn bind(
             && !options.ignores_policies
             && !options.ignores_collations)
             .then(Inlining::default),
+        names_rows: options.names_rows,
         ..Binder::new(catalog)
     };
     let mut root = statements::bind_statement(&mut binder, statement)?;
@@ -152,6 +153,8 @@ pub(crate) struct Binder<'a> {
     policies: PolicyExpansion,
     written_row: WrittenRow,
     row_locks: RowLocks,
+    /// See [`PlanOptions::names_rows`].
+    names_rows: bool,
     /// `None` if calls of SQL functions are kept.
     inlining: Option<Inlining>,
     /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
@@ -177,6 +180,7 @@ impl<'a> Binder<'a> {
             policies: PolicyExpansion::default(),
             written_row: WrittenRow::default(),
             row_locks: RowLocks::default(),
+            names_rows: false,
             inlining: None,
             notes: None,
         }

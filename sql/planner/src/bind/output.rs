@@ -5,7 +5,7 @@
 
 use super::Binder;
 use super::key_formats::{compared_type, compares_alike};
-use super::record_names::{is_anonymous, shaped_type};
+use super::record_names::{is_anonymous, names_only, shaped_type};
 use super::select::Target;
 use super::state::Scopes;
 use crate::expression::Expr;
@@ -75,9 +75,15 @@ pub(super) fn output_columns(
         } else {
             let shaped = shaped_type(&expr);
             let is_nested = binder.nesting.depth() > 1 && shaped.oid == type_of(&expr).oid;
-            let id = binder
-                .columns
-                .add(&name, if is_nested { shaped } else { compared_type(binder.catalog, &expr) });
+            let mut ty = if is_nested { shaped } else { compared_type(binder.catalog, &expr) };
+            if binder.names_rows
+                && ty.oid == types::oid::RECORD
+                && ty.modifier < 0
+                && matches!(expr, Expr::Row { .. })
+            {
+                ty.modifier = names_only(shaped.modifier);
+            }
+            let id = binder.columns.add(&name, ty);
             items.push((id, expr));
             id
         };
