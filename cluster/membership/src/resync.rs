@@ -147,6 +147,10 @@ impl Resync {
                 }
                 Err(FetchError::Local(reason)) => {
                     platform.remove(partial)?;
+                    if platform.exists(Folder::DamagedStorage) {
+                        tracing::warn!(reason, "deleting damaged/storage to free disk space");
+                        return platform.remove(Folder::DamagedStorage).map(|()| false);
+                    }
                     return Err(NodeError::Failed(format!(
                         "could not store a snapshot from node {source}: {reason}; the data directory needs free \
                          space for a second copy of this node's rows"

@@ -12,7 +12,9 @@ use membership::{Identity, Member};
 use protocol::ServiceId;
 use transport::TransportConfig;
 
-use super::{CHECK_INTERVAL, Candidate, RejoinOptions, begin, obstacle};
+use super::{
+    CHECK_INTERVAL, Candidate, REJOINS_PER_HOUR_MAX, RejoinOptions, begin, obstacle, recent_rejoins,
+};
 use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
@@ -83,6 +85,8 @@ impl Monitor<'_> {
             && is_log_usable
             && has_stopped
             && !stop.is_terminated()
+            && directory.provenance == Provenance::Original
+            && recent_rejoins(&directory.path).len() < REJOINS_PER_HOUR_MAX
             && !member.membership().peers().is_empty()
             && let Some(identity) = crate::identity(&directory.path)
         {
