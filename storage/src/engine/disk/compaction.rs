@@ -106,7 +106,8 @@ impl Compactor {
         // The second merge drops the tombstones that the first one leaves.
         let ended = merges.deepest_ended + 2;
         while merges.deepest_ended < ended {
-            if let Some(reason) = self.shared.store.corruption.damage() {
+            let latch = &self.shared.store.corruption;
+            if let Some(reason) = latch.reason().or_else(|| latch.damage()) {
                 return Err(EngineError::Corrupt(reason));
             }
             self.shared.begin_full_merge(&mut merges);
@@ -218,7 +219,10 @@ impl Shared {
     /// Begins a merge of all runs if there is too much garbage.
     fn limit_garbage(&self, recent_bytes: u64, round: u64) {
         let (store, mut merges) = (&self.store, self.merges.lock());
-        if merges.has_deepest() || store.corruption.damage().is_some() {
+        if merges.has_deepest()
+            || store.corruption.reason().is_some()
+            || store.corruption.damage().is_some()
+        {
             return;
         }
         let tree = store.tree();
