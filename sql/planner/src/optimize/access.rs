@@ -168,7 +168,14 @@ fn index_access(
         .iter()
         .zip(&search.guaranteed)
         .filter(|(term, is_guaranteed)| !**is_guaranteed && !shape.guarantees(planner, term));
-    let rest = open.map(|(term, _)| (*term).clone()).collect();
+    let rest: Vec<Expr> = open.map(|(term, _)| (*term).clone()).collect();
+    let mut order = index_order(planner, table, Some(position), equal_columns);
+    // A range cannot bound the primary key of equal entries. For `id > 100 ORDER BY id LIMIT 1`, the
+    // scan would first read all entries with a lower `id`, which its cost does not show.
+    let own_keys = index.columns.len().saturating_sub(equal_columns);
+    if order.iter().skip(own_keys).any(|key| is_filtered(&key.expression, &rest)) {
+        order.truncate(own_keys);
+    }
     let read = if unique { 1.0 } else { cost::whole_rows(rows * fraction) };
     let settings = &planner.settings;
     let index_pages = (read / 200.0).ceil().max(1.0).min(pages);
@@ -208,7 +215,7 @@ fn index_access(
     Access {
         index: Some(position),
         index_only,
-        order: index_order(planner, table, Some(position), equal_columns),
+        order,
         ranges: search.ranges,
         direction: Direction::Ascending,
         rest,
@@ -225,6 +232,14 @@ fn index_access(
         bitmap: None,
         nearest: None,
     }
+}
+
+/// Whether one of `terms`, other than a test for NULL, reads a column of `key`.
+fn is_filtered(key: &Expr, terms: &[Expr]) -> bool {
+    let is_other = |id: ColumnId| walk::all_columns(key, &|own| own != id);
+    !terms
+        .iter()
+        .all(|term| matches!(term, Expr::IsNull { .. }) || walk::all_columns(term, &is_other))
 }
 
 /// The access path for `ctid = value` or `ctid = ANY (array)`.

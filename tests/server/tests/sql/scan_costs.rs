@@ -363,6 +363,24 @@ async fn equal_index_entries_are_read_in_primary_key_order() {
 }
 
 #[tokio::test]
+async fn keyset_page_does_not_read_the_equal_index_entries_before_it() {
+    let (_server, client) = start(
+        "create table t (id int primary key, k int);
+         insert into t select n, n % 4 from generate_series(1, 4000) n;
+         create index on t (k); analyze t",
+    )
+    .await;
+    check_rows_read(
+        &client,
+        &[
+            ("select id from t where k = 1 and id > 2000 order by id limit 2", "2001 ; 2005", 100),
+            ("select max(id) from t where k = 1 and id < 2000", "1997", 100),
+        ],
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn equal_values_that_are_written_differently_are_in_primary_key_order() {
     let (_server, client) = start(
         "create extension citext;
