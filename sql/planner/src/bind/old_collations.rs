@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Catalog, Relation, Routine, bound};
+use catalog::{Routine, bound};
 use functions::collations::{self, KeyFormat};
 use functions::{FunctionDef, FunctionRef};
 use types::{Collation, Datum, Oid, SqlType, oid};
@@ -18,7 +18,7 @@ use types::{Collation, Datum, Oid, SqlType, oid};
 use super::expressions::constant;
 use super::key_formats::{field_types, text_format};
 use super::record_names::shaped_type;
-use crate::expression::{Call, Expr};
+use crate::expression::{Call, Expr, SubPlanKind};
 use crate::{CatalogView, walk};
 
 /// The input collation of a call whose arguments and variables have no collations of their own. No
@@ -50,6 +50,12 @@ pub(super) fn ignore_collations(catalog: &dyn CatalogView, expr: &mut Expr) -> b
     | Expr::AnyAll { function, .. } = expr
     {
         is_changed |= ignore_in_call(catalog, function, has_fields);
+    } else if let Expr::SubPlan(plan) = expr {
+        if let SubPlanKind::Quantified { tests, .. } = &mut plan.kind {
+            for test in tests {
+                is_changed |= ignore_in_call(catalog, test, true);
+            }
+        }
     } else if let Expr::Cast(cast) = expr
         && let Some(function) = cast.path.user_defined_function()
         && function.arguments.len() == 1
@@ -108,40 +114,64 @@ fn may_differ(catalog: &dyn CatalogView, function: &FunctionDef, has_fields: boo
     if function.oid < oid::FIRST_USER_OID {
         return false;
     }
-    let snapshot = catalog.catalog_snapshot();
-    snapshot.routine(function.oid).is_some_and(|routine| {
-        has_fields || function.collation() != 0 || may_introduce_collation(snapshot, routine)
+    catalog.catalog_snapshot().routine(function.oid).is_some_and(|routine| {
+        has_fields || function.collation() != 0 || may_introduce_collation(catalog, routine)
     })
 }
 
-/// Whether the body, or one that it may call, names a source of collations. Names in a body are
+/// Whether the function, or a function or view that it may use, names a source of collations. Names are
 /// resolved only when it runs, so a word stands for every object of that name.
-fn may_introduce_collation(catalog: &Catalog, routine: &Routine) -> bool {
-    let (mut pending, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
-    while let Some(routine) = pending.pop() {
+fn may_introduce_collation(view: &dyn CatalogView, routine: &Routine) -> bool {
+    let catalog = view.catalog_snapshot();
+    let is_collated = |ty: Oid| has_collated_field(view, SqlType::new(ty));
+    let (mut pending, mut seen) = (vec![routine.oid], BTreeSet::from([routine.oid]));
+    while let Some(object) = pending.pop() {
         limits::check();
-        let body = bound::sql(&routine.body).to_lowercase();
+        let mut used: Vec<Oid> = Vec::new();
+        let (text, is_sql) = if let Some(routine) = catalog.routine(object) {
+            if is_collated(routine.result)
+                || routine.arguments.iter().any(|one| is_collated(one.type_oid))
+            {
+                return true;
+            }
+            used.extend(routine.aggregate.iter().flat_map(|parts| parts.functions()));
+            (&routine.body, routine.language == "sql")
+        } else if let Some(named) = catalog.relation(object).and_then(|one| one.view.as_ref()) {
+            (&named.query, true)
+        } else {
+            continue;
+        };
+        let body = bound::sql(text).to_lowercase();
         let is_separator = |next: char| !next.is_alphanumeric() && next != '_';
         let words: BTreeSet<&str> = body.split(is_separator).chain([""]).collect();
         let names =
             |name: &str| name.to_lowercase().split(is_separator).all(|word| words.contains(word));
-        let is_collated = |row: &Relation| row.live_columns().any(|one| one.collation.is_some());
-        let mut tables = catalog.relations().filter(|table| !table.is_virtual());
-        if tables.any(|table| is_collated(table) && names(&table.name))
-            || catalog.user_types().any(|ty| !ty.collations.is_empty() && names(&ty.name))
-        {
+        for table in catalog.relations().filter(|table| !table.is_virtual()) {
+            let may_matter = table.view.is_some()
+                || table
+                    .live_columns()
+                    .any(|one| one.collation.is_some() || one.type_oid >= oid::FIRST_USER_OID);
+            if may_matter && names(&table.name) {
+                if table
+                    .live_columns()
+                    .any(|one| one.collation.is_some() || is_collated(one.type_oid))
+                {
+                    return true;
+                }
+                used.push(table.oid);
+            }
+        }
+        if catalog.user_types().any(|ty| names(&ty.name) && is_collated(ty.oid)) {
             return true;
         }
         let operators = catalog.operators().filter(|operator| body.contains(&operator.name));
-        let called: Vec<&Routine> = (catalog.routines().filter(|other| names(&other.name)))
-            .chain(operators.filter_map(|operator| catalog.routine(operator.function)))
-            .map(|other| &**other)
-            .collect();
-        // An SQL function has no variables, so there COLLATE matters only for further calls.
-        if words.contains("collate") && (routine.language != "sql" || !called.is_empty()) {
+        used.extend(operators.map(|operator| operator.function));
+        used.extend(catalog.routines().filter(|other| names(&other.name)).map(|other| other.oid));
+        // SQL has no variables, so there COLLATE matters only for further calls and for records.
+        if words.contains("collate") && (!is_sql || !used.is_empty() || words.contains("row")) {
             return true;
         }
-        pending.extend(called.into_iter().filter(|other| seen.insert(other.oid)));
+        pending.extend(used.into_iter().filter(|other| seen.insert(*other)));
     }
     false
 }

@@ -111,6 +111,11 @@ impl Pass<'_> {
             calls.iter_mut().for_each(|call| self.set_function(&mut call.function));
         } else if let Logical::ProjectSet { calls, .. } = node {
             calls.iter_mut().for_each(|(_, call)| self.set_function(&mut call.function));
+        } else if let Logical::Aggregate(aggregation) = node {
+            let calls = &mut aggregation.aggregates;
+            calls.iter_mut().for_each(|(_, call)| self.set_function(&mut call.function));
+        } else if let Logical::Window { calls, .. } = node {
+            calls.iter_mut().for_each(|(_, call)| self.set_function(&mut call.function));
         } else if let Logical::SetOperation(operation) = node {
             // Partitions are pruned by matching conditions with these keys.
             let levels = operation.partitions.iter_mut().flat_map(|table| &mut table.levels);
