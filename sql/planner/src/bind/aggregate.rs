@@ -13,8 +13,8 @@ use super::collations::{
 };
 use super::column_refs::reference_at_level;
 use super::expressions::bind_expr;
-use super::key_formats::{compared_type, equality_format, key_format};
-use super::nondeterministic::{equality_key, is_nondeterministic};
+use super::key_formats::{compared_type, distinct_format, key_format};
+use super::nondeterministic::equality_key;
 use super::scope::Clause;
 use super::state::Scopes;
 use super::subqueries::register_key_subqueries;
@@ -127,7 +127,7 @@ fn bind_aggregate(binder: &mut Binder<'_>, call: &ast::FunctionCall) -> SqlResul
     } else if call.distinct {
         order_distinct_input(call, &mut aggregate, &uncoerced)?;
     }
-    collate_inputs(binder.catalog, call, &mut aggregate)?;
+    collate_inputs(binder, call, &mut aggregate)?;
     if let Some(filter) = &call.filter {
         let condition = binder.in_clause(Clause::Filter, |binder| {
             binder.scopes.current().in_aggregate = true;
@@ -262,10 +262,11 @@ fn split_direct_arguments(
 
 /// Makes an aggregate's ORDER BY, DISTINCT and WITHIN GROUP follow the collations of its inputs.
 fn collate_inputs(
-    catalog: &dyn CatalogView,
+    binder: &Binder<'_>,
     call: &ast::FunctionCall,
     aggregate: &mut Aggregate,
 ) -> SqlResult<()> {
+    let catalog = binder.catalog;
     let Aggregate { function, definition, arguments, direct, order_by, .. } = aggregate;
     let is_built_in = |name: &str| function.oid < oid::FIRST_USER_OID && function.name == name;
     if definition.kind == 'h' {
@@ -284,7 +285,8 @@ fn collate_inputs(
         }
     }
     *order_by = collate_sort_keys(catalog, std::mem::take(order_by))?;
-    if !arguments.iter().any(|argument| is_nondeterministic(catalog, argument)) {
+    let format = |argument: &Expr| distinct_format(binder, compared_type(catalog, argument));
+    if arguments.iter().all(|argument| format(argument).is_none()) {
         return Ok(());
     }
     if is_built_in("mode") {
@@ -293,7 +295,6 @@ fn collate_inputs(
     } else if call.distinct && is_built_in("count") {
         *arguments = arguments.drain(..).map(|value| equality_key(catalog, value)).collect();
     } else if call.distinct {
-        let format = |argument: &Expr| equality_format(catalog, compared_type(catalog, argument));
         aggregate.distinct_formats = arguments.iter().map(format).collect();
     }
     Ok(())

@@ -5,6 +5,7 @@ use functions::record_shapes;
 use functions::type_catalog::{TypeKind, base_type, element_type};
 use types::{Collation, Oid, SqlResult, SqlType, oid};
 
+use super::Binder;
 use super::coerce::composite_fields;
 use super::collations::{is_collatable, undetermined};
 use super::record_names::{is_anonymous, shaped_type};
@@ -144,6 +145,13 @@ pub(super) fn equality_format(catalog: &dyn CatalogView, ty: SqlType) -> Option<
         collation.is_some_and(|own| own.is_nondeterministic) || has_field_collations(catalog, ty);
     let format = may_have.then(|| key_format(catalog, ty).ok()?)?;
     format.filter(|format| !format.is_deterministic)
+}
+
+/// [`equality_format`] for a plan node that computes the sort keys itself. Records have none in a
+/// statement that [ignores the collations](super::old_collations) of their fields.
+pub(super) fn distinct_format(binder: &Binder<'_>, ty: SqlType) -> Option<KeyFormat> {
+    equality_format(binder.catalog, ty)
+        .filter(|_| !(binder.ignores_collations && has_field_collations(binder.catalog, ty)))
 }
 
 /// Whether two expressions that have the same value also have the same collations.

@@ -115,6 +115,7 @@ pub(crate) fn bind(
             && !options.ignores_collations)
             .then(Inlining::default),
         names_rows: options.names_rows,
+        ignores_collations: options.ignores_collations,
         ..Binder::new(catalog)
     };
     let mut root = statements::bind_statement(&mut binder, statement)?;
@@ -155,6 +156,8 @@ pub(crate) struct Binder<'a> {
     row_locks: RowLocks,
     /// See [`PlanOptions::names_rows`].
     names_rows: bool,
+    /// See [`PlanOptions::ignores_collations`].
+    ignores_collations: bool,
     /// `None` if calls of SQL functions are kept.
     inlining: Option<Inlining>,
     /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
@@ -181,6 +184,7 @@ impl<'a> Binder<'a> {
             written_row: WrittenRow::default(),
             row_locks: RowLocks::default(),
             names_rows: false,
+            ignores_collations: false,
             inlining: None,
             notes: None,
         }

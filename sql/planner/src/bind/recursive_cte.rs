@@ -84,7 +84,7 @@ pub(super) fn bind_recursive_union(
     let shown = columns.iter().map(|_| true).chain(added_columns.shown()).collect::<Vec<bool>>();
     let all = allocate_outputs(&mut binder.columns, [columns, hidden].concat());
     let ids: Vec<_> = all.iter().map(|output| output.id).collect();
-    let format = |id: &ColumnId| equality_format(binder.catalog, binder.columns.facts[*id].ty);
+    let format = |id: &ColumnId| distinct_format(binder, binder.columns.facts[*id].ty);
     let distinct_formats = ids.iter().map(format).collect();
     let node = Recursive {
         id,
