@@ -562,7 +562,7 @@ async fn rewrite_computes_only_new_generated_columns() {
             &format!(
                 "{function} as 'select $1'; drop table if exists t;
                  create table t (n int, x int, g int generated always as (f(n)) stored);
-                 insert into t select generate_series(1, {count}); {function} as 'select 0'"
+                 insert into t select generate_series(1, {count}); {function} as 'select $1 - $1'"
             ),
             "alter table t alter x type bigint",
             "alter table t add primary key (n)",
