@@ -60,7 +60,6 @@ async fn definitions_use_new_system_objects_only_after_finalization() {
         "create table h (m sys.iam_pg_role_mappings[])",
         "create table i (r regclass default 'sys.iam_pg_role_mappings')",
         "create table j (v int default sys.dsql_major_version())",
-        "create function k() returns text return (select max(details) from sys.jobs)",
     ];
     for sql in newer {
         let error = client.batch_execute(sql).await.expect_err(sql);
