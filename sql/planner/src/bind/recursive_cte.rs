@@ -6,7 +6,7 @@ use types::{SqlResult, SqlType, sqlstate};
 use super::coerce::{display_type, try_coerce};
 use super::cte::{CteKind, allocate_outputs, apply_column_list};
 use super::expressions::location_of;
-use super::key_formats::{equality_format, has_field_collations};
+use super::key_formats::{distinct_format, has_field_collations};
 use super::scope::{Boundary, ScopeColumn};
 use super::search_cycle::{bind_start_columns, bind_step_columns};
 use super::select::{BoundQuery, bind_query};
