@@ -71,7 +71,7 @@ async fn validation_is_taken_over_only_from_a_stopped_node_as_another_attempt() 
 async fn rewrite_keeps_its_attempt_while_it_waits_for_a_lock_and_for_a_quorum() {
     let nodes = forming::nodes(3, &Options::default());
     let (client, holder) = (prepare(&nodes[0]).await, connect(&nodes[0]).await);
-    let rewrite = "alter table t alter n type bigint using n + slow(id, 3)::int";
+    let rewrite = "alter table t alter n type bigint using n + 1, add check (slow(id, 3))";
     tokio::join!(rows(&client, rewrite), async {
         let worker = poll_async(LIMIT, || async { worker_of(&nodes, 1) }).await.expect("a worker");
         rows(&holder, "begin; lock table t in share mode").await;
