@@ -75,7 +75,12 @@ async fn rewrite_keeps_its_attempt_while_it_waits_for_a_lock_and_for_a_quorum() 
     tokio::join!(rows(&client, rewrite), async {
         let worker = poll_async(LIMIT, || async { worker_of(&nodes, 1) }).await.expect("a worker");
         rows(&holder, "begin; lock table t in share mode").await;
-        wait_for_progress(&connect(&nodes[0]).await, 1_106).await;
+        // An idle holder would lose its lease.
+        let watcher = connect(&nodes[0]).await;
+        tokio::select! {
+            _ = rows(&holder, "select pg_sleep(15)") => panic!("the waiting job reports no progress"),
+            () = wait_for_progress(&watcher, 1_101) => {}
+        }
         let others = [1, 2].map(|step| &nodes[(worker + step) % 3]);
         others.iter().for_each(|node| node.signal(Signal::STOP));
         tokio::time::sleep(OUTAGE).await;
