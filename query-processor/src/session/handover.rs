@@ -11,7 +11,7 @@ use encoding::{read_datum, write_datum};
 use planner::plan::OutputColumn;
 use session::{HeldCursor, PreparedStatement, ResultColumn, SessionState};
 use syntax::ast::Statement;
-use types::{Row, SqlType, sqlstate};
+use types::{Row, SqlType, oid, sqlstate};
 
 use crate::admission::memory::Kept;
 use crate::errors::warning;
@@ -154,6 +154,21 @@ fn restored_cursor(
     })
 }
 
+/// The positions of the cursor's `record` columns whose types do not give their field names. A type
+/// modifier identifies such names only within one process.
+fn columns_without_field_names(saved: &mut HeldCursor, is_new_process: bool) -> Vec<usize> {
+    let mut positions = Vec::new();
+    for (position, column) in saved.statement.columns.iter_mut().flatten().enumerate() {
+        if matches!(column.type_oid, oid::RECORD | oid::RECORD_ARRAY)
+            && (is_new_process || column.modifier < 0)
+        {
+            column.modifier = -1;
+            positions.push(position);
+        }
+    }
+    positions
+}
+
 /// Whether the session could move to another query processor now.
 pub fn is_at_boundary(session: &Session) -> bool {
     let held_bytes = || session.portals.held().map(|(_, _, buffer)| buffer.bytes).sum::<usize>();
@@ -188,9 +203,14 @@ pub fn restore_state(session: &mut Session) {
         prepared.keep_regardless(&session.cell.resources.memory, kept);
         session.prepared.insert(name, Arc::new(prepared));
     }
-    for (name, saved) in std::mem::take(&mut session.initial_state.cursors) {
+    for (name, mut saved) in std::mem::take(&mut session.initial_state.cursors) {
+        let unnamed = columns_without_field_names(&mut saved, session.reporter.is_some());
         match restored_cursor(saved, &mut texts) {
             Ok(portal) => {
+                let rows = portal.buffer.iter().flat_map(|buffer| &buffer.rows);
+                for value in rows.flat_map(|row| unnamed.iter().filter_map(|at| row.get(*at))) {
+                    session.cell.returned_records.add_unknown(value);
+                }
                 portal.prepared.keep_regardless(&session.cell.resources.memory, Kept::Lasting);
                 let cursor_position = CursorPosition::before(&portal.tables).into_held();
                 session.cell.set_cursor_position(&name, Some(cursor_position));

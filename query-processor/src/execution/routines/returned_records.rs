@@ -49,6 +49,18 @@ impl ReturnedRecords {
         }
     }
 
+    /// Notes that the rows in `value` may have had field names in another query processor.
+    pub fn add_unknown(&self, value: &Datum) {
+        if let Datum::Array(array) = value {
+            array.elements.iter().for_each(|element| self.add_unknown(element));
+        } else if let Datum::Record(row) = value {
+            let signatures = &mut self.0.lock().signatures;
+            if signatures.len() < ROWS_MAX {
+                signatures.insert(signature(row));
+            }
+        }
+    }
+
     pub fn type_of(&self, row: &Fields) -> Option<SqlType> {
         let state = self.0.lock();
         let found = state.rows.iter().rfind(|(known, _)| std::ptr::eq(known.as_ptr(), row));

@@ -103,3 +103,20 @@ async fn records_in_a_with_hold_cursor_keep_their_field_names_after_recycling() 
     wait_for_move(&server);
     assert_eq!(value(&client, "select next_json('held')").await, r#"[{"a":1,"b":2}]"#);
 }
+
+#[tokio::test]
+async fn field_names_that_a_held_cursor_loses_in_recycling_are_not_guessed() {
+    let server = Server::start(Options::default().with(&["--qp-max-age", "1s"]));
+    let client = connect(&server).await;
+    run(
+        &client,
+        "create function pair() returns record language plpgsql as
+         $$ declare r record; begin select 1 a, 2 b into r; return r; end $$;
+         create function next_json(c refcursor) returns json language plpgsql as
+         $$ declare r record; begin fetch c into r; return to_json(r.pair); end $$",
+    )
+    .await;
+    run(&client, "declare held cursor with hold for select pair()").await;
+    wait_for_move(&server);
+    assert_eq!(failure(&client, "select next_json('held')").await, "0A000");
+}
