@@ -423,7 +423,9 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
         (Expr::Coalesce { .. }, Expr::Coalesce { .. }) => true,
         (Expr::NullIf { equal: a, .. }, Expr::NullIf { equal: b, .. }) => a == b,
         (Expr::Extreme { greatest: a, .. }, Expr::Extreme { greatest: b, .. }) => a == b,
-        (Expr::Cast(a), Expr::Cast(b)) => a.ty.is_like(b.ty),
+        (Expr::Cast(a), Expr::Cast(b)) => {
+            a.ty.is_like(b.ty) && a.path.user_defined_function() == b.path.user_defined_function()
+        }
         (
             Expr::InList { list: a, negated: x, equal: e, .. },
             Expr::InList { list: b, negated: y, equal: f, .. },

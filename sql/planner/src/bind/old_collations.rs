@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use catalog::{Routine, bound};
 use functions::collations::{self, KeyFormat};
-use functions::{FunctionDef, FunctionRef};
+use functions::{CastMethod, CastPath, FunctionDef, FunctionRef};
 use types::{Collation, Datum, Oid, SqlType, oid};
 
 use super::expressions::constant;
@@ -56,22 +56,23 @@ pub(super) fn ignore_collations(catalog: &dyn CatalogView, expr: &mut Expr) -> b
                 is_changed |= ignore_in_call(catalog, test, true);
             }
         }
-    } else if let Expr::Cast(cast) = expr
-        && let Some(function) = cast.path.user_defined_function()
-        && function.arguments.len() == 1
-        && function.result == cast.ty.oid
-        && may_differ(catalog, function, has_fields)
-    {
-        *expr = Expr::Call(Box::new(Call {
-            function: function.collated(IGNORED),
-            argument_types: vec![walk::type_of(&cast.operand).oid],
-            arguments: vec![cast.operand.clone()],
-            ty: cast.ty,
-            location: cast.location,
-        }));
-        return true;
+    } else if let Expr::Cast(cast) = expr {
+        is_changed |= ignore_in_cast(catalog, &mut cast.path, has_fields);
     }
     is_changed
+}
+
+fn ignore_in_cast(catalog: &dyn CatalogView, path: &mut CastPath, has_fields: bool) -> bool {
+    match path {
+        CastPath::Function { cast } => match &mut cast.method {
+            CastMethod::UserDefined(function) => ignore_in_call(catalog, function, has_fields),
+            CastMethod::Function(_) | CastMethod::Binary | CastMethod::InputOutput => false,
+        },
+        CastPath::Array { element: inner, .. } | CastPath::Domain { base: inner, .. } => {
+            ignore_in_cast(catalog, inner, has_fields)
+        }
+        CastPath::Relabel { .. } | CastPath::InputOutput { .. } => false,
+    }
 }
 
 fn ignore_in_call(catalog: &dyn CatalogView, function: &mut FunctionRef, has_fields: bool) -> bool {
