@@ -56,7 +56,7 @@ async fn validation_reports_progress_and_fails_for_a_new_unvalidated_child() {
 
 #[tokio::test]
 async fn validation_is_taken_over_only_from_a_stopped_node_as_another_attempt() {
-    let mut nodes = forming::nodes(3, &Options::default());
+    let mut nodes = forming::nodes(3, &Options::default().with(&["--log-level", "info"]));
     let client = prepare(&nodes[0]).await;
     rows(&client, "alter table t add constraint c check (slow(id, 600)) not valid").await;
     rows(&client, "alter table async t validate constraint c").await;
@@ -69,7 +69,7 @@ async fn validation_is_taken_over_only_from_a_stopped_node_as_another_attempt() 
 
 #[tokio::test]
 async fn rewrite_keeps_its_attempt_while_it_waits_for_a_lock_and_for_a_quorum() {
-    let nodes = forming::nodes(3, &Options::default());
+    let nodes = forming::nodes(3, &Options::default().with(&["--log-level", "info"]));
     let (client, holder) = (prepare(&nodes[0]).await, connect(&nodes[0]).await);
     let rewrite = "alter table t alter n type bigint using n + 1, add check (slow(id, 3))";
     tokio::join!(rows(&client, rewrite), async {
