@@ -6,6 +6,7 @@
 
 mod bench;
 mod blackbox;
+mod book;
 mod campaign;
 mod ci;
 mod dist;
@@ -54,6 +55,8 @@ enum Task {
     Campaign(campaign::Options),
     /// Make a tarball and a Debian package.
     Dist(dist::Options),
+    /// Build the manual as HTML with search, in target/book. Needs mdbook.
+    Docs,
     /// Regenerate the SQL reference in docs/reference/sql.
     DocsSql,
     /// Run the same statements on PostgreSQL 16 and on Quorate, and report the differences
@@ -104,6 +107,7 @@ fn main() -> ExitCode {
         Task::ReleaseCheck(options) => release_check::run(&options),
         Task::Campaign(options) => campaign::run(&options),
         Task::Dist(options) => dist::run(&options),
+        Task::Docs => book::run(),
         Task::DocsSql => docs_sql(),
         Task::DiffPostgres(forwarded) => forward::to_differential("diff-postgres", &forwarded),
         Task::ReferencePlan(forwarded) => forward::to_differential("reference-plan", &forwarded),

@@ -12,7 +12,7 @@
 //! | [`layers`] | a module of the query processor that uses one above it |
 //! | [`words`] | banned words and identifiers; files and folders with meaningless names |
 //! | [`properties`] | a numbered guarantee that is marked in the code but in no test, is marked only in a test, or is unknown |
-//! | [`links`] | a broken relative link in a document |
+//! | [`links`] | a broken relative link in a document; a page of the manual that its summary does not list |
 //! | [`commands`] | a documented test command that matches no test |
 //! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |
 //! | [`leaks`] | an explicit memory leak in product code |
@@ -28,7 +28,7 @@ mod files;
 mod headers;
 mod layers;
 mod leaks;
-mod links;
+pub mod links;
 mod properties;
 mod seams;
 mod sizes;
@@ -101,6 +101,7 @@ fn check(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(words::check(&files));
     findings.extend(properties::check(&files));
     findings.extend(links::check(&files, &|path| root.join(path).exists()));
+    findings.extend(links::check_summary(&files));
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
     findings.extend(leaks::check(&files));

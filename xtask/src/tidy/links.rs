@@ -1,8 +1,11 @@
-//! Every relative link in a Markdown document must resolve, including its anchor.
+//! Every relative link in a Markdown document must resolve, including its anchor. The manual's
+//! summary must link to every page, because mdBook leaves out the others.
 
 use super::{Finding, SourceFile};
 
 const RULE: &str = "link";
+/// The manual's table of contents.
+pub const SUMMARY: &str = "docs/SUMMARY.md";
 
 /// Reports the broken relative links in Markdown files. `exists` tells whether a path, given
 /// relative to the workspace root, exists.
@@ -37,8 +40,24 @@ pub fn check(files: &[SourceFile], exists: &dyn Fn(&str) -> bool) -> Vec<Finding
     findings
 }
 
+/// Reports the pages of the manual that its summary does not list exactly once.
+pub fn check_summary(files: &[SourceFile]) -> Vec<Finding> {
+    let summary = files.iter().find(|file| file.path == SUMMARY);
+    let listed = summary.map(|file| targets(&file.text)).unwrap_or_default();
+    let mut findings = Vec::new();
+    for file in files.iter().filter(|file| file.has_ending("md") && file.path != SUMMARY) {
+        if let Some(page) = file.path.strip_prefix("docs/")
+            && listed.iter().filter(|(_, target)| target == page).count() != 1
+        {
+            let message = format!("{SUMMARY} must list this page once");
+            findings.push(Finding::new(&file.path, 1, RULE, message));
+        }
+    }
+    findings
+}
+
 /// The line numbers and targets of the relative links outside code.
-fn targets(text: &str) -> Vec<(usize, String)> {
+pub fn targets(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut in_code = false;
     for (index, line) in text.lines().enumerate() {
@@ -73,7 +92,7 @@ fn slug(heading: &str) -> String {
 }
 
 /// Resolves a relative path; `None` if it leaves the root.
-fn join(folder: &str, path: &str) -> Option<String> {
+pub fn join(folder: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in path.split('/') {
         match part {
@@ -105,6 +124,20 @@ mod tests {
         let text = "# Top\n[a](there.md) [b](../src) [c](#top) [d](there.md#big-heading-twice)\n\
                     [e](https://example.org/x) `[f](gone.md)`\n```\n[g](gone.md)\n```\n";
         assert!(messages(text).is_empty(), "{:?}", messages(text));
+    }
+
+    #[test]
+    fn tidy_reports_pages_that_the_summary_omits_or_repeats() {
+        let files = [
+            SourceFile::new(SUMMARY, "- [a](once.md)\n- [b](twice.md)\n- [c](twice.md)\n"),
+            SourceFile::new("docs/once.md", ""),
+            SourceFile::new("docs/twice.md", ""),
+            SourceFile::new("docs/using/once.md", ""),
+            SourceFile::new("README.md", ""),
+        ];
+        let found: Vec<String> =
+            check_summary(&files).into_iter().map(|finding| finding.path).collect();
+        assert_eq!(found, ["docs/twice.md", "docs/using/once.md"]);
     }
 
     #[test]
