@@ -15,12 +15,12 @@ use std::time::Duration;
 use journal::{GroupStatus, MembershipError};
 use parking_lot::Mutex;
 use protocol::{Feature, JournalId, ShardId};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
 use super::regrouping::Regrouping;
 use super::succession::Tenures;
-use super::{Placement, Step};
+use super::{Placement, Step, wanted_voters};
 use crate::NodeState;
 use crate::changes::MembershipChanges;
 use crate::disk::DiskHealth;
@@ -28,10 +28,12 @@ use crate::hooks::Mutation;
 use crate::member::Context;
 use crate::quorum;
 use crate::streams::follows_by_stream;
+use crate::view::MembershipSnapshot;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A node that is being decommissioned counts as dead once it has been unreachable for this long.
 const DEAD_AFTER: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Reconciler {
     context: Arc<Context>,
@@ -127,13 +129,39 @@ impl Reconciler {
 
     async fn reconcile(&self, journal: JournalId) -> Result<(), MembershipError> {
         let journals = &self.context.journals;
+        let wanted = wanted_voters_in(&self.context.membership.snapshot());
         match self.next_step(journal)? {
             Step::Done | Step::Wait => Ok(()),
             Step::AddLearner(node) => journals.add_learner(journal, node).await,
-            Step::SetVoters(voters) => self.set_voters(journal, voters).await,
+            Step::SetVoters(voters) => {
+                let is_reduction = self.is_reduction(journal, voters.len())?;
+                if is_reduction && !self.table_wants_at_most(wanted).await {
+                    return Ok(());
+                }
+                self.set_voters(journal, voters).await
+            }
             Step::RemoveLearner(node) => journals.remove(journal, node).await,
             Step::TransferLeader(node) => journals.transfer_leader(journal, node).await,
         }
+    }
+
+    /// Whether a change to `count` voters lowers their number, other than in a quorum recovery.
+    fn is_reduction(&self, journal: JournalId, count: usize) -> Result<bool, MembershipError> {
+        let Context { journals, membership, .. } = &*self.context;
+        let status = journals.status(journal)?;
+        let mut current = status.members.iter().filter(|member| member.is_voter).count();
+        if status.is_joint {
+            // Both the old and the new voters are listed.
+            current = current.min(membership.settings().journal_replicas as usize);
+        }
+        Ok(count < current && journals.survivors(journal).is_none())
+    }
+
+    /// Confirms the number of voters with a strong read of the membership table. A restarted node can
+    /// lead one journal before it has replayed the others, and its view may then lack recent members.
+    async fn table_wants_at_most(&self, voters: usize) -> bool {
+        let read = self.changes.transact(|table| Ok((Vec::new(), wanted_voters_in(table))));
+        matches!(timeout(READ_TIMEOUT, read).await, Ok(Ok(wanted)) if wanted <= voters)
     }
 
     fn next_step(&self, journal: JournalId) -> Result<Step, MembershipError> {
@@ -196,6 +224,10 @@ impl Reconciler {
         let dead = self.unreachable_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
         dead.map(|(node, _)| *node).find(|node| self.context.can_do_without(*node))
     }
+}
+
+fn wanted_voters_in(table: &MembershipSnapshot) -> usize {
+    wanted_voters(&table.nodes, table.settings.journal_replicas as usize)
 }
 
 pub(crate) fn observe_heartbeats(

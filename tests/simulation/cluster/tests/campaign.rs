@@ -233,6 +233,12 @@ fn damaged_wal_loses_no_commit_and_leaves_the_replicas_equal() {
     assert!(kinds > 3 && done.marks.contains_key("damage: start refused"), "{:?}", done.marks);
 }
 
+/// In this seed, a restarted node leads a journal while its storage still lists it as joining.
+#[test]
+fn leader_with_an_outdated_membership_table_keeps_all_voters() {
+    assert_passes(&CampaignOptions { first: 42, plan: Some("damage".to_owned()), ..options(1) });
+}
+
 #[test]
 fn simulator_detects_each_omitted_rule_of_wal_recovery() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
