@@ -203,7 +203,7 @@ fn analyze(
         executor::Execution::with_instrumentation(Arc::clone(plan), parameters, context)?;
     while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
-    inner.execution_ms = Some(milliseconds(begun));
+    inner.execution_ms = inner.summary.then(|| milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
     Ok(planner::explain(plan, &inner, Some(&actuals)))

@@ -52,6 +52,7 @@ async fn each_rule_changes_the_plan_of_its_example_but_not_its_rows() {
         rows(&client, &format!("set quorate.disabled_rules = '{rule}'")).await;
         let (plan, expected) = (rows(&client, &explain).await, sorted_rows(&client, &before).await);
         assert!(!expected.is_empty(), "{rule}");
+        assert_eq!(rows(&client, &explain).await, plan, "the plan must not contain times");
         rows(&client, "reset quorate.disabled_rules").await;
         assert_ne!(rows(&client, &explain).await, plan, "{rule}");
         assert_eq!(sorted_rows(&client, &before).await, expected, "{rule}");
