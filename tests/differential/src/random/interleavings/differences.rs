@@ -1,5 +1,5 @@
 //! The ways in which Quorate may differ from PostgreSQL in an interleaving test without failing the
-//! test. `docs/using/locking.md` lists them.
+//! test. `docs/reference/postgres-differences.md` lists them.
 
 use super::history::History;
 use super::round::Waiter;
