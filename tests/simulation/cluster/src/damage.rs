@@ -156,6 +156,8 @@ fn strike(world: &mut World, victim: usize, lagging: &[usize], earlier: Segments
     lagging.iter().for_each(|index| world.schedule(20 * MILLI, Action::Start(*index)));
     let machine = &world.machines[victim];
     let Some(node) = machine.opened().filter(|_| !machine.has_disk_fault) else { return Step::Lag };
+    let journals = node.member.journals();
+    let lacks_entries = journals.journal_ids().any(|id| journals.missing_index(id).is_some());
     let (files, storage) = (machine.files.clone(), node.member.storage().clone());
     let (mut segments, mut end) =
         (read_segments(&files), read(&files, &end_file(JOURNAL.as_ref())));
@@ -166,6 +168,11 @@ fn strike(world: &mut World, victim: usize, lagging: &[usize], earlier: Segments
         return strike_single(world, segments, end);
     }
     let (kind, name) = world.random.pick(&KINDS);
+    // A node that follows by stream repairs its log only when it votes again. If it loses the end file
+    // before, it joins under a new id, which is not simulated.
+    if kind == Kind::MissingEndFile && lacks_entries {
+        return Step::Lag;
+    }
     // After a power loss, nothing tells outdated segments from those of a node that was down.
     if kind != Kind::Outdated && world.random.per_mille(700) {
         // Only the last third of the end file is written without a sync.
