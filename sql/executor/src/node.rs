@@ -536,12 +536,22 @@ pub(crate) struct Input {
     ahead: Option<BatchSize>,
     /// The error of a row whose predecessors were returned first.
     error: Option<SqlError>,
+    /// The rows that the caller of [`Input::next_for`] had no room for. They precede `rows`.
+    put_back: Option<Box<Batch>>,
 }
 
 impl Input {
     pub fn new(plan: &Plan) -> Input {
         let (node, rows) = (Node::new(plan), BatchReader::default());
-        Input { node, rows, may_stop: false, is_eager: false, ahead: None, error: None }
+        Input {
+            node,
+            rows,
+            may_stop: false,
+            is_eager: false,
+            ahead: None,
+            error: None,
+            put_back: None,
+        }
     }
 
     pub fn expect_rows(&mut self, plan: &Plan, rows: usize) {
@@ -559,6 +569,9 @@ impl Input {
     ) -> SqlResult<Option<Batch>> {
         if let Some(error) = self.error.take() {
             return Err(error);
+        }
+        if let Some(batch) = self.put_back.take() {
+            return Ok(Some(*batch));
         }
         if self.rows.is_exhausted() {
             let may_stop = self.may_stop;
@@ -588,6 +601,11 @@ impl Input {
             }
         }
         Ok(self.rows.next_batch(self.ahead.as_mut().map_or(1, BatchSize::take)))
+    }
+
+    /// Makes the next call of [`Input::next_for`] return the unread rows of its last result.
+    pub fn put_back(&mut self, mut rows: BatchReader) {
+        self.put_back = rows.next_batch(usize::MAX).map(Box::new);
     }
 
     /// Keeps the error of a row until the next call of [`Input::next_for`], so that a consumer that
@@ -666,7 +684,7 @@ impl Input {
 
     pub fn rescan(&mut self, plan: &Plan, changed: bool) {
         (self.rows, self.may_stop, self.error) = (BatchReader::default(), false, None);
-        self.ahead = None;
+        (self.ahead, self.put_back) = (None, None);
         self.node.rescan(plan, changed);
     }
 }

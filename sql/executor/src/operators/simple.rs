@@ -43,7 +43,8 @@ impl ValuesState {
             // If the consumer may stop, only constants are computed ahead.
             let is_computed = |expression: &Expr| self.may_stop && !is_constant(expression);
             if !batch.is_empty()
-                && expressions.iter().any(|one| is_computed(one) || sees_earlier_rows(one))
+                && (!batch.has_room(usize::MAX)
+                    || expressions.iter().any(|one| is_computed(one) || sees_earlier_rows(one)))
             {
                 break;
             }
@@ -174,6 +175,7 @@ pub(crate) fn project(
         (!std::mem::replace(is_used.get_mut(*index)?, true)).then_some(*index)
     };
     let sources: SmallVec<[Option<usize>; 32]> = expressions.iter().map(source).collect();
+    let may_grow = batch.len() > 1 && sources.contains(&None);
     let mut batch = batch.into_iter();
     while let Some(row) = batch.next_slice() {
         let fill = |values: &mut Vec<Datum>| {
@@ -195,6 +197,10 @@ pub(crate) fn project(
             Ok(()) => {}
             Err(error) if projected.is_empty() => return Err(error),
             Err(error) => return rows.postpone(error).map(|()| Some(projected)),
+        }
+        if may_grow && !projected.has_room(usize::MAX) {
+            rows.put_back(batch);
+            break;
         }
     }
     Ok(Some(projected))

@@ -519,6 +519,24 @@ async fn triggers_load_only_the_large_values_that_they_use() {
 }
 
 #[tokio::test]
+async fn select_list_and_values_compute_more_large_values_than_fit_in_memory() {
+    let (_server, client) = start(&["--max-statement-memory=48MiB"], "select").await;
+    let body = "repeat(repeat('x', 1000), 400 + (select 0)) || g";
+    let values: Vec<_> =
+        (1..=200).map(|g| format!("({g}, {})", body.replace("|| g", ""))).collect();
+    for source in [
+        format!("select g, {body} from generate_series(1, 200) g"),
+        format!("values {}", values.join(", ")),
+    ] {
+        let sql = format!(
+            "select count(octet_length(body)), array_agg(g) = array(select generate_series(1, 200))
+             from ({source} offset 0) s (g, body)"
+        );
+        assert_eq!(rows(&client, &sql).await, ["200|t"]);
+    }
+}
+
+#[tokio::test]
 async fn joins_return_more_large_values_than_fit_in_memory() {
     let definitions = "
         create table wide (id int primary key, k int, body text); create index on wide (k);
