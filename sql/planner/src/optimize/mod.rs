@@ -257,8 +257,8 @@ define_rules! {
 
     /// Tests a long list of keys by hashing (`key_lists`).
     ///
-    /// Before: `SELECT id FROM orders WHERE (total, total % 2) IN ((1, 1), (2, 0), …)`
-    /// After:  `SELECT id FROM orders WHERE (total, total % 2) IN (VALUES (1, 1), (2, 0), …)`
+    /// Before: `SELECT id FROM users WHERE (age, name) IN ((11, 'u1'), (12, 'u2'), …)`
+    /// After:  `SELECT id FROM users WHERE (age, name) IN (VALUES (11, 'u1'), (12, 'u2'), …)`
     HashKeyLists "hash_key_lists";
 }
 

@@ -28,7 +28,7 @@ async fn start(options: Options, tables: &str) -> (Server, Client) {
 fn example(rule: &str, label: &str) -> String {
     let (above, _) = RULE_LIST.split_once(&format!(" \"{rule}\"")).expect("the rule is listed");
     let (_, rest) = above.rsplit_once(label).expect("the rule has an example");
-    let keys: Vec<String> = (3..40).map(|key| format!("({key}, 1)")).collect();
+    let keys: Vec<String> = (3..40).map(|key| format!("({key}, 'u3')")).collect();
     let query = rest.split('`').nth(1).expect("the example is quoted");
     query.replace("///", "").replace('…', &keys.join(", "))
 }
