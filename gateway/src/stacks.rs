@@ -59,10 +59,10 @@ pub fn exclude_from_data_limit() {
     // SAFETY: the range is in this thread's stack, at least `MARGIN_BYTES` below every frame in use. The
     // new mapping cannot grow, because the pages below it stay mapped.
     let map = |flags| unsafe { mmap(start, length, READ_WRITE, flags, -1, 0) == start };
-    if !map(PRIVATE_FIXED_ANONYMOUS_STACK | GROWSDOWN) && !map(PRIVATE_FIXED_ANONYMOUS_STACK) {
-        // A failed call may have left a hole in the stack.
-        std::process::abort();
-    }
+    // A failed call may have left a hole in the stack, so the thread must not run statements.
+    let is_mapped =
+        map(PRIVATE_FIXED_ANONYMOUS_STACK | GROWSDOWN) || map(PRIVATE_FIXED_ANONYMOUS_STACK);
+    assert!(is_mapped, "could not map the stack of a thread");
 }
 
 #[cfg(not(all(target_os = "linux", any(target_arch = "x86_64", target_arch = "aarch64"))))]
