@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::failure_detector::{Answer, FailureDetector, Liveness};
 use super::regrouping::Regrouping;
 use super::succession::Tenures;
-use super::{Placement, Step, wanted_voters};
+use super::{Placement, Step};
 use crate::NodeState;
 use crate::changes::MembershipChanges;
 use crate::disk::DiskHealth;
@@ -28,7 +28,6 @@ use crate::hooks::Mutation;
 use crate::member::Context;
 use crate::quorum;
 use crate::streams::follows_by_stream;
-use crate::view::MembershipSnapshot;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// A node that is being decommissioned counts as dead once it has been unreachable for this long.
@@ -129,14 +128,16 @@ impl Reconciler {
 
     async fn reconcile(&self, journal: JournalId) -> Result<(), MembershipError> {
         let journals = &self.context.journals;
-        let wanted = wanted_voters_in(&self.context.membership.snapshot());
         match self.next_step(journal)? {
             Step::Done | Step::Wait => Ok(()),
             Step::AddLearner(node) => journals.add_learner(journal, node).await,
             Step::SetVoters(voters) => {
-                let is_reduction = self.is_reduction(journal, voters.len())?;
-                if is_reduction && !self.table_wants_at_most(wanted).await {
-                    return Ok(());
+                if self.is_reduction(journal, voters.len())? {
+                    let is_confirmed = self.is_view_current().await
+                        && self.next_step(journal)? == Step::SetVoters(voters.clone());
+                    if !is_confirmed {
+                        return Ok(());
+                    }
                 }
                 self.set_voters(journal, voters).await
             }
@@ -157,11 +158,16 @@ impl Reconciler {
         Ok(count < current && journals.survivors(journal).is_none())
     }
 
-    /// Confirms the number of voters with a strong read of the membership table. A restarted node can
-    /// lead one journal before it has replayed the others, and its view may then lack recent members.
-    async fn table_wants_at_most(&self, voters: usize) -> bool {
-        let read = self.changes.transact(|table| Ok((Vec::new(), wanted_voters_in(table))));
-        matches!(timeout(READ_TIMEOUT, read).await, Ok(Ok(wanted)) if wanted <= voters)
+    /// Whether this node's view has all possible voters that a strong read of the membership table finds.
+    /// A restarted node can lead one journal before it has replayed the others.
+    async fn is_view_current(&self) -> bool {
+        let read = self.changes.transact(|table| Ok((Vec::new(), table.clone())));
+        let Ok(Ok(table)) = timeout(READ_TIMEOUT, read).await else { return false };
+        let view = &self.context.membership;
+        let mut candidates = table.nodes.iter().filter(|one| one.may_vote());
+        view.settings().journal_replicas == table.settings.journal_replicas
+            && candidates
+                .all(|one| view.get(one.node).is_some_and(|seen| seen.state != NodeState::Joining))
     }
 
     fn next_step(&self, journal: JournalId) -> Result<Step, MembershipError> {
@@ -224,10 +230,6 @@ impl Reconciler {
         let dead = self.unreachable_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
         dead.map(|(node, _)| *node).find(|node| self.context.can_do_without(*node))
     }
-}
-
-fn wanted_voters_in(table: &MembershipSnapshot) -> usize {
-    wanted_voters(&table.nodes, table.settings.journal_replicas as usize)
 }
 
 pub(crate) fn observe_heartbeats(
