@@ -148,7 +148,11 @@ async fn extended(client: &Client, sql: &str) -> Result<(Vec<String>, u64), Erro
     let mut rows = Vec::new();
     while let Some(row) = stream.next().await {
         let row = row?;
-        // A column in a test script is either an int4, or an int8 such as a count.
+        if let Ok(text) = row.try_get::<_, String>(0) {
+            rows.push(text);
+            continue;
+        }
+        // Any other column in a test script is either an int4, or an int8 such as a count.
         let value = match row.try_get::<_, Option<i32>>(0) {
             Ok(value) => value.map(i64::from),
             Err(_) => row.try_get::<_, Option<i64>>(0)?,
