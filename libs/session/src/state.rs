@@ -95,6 +95,8 @@ pub struct HeldCursor {
     pub created_at: i64,
     pub position: u64,
     pub row_count: usize,
+    /// Whether the rows may hold results of functions with field names that no type gives.
+    pub has_named_records: bool,
     pub row_width: usize,
     /// All values, row by row, in the encoding of spill files.
     pub values: Bytes,

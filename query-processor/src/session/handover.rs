@@ -11,7 +11,7 @@ use encoding::{read_datum, write_datum};
 use planner::plan::OutputColumn;
 use session::{HeldCursor, PreparedStatement, ResultColumn, SessionState};
 use syntax::ast::Statement;
-use types::{Row, SqlType, oid, sqlstate};
+use types::{Datum, Oid, Row, SqlType, oid, sqlstate};
 
 use crate::admission::memory::Kept;
 use crate::errors::warning;
@@ -108,7 +108,7 @@ fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
     }
 }
 
-pub fn saved_cursor(portal: &Portal, buffer: &CursorRows) -> HeldCursor {
+pub fn saved_cursor(portal: &Portal, buffer: &CursorRows, has_named_records: bool) -> HeldCursor {
     let mut values = Vec::new();
     buffer.rows.iter().flatten().for_each(|value| write_datum(value, &mut values));
     HeldCursor {
@@ -119,6 +119,7 @@ pub fn saved_cursor(portal: &Portal, buffer: &CursorRows) -> HeldCursor {
         created_at: portal.created_at,
         position: portal.position,
         row_count: buffer.rows.len(),
+        has_named_records,
         row_width: buffer.rows.first().map_or(0, Vec::len),
         values: values.into(),
     }
@@ -154,19 +155,40 @@ fn restored_cursor(
     })
 }
 
-/// The positions of the cursor's `record` columns whose types do not give their field names. A type
-/// modifier identifies such names only within one process.
-fn columns_without_field_names(saved: &mut HeldCursor, is_new_process: bool) -> Vec<usize> {
-    let mut positions = Vec::new();
+/// The `record` columns of a cursor in which field names may be lost: the position of each, and whether
+/// its type still gives the outermost names. A type modifier identifies them only within one process.
+fn columns_with_lost_names(saved: &mut HeldCursor, is_new_process: bool) -> Vec<(usize, bool)> {
+    let mut found = Vec::new();
     for (position, column) in saved.statement.columns.iter_mut().flatten().enumerate() {
         if matches!(column.type_oid, oid::RECORD | oid::RECORD_ARRAY)
-            && (is_new_process || column.modifier < 0)
+            && (saved.has_named_records || column.modifier >= 0)
         {
-            column.modifier = -1;
-            positions.push(position);
+            if is_new_process {
+                column.modifier = -1;
+            }
+            found.push((position, column.modifier >= 0));
         }
     }
-    positions
+    found
+}
+
+/// Gives nested rows the plain type `record`, since their shapes belong to another process.
+fn forget_shapes(value: &mut Datum) {
+    let plain = |ty: Oid| if ty >= oid::FIRST_RECORD_SHAPE { oid::RECORD } else { ty };
+    if let Datum::Array(array) = value {
+        let array = Arc::make_mut(array);
+        array.element = plain(array.element);
+        array.elements.iter_mut().for_each(forget_shapes);
+    } else if let Datum::Record(row) = value {
+        for (ty, field) in Arc::make_mut(row) {
+            *ty = if matches!(field, Datum::Array(_)) && plain(*ty) != *ty {
+                oid::RECORD_ARRAY
+            } else {
+                plain(*ty)
+            };
+            forget_shapes(field);
+        }
+    }
 }
 
 /// Whether the session could move to another query processor now.
@@ -183,8 +205,9 @@ pub fn take_state(session: &mut Session) -> Box<SessionState> {
     state.last_commit = session.block.last_commit();
     let prepared = session.prepared.iter();
     state.prepared = prepared.map(|(name, one)| (name.clone(), one.saved())).collect();
+    let has_named_records = session.cell.returned_records.has_named_rows();
     for (name, portal, buffer) in session.portals.held() {
-        state.cursors.insert(name.to_owned(), saved_cursor(portal, buffer));
+        state.cursors.insert(name.to_owned(), saved_cursor(portal, buffer, has_named_records));
     }
     state.unnamed_cursors = session.portals.generated_names();
     state.last_statement = session.live.last_statement(session.services.now());
@@ -204,12 +227,17 @@ pub fn restore_state(session: &mut Session) {
         session.prepared.insert(name, Arc::new(prepared));
     }
     for (name, mut saved) in std::mem::take(&mut session.initial_state.cursors) {
-        let unnamed = columns_without_field_names(&mut saved, session.reporter.is_some());
+        let columns = columns_with_lost_names(&mut saved, session.reporter.is_some());
         match restored_cursor(saved, &mut texts) {
-            Ok(portal) => {
-                let rows = portal.buffer.iter().flat_map(|buffer| &buffer.rows);
-                for value in rows.flat_map(|row| unnamed.iter().filter_map(|at| row.get(*at))) {
-                    session.cell.returned_records.add_unknown(value);
+            Ok(mut portal) => {
+                for (position, has_names) in columns {
+                    let rows = portal.buffer.iter_mut().flat_map(|buffer| &mut buffer.rows);
+                    for value in rows.filter_map(|row| row.get_mut(position)) {
+                        if session.reporter.is_some() {
+                            forget_shapes(value);
+                        }
+                        session.cell.returned_records.add_unknown(value, has_names);
+                    }
                 }
                 portal.prepared.keep_regardless(&session.cell.resources.memory, Kept::Lasting);
                 let cursor_position = CursorPosition::before(&portal.tables).into_held();

@@ -42,13 +42,21 @@ impl StateReporter {
         }
     }
 
-    fn cursor_updates(&mut self, portals: &Portals) -> Vec<(String, CursorUpdate)> {
+    fn cursor_updates(
+        &mut self,
+        portals: &Portals,
+        has_named_records: bool,
+    ) -> Vec<(String, CursorUpdate)> {
         let mut updates = Vec::new();
         for (name, portal, buffer) in portals.held() {
             let reported = self.cursors.get(name).map(Weak::as_ptr);
             let update = match reported == Some(Arc::as_ptr(&portal.prepared)) {
                 true => CursorUpdate::Position(portal.position),
-                false => CursorUpdate::Declared(Box::new(saved_cursor(portal, buffer))),
+                false => CursorUpdate::Declared(Box::new(saved_cursor(
+                    portal,
+                    buffer,
+                    has_named_records,
+                ))),
             };
             updates.push((name.to_owned(), update));
         }
@@ -104,7 +112,8 @@ pub fn report_state(session: &mut Session) {
     reporter.sequences = used;
     let (changes, temporary) = session.cell.temporary.since(reporter.temporary);
     reporter.temporary = changes;
-    let cursors = reporter.cursor_updates(&session.portals);
+    let cursors =
+        reporter.cursor_updates(&session.portals, session.cell.returned_records.has_named_rows());
     reporter.slot.put(StateUpdate {
         taken,
         last_commit: session.block.last_commit(),

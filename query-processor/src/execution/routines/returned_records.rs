@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use types::{Datum, Oid, SqlType};
+use types::{Datum, Oid, SqlType, oid};
 
 /// The number of rows whose names are kept.
 const ROWS_MAX: usize = 4_096;
@@ -49,13 +49,17 @@ impl ReturnedRecords {
         }
     }
 
-    /// Notes that the rows in `value` may have had field names in another query processor.
-    pub fn add_unknown(&self, value: &Datum) {
+    /// Notes that the rows in `value` may have had field names in another query processor. With
+    /// `has_names`, that concerns only nested rows.
+    pub fn add_unknown(&self, value: &Datum, has_names: bool) {
         if let Datum::Array(array) = value {
-            array.elements.iter().for_each(|element| self.add_unknown(element));
+            array.elements.iter().for_each(|element| self.add_unknown(element, has_names));
         } else if let Datum::Record(row) = value {
+            for (ty, field) in row.iter() {
+                self.add_unknown(field, !matches!(*ty, oid::RECORD | oid::RECORD_ARRAY));
+            }
             let signatures = &mut self.0.lock().signatures;
-            if signatures.len() < ROWS_MAX {
+            if !has_names && signatures.len() < ROWS_MAX {
                 signatures.insert(signature(row));
             }
         }

@@ -116,7 +116,13 @@ async fn field_names_that_a_held_cursor_loses_in_recycling_are_not_guessed() {
          $$ declare r record; begin fetch c into r; return to_json(r.pair); end $$",
     )
     .await;
-    run(&client, "declare held cursor with hold for select pair()").await;
+    run(&client, "declare held cursor with hold for select row(1, 2) pair").await;
     wait_for_move(&server);
-    assert_eq!(failure(&client, "select next_json('held')").await, "0A000");
+    assert_eq!(value(&client, "select next_json('held')").await, r#"{"f1":1,"f2":2}"#);
+    for query in ["select pair()", "select s pair from (select pair() x) s"] {
+        run(&client, "close held").await;
+        run(&client, &format!("declare held cursor with hold for {query}")).await;
+        wait_for_move(&server);
+        assert_eq!(failure(&client, "select next_json('held')").await, "0A000", "{query}");
+    }
 }
