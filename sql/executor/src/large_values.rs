@@ -37,6 +37,8 @@ pub const INLINE_BYTES_MAX: usize = 8 << 10;
 const REQUEST_BYTES: Threshold = Threshold::new(4 << 20, 16..=1_024);
 const COLUMN_BYTES: usize = size_of::<u16>();
 
+type Records = std::vec::IntoIter<Option<Bytes>>;
+
 /// Whether `key` lies among the rows of a user table.
 pub fn is_row_key(key: &[u8]) -> bool {
     table_of(key).is_some_and(|table| {
@@ -196,6 +198,13 @@ impl LargeValues {
 
     /// Loads as many of the first `rows` as one request can read, and returns their number.
     pub fn load_first(&self, rows: &mut [StoredRow], wanted: &Wanted) -> SqlResult<usize> {
+        let (count, mut records) = self.read_first(rows, wanted)?;
+        rows[..count].iter_mut().try_for_each(|row| self.fill(row, wanted, &mut records))?;
+        Ok(count)
+    }
+
+    /// Reads the records of the first `rows` with one request. Also returns the number of those rows.
+    fn read_first(&self, rows: &[StoredRow], wanted: &Wanted) -> SqlResult<(usize, Records)> {
         limits::check();
         let (mut keys, mut bytes, mut count) = (Vec::new(), 0, 0);
         while let Some(row) = rows.get(count).filter(|_| bytes < REQUEST_BYTES.get()) {
@@ -207,20 +216,27 @@ impl LargeValues {
         }
         let records =
             if keys.is_empty() { Vec::new() } else { self.source.records(&keys, self.at)? };
-        let (mut records, mut columns) = (records.iter(), Vec::new());
-        for row in rows[..count].iter_mut().filter(|row| has_references(&row.value)) {
-            columns.clear();
-            for (column, reference) in references(&row.value) {
-                let value = match wanted.includes(column) {
-                    true => records.next().and_then(|record| reference.value_in(record.as_ref()?)),
-                    false => Some(&[][..]),
-                };
-                let Some(value) = value else { return Err(self.missing(&row.key)?) };
-                columns.push((column, reference, value));
-            }
-            row.value = RowView::new(&row.value)?.with_values(&columns)?.into();
+        Ok((count, records.into_iter()))
+    }
+
+    /// Loads `row` from the next of the `records` that [`LargeValues::read_first`] returned.
+    fn fill(&self, row: &mut StoredRow, wanted: &Wanted, records: &mut Records) -> SqlResult<()> {
+        if !has_references(&row.value) {
+            return Ok(());
         }
-        Ok(count)
+        let (mut rest, mut columns) = (records.as_slice().iter(), Vec::new());
+        for (column, reference) in references(&row.value) {
+            let value = match wanted.includes(column) {
+                true => rest.next().and_then(|record| reference.value_in(record.as_ref()?)),
+                false => Some(&[][..]),
+            };
+            let Some(value) = value else { return Err(self.missing(&row.key)?) };
+            columns.push((column, reference, value));
+        }
+        row.value = RowView::new(&row.value)?.with_values(&columns)?.into();
+        let used = records.len() - rest.len();
+        records.take(used).for_each(drop);
+        Ok(())
     }
 
     fn missing(&self, row_key: &[u8]) -> SqlResult<SqlError> {

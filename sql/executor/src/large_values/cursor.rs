@@ -129,13 +129,15 @@ impl LoadingCursor {
         }
         let rows = self.waiting.make_contiguous();
         let count = limit.min(rows.len());
-        let is_untested: Vec<_> =
-            rows[..count].iter().map(|row| self.wanted.affects(&row.value)).collect();
-        let loaded = self.values.load_first(&mut rows[..count], &self.wanted);
-        let loaded = loaded.map_err(|error| ReadError::Filter(boxed(error)))?;
+        let failed = |error| ReadError::Filter(boxed(error));
+        let (count, mut records) =
+            self.values.read_first(&rows[..count], &self.wanted).map_err(failed)?;
         let filter = self.tests.as_ref().and_then(|tests| tests.filter.as_ref());
         let is_limited = self.tests.as_ref().is_some_and(|tests| tests.limited.is_some());
-        for (row, is_untested) in self.waiting.drain(..loaded).zip(is_untested) {
+        for mut row in self.waiting.drain(..count) {
+            let is_untested = self.wanted.affects(&row.value);
+            // One row at a time, so that it is still in the CPU's cache when it is decoded.
+            self.values.fill(&mut row, &self.wanted, &mut records).map_err(failed)?;
             let verdict = filter.filter(|_| is_untested).map(|one| one.apply(&row.key, &row.value));
             let fails = verdict.transpose().map_err(ReadError::Filter)? == Some(Filtered::Drop);
             if is_limited && fails || self.last_key.is_some() {
