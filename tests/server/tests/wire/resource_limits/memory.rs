@@ -18,7 +18,7 @@ async fn statement_over_its_memory_budget_fails_with_53200() {
         "select repeat('x', 1000000000)",
         "select array_fill(1, '{40000000}')",
         "select string_to_array(repeat('x', 10000000), null)",
-        "select repeat(g::text, 2000000) from generate_series(1, 1000) g",
+        "select array(select repeat(g::text, 2000000) from generate_series(1, 1000) g)",
         "select jsonb_agg(repeat('x', 100000)) from generate_series(1, 100000)",
         "select array_fill(repeat('x', 1000000)::bytea, '{5000}')",
         "do $$ declare a int[] := '{1}'; begin a[100000000] := 1; end $$",
@@ -34,6 +34,9 @@ async fn statement_over_its_memory_budget_fails_with_53200() {
         };
         assert_eq!(refused, "53200", "{sql:.80}");
     }
+    // Rows are sent as they are computed, so a result may be larger than the budget.
+    let streamed = "select repeat(g::text, 2000000) from generate_series(1, 30) g";
+    assert_eq!(rows(&client, streamed).await.concat().len(), 102_000_000);
     let (now, peak) = server.memory_bytes();
     assert!(now.max(peak) < 768 << 20, "{now} and {peak} bytes");
 }
