@@ -6,12 +6,12 @@ use std::fmt::{self, Write};
 use crate::text::{label, omitted, prose};
 use crate::{Block, Report, Section, Table, Verdict, chart, cycle, percentiles};
 
-/// Once the page has this size, no further block or table row is added.
+/// Once the page has this size, only anomalies are added, until it has twice this size.
 pub(crate) const MAX_BYTES: usize = 8 << 20;
 pub(crate) const MAX_ROWS: usize = 200;
 const MAX_COLUMNS: usize = 32;
 const MAX_FACTS: usize = 64;
-const MAX_SECTIONS: usize = 500;
+const MAX_SECTIONS: usize = 1_000;
 /// The number of anomalies with the same name that a section shows. Only the first is expanded.
 const MAX_ANOMALIES: usize = 5;
 
@@ -78,9 +78,12 @@ fn heading(section: &Section) -> String {
 
 fn blocks(out: &mut String, blocks: &[Block]) -> fmt::Result {
     let mut anomalies = BTreeMap::<&str, usize>::new();
+    let mut skipped = 0;
     for block in blocks {
-        if out.len() >= MAX_BYTES {
-            return writeln!(out, "<p class=muted>The rest did not fit in this report.</p>");
+        let limit = if matches!(block, Block::Anomaly(_)) { 2 * MAX_BYTES } else { MAX_BYTES };
+        if out.len() >= limit {
+            skipped += 1;
+            continue;
         }
         match block {
             Block::Text(text) => writeln!(out, "<p>{}</p>", prose(text))?,
@@ -97,6 +100,7 @@ fn blocks(out: &mut String, blocks: &[Block]) -> fmt::Result {
             }
         }
     }
+    omitted(out, "parts, because the report is full", blocks.len(), blocks.len() - skipped)?;
     let shown = anomalies.values().map(|seen| MAX_ANOMALIES.min(*seen)).sum();
     omitted(out, "examples", anomalies.values().sum(), shown)
 }

@@ -69,8 +69,11 @@ fn report_shortens_long_lists_and_texts_and_says_so() {
     let repeated = page_of(vec![Block::Anomaly(Anomaly::default()); 7]);
     assert_eq!((repeated.matches("<details").count(), repeated.matches(" open>").count()), (5, 1));
     assert!(repeated.contains("Not shown: 2 of 7 examples."));
-    let full = page_of(vec![Block::Text("\"".repeat(4_000)); 400]);
-    assert!(full.len() < page::MAX_BYTES + 30_000 && full.contains("did not fit"));
+    let mut blocks = vec![Block::Text("\"".repeat(4_000)); 400];
+    blocks.push(Block::Anomaly(Anomaly::default()));
+    let full = page_of(blocks);
+    assert!(full.len() < page::MAX_BYTES + 30_000);
+    assert!(full.contains("the report is full") && full.contains("<details"));
 }
 
 #[test]
