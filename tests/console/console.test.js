@@ -162,6 +162,10 @@ test("a conflict in another database shows both sides, as far as the role may re
   await clerk.choose("Database", MARKUP);
   await clerk.row("Latest conflicts", /SET lost.*<insufficient privilege>admin/);
   assert.doesNotMatch(await clerk.page.locator("main").innerText(), /SET won|\(id\)=\(<img/);
+  await admin.visit("Schema and SQL");
+  await admin.commit("GRANT pg_monitor TO clerk");
+  await clerk.choose("Database", "All");
+  await clerk.row("Latest conflicts", "SET won");
   assert.deepEqual(clerk.problems, []);
   await clerk.page.close();
 });
@@ -275,7 +279,7 @@ test("a killed node shows up, the console goes on, and the node comes back", asy
   assert.match(await admin.run("SELECT 1"), /this is a new SQL session/);
   await admin.commit("UPDATE accounts SET owner = 'survivor' WHERE id = 5");
   await admin.visit("Conflicts and locks");
-  await admin.see("Node 1 does not answer, so its conflicts are missing.");
+  await admin.see("Node 1 did not report its conflicts.");
   await admin.row("Latest conflicts", "clerk");
   await admin.visit("Overview");
   await admin.press("Restart: node 1");

@@ -10,10 +10,10 @@ use crate::text::{Escaped, label, number, omitted};
 use crate::timeline::Interval;
 use crate::{Fault, Table, Timeline};
 
-const MAX_SERIES: usize = 16;
+const MAX_SERIES: usize = COLOURS;
 const MAX_POINTS: usize = 160;
 /// The number of colours in `style.css`.
-pub(crate) const COLOURS: usize = 8;
+pub(crate) const COLOURS: usize = 12;
 /// With fewer commits in an interval, a line shows mostly noise. Its intervals are then made
 /// longer, as long as `MIN_POINTS` of them remain.
 const MIN_COMMITS_PER_POINT: u64 = 20;
@@ -90,7 +90,8 @@ pub(crate) fn timelines(
     series: &[(String, Timeline)],
     faults: &[Fault],
 ) -> fmt::Result {
-    let end = series.iter().map(|(_, timeline)| timeline.end).max().unwrap_or_default();
+    let ends = series.iter().map(|(_, timeline)| timeline.end);
+    let end = ends.chain(faults.iter().map(|fault| fault.to)).max().unwrap_or_default();
     let end = end.as_secs_f64().max(1e-3);
     let (mut commits, mut latencies, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (colour, (name, timeline)) in series.iter().take(MAX_SERIES).enumerate() {
@@ -193,7 +194,7 @@ impl TimeAxis<'_> {
         let title = label(title);
         write!(out, "<figure><figcaption><h3>{title}</h3><span class=muted>{note}</span>")?;
         for line in lines.iter().filter(|line| !line.is_dashed && !line.name.is_empty()) {
-            let (colour, name) = (line.colour % COLOURS, label(line.name));
+            let (colour, name) = (line.colour, label(line.name));
             write!(out, "<span class=\"key c{colour}\">{name}</span>")?;
         }
         writeln!(out, "</figcaption><div class=plot><svg role=img aria-label=\"{title}\">")?;
@@ -202,7 +203,7 @@ impl TimeAxis<'_> {
         out.push_str("<svg viewBox=\"0 0 100 100\" preserveAspectRatio=none>");
         for line in lines {
             let dashed = if line.is_dashed { " dashed" } else { "" };
-            write!(out, "<path class=\"line c{}{dashed}\" d=\"", line.colour % COLOURS)?;
+            write!(out, "<path class=\"line c{}{dashed}\" d=\"", line.colour)?;
             let mut is_connected = false;
             for (seconds, value) in &line.points {
                 if let Some(value) = value {

@@ -1,6 +1,6 @@
 // Limits a page to one node and one database, and says what its statistics lack.
 
-/** @import { Cluster } from "./cluster.js" */
+/** @import { Cluster, Member } from "./cluster.js" */
 /** @import { Row, Snapshot } from "./types.js" */
 
 import * as api from "./api.js";
@@ -12,6 +12,9 @@ import { plural } from "./format.js";
 
 /** Each read of the statistics copies them from all nodes, so they are read less often than the rest of a page. */
 const STATISTICS_PAUSE_MS = 5000;
+/** After a slow read, the pause is this many times as long as the read. */
+const PAUSE_FACTOR = 3;
+const ROLES_WITHOUT_SQL = ["witness", "storage"];
 
 export class Scope {
   #node = h("select", {}, h("option", { value: "" }, "All"));
@@ -21,7 +24,7 @@ export class Scope {
   /** @type {number[]} */
   #sqlNodes = [];
   #isChanged = true;
-  #readAt = 0;
+  #dueAt = 0;
   #refresh;
   #noun;
   controls = [field("Node", this.#node), field("Database", this.#database)];
@@ -51,7 +54,7 @@ export class Scope {
 
   /** @param {Snapshot} snapshot */
   show(snapshot) {
-    this.#clusters = clusters(snapshot);
+    this.#clusters = clusters(snapshot).map((one) => ({ ...one, members: one.members.filter(({ entry }) => !ROLES_WITHOUT_SQL.includes(entry.role)) }));
     this.#sqlNodes = snapshot.sql_nodes;
     const members = this.#clusters.flatMap((cluster) => cluster.members);
     offer(this.#node, members.map(({ number, region }) => [String(number), region ? `${number} (${region})` : String(number)]));
@@ -63,6 +66,7 @@ export class Scope {
     const cluster = this.#clusters.find(({ members }) => !chosen || members.includes(chosen));
     const node = this.#sqlNodes.find((one) => cluster?.members.some(({ number }) => number === one)) ?? chosen?.number;
     return {
+      members: chosen ? [chosen] : (cluster?.members ?? []),
       target: { node, database: this.#database.value || undefined },
       filter: { only_node: chosen?.entry.node_id ?? 0, only_database: this.#database.value },
     };
@@ -73,20 +77,23 @@ export class Scope {
    * @param {Panel[]} statistics
    */
   async load(live, statistics) {
-    const isDue = this.#isChanged || performance.now() - this.#readAt >= STATISTICS_PAUSE_MS;
+    const started = performance.now();
+    const isDue = this.#isChanged || started >= this.#dueAt;
     this.#isChanged = false;
-    const { target, filter } = this.selection();
+    const { members, target, filter } = this.selection();
     await live.load(target, filter);
     if (!isDue) return;
     for (const panel of statistics) await panel.load(target, filter);
     try {
-      const databases = await api.view("databases", target);
+      // The selected database may have been dropped.
+      const databases = await api.view("databases", target).catch(() => api.view("databases", { node: target.node }));
       offer(this.#database, databases.rows.map((row) => [row.datname ?? "", row.datname ?? ""]));
-      render(this.notes, ...gaps((await api.view("coverage", target, filter)).rows, this.#noun));
+      render(this.notes, ...gaps(members, (await api.view("coverage", target, filter)).rows, this.#noun));
     } catch (error) {
       render(this.notes, messageBox(api.describe(error)));
     }
-    this.#readAt = performance.now();
+    const now = performance.now();
+    this.#dueAt = now + Math.max(STATISTICS_PAUSE_MS, (now - started) * PAUSE_FACTOR);
   }
 }
 
@@ -99,15 +106,20 @@ function offer(select, options) {
 }
 
 /**
- * @param {Row[]} nodes
+ * @param {Member[]} members the selected nodes
+ * @param {Row[]} nodes the rows of `sys.statistics_info`
  * @param {string} noun
  */
-function gaps(nodes, noun) {
-  const silent = nodes.filter((node) => node.reachable === "f");
+function gaps(members, nodes, noun) {
+  const missing = members.map(({ number, entry, isUp }) => {
+    const row = nodes.find((node) => Number(node.node_id) === entry.node_id);
+    const hint = !row && isUp ? "Before cluster version 5, only a node's own console shows them." : null;
+    return row?.reachable !== "t" && messageBox({ message: `Node ${number} did not report its ${noun}s.`, hint }, "warning");
+  });
   const dropped = nodes.reduce((sum, node) => sum + Number(node[`${noun}s_dropped`]), 0);
   const only = nodes[0]?.limited_to;
   return [
-    ...silent.map((node) => messageBox({ message: `Node ${node.node_id} does not answer, so its ${noun}s are missing.` }, "warning")),
+    ...missing,
     only && messageBox({ message: `Without pg_monitor, you see the ${noun}s of one database at a time. These are of ${only}.` }, "neutral"),
     dropped > 0 && messageBox({ message: `Dropped to make room, in all databases: ${plural(dropped, noun)}.` }, "neutral"),
   ];

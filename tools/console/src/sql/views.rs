@@ -53,6 +53,8 @@ const VIEWS: &[(&str, &str)] = &[
                   WHEN 'max_time' THEN max(max_exec_time) WHEN 'calls' THEN sum(calls)
                   WHEN 'errors' THEN sum(errors) WHEN 'rows_read' THEN sum(rows_read)
                   WHEN 'conflicts' THEN sum(conflicts) WHEN 'lock_time' THEN sum(lock_wait_time)
+                  WHEN 'retries' THEN sum(retries) WHEN 'commit_time' THEN sum(commit_wait_time)
+                  WHEN 'snapshot_time' THEN sum(snapshot_wait_time)
                   WHEN 'region_time' THEN sum(cross_region_wait_time) END DESC, total_time DESC
          LIMIT 100",
     ),
@@ -87,7 +89,7 @@ const VIEWS: &[(&str, &str)] = &[
         "coverage",
         "SELECT node_id, reachable, conflicts_dropped, statements_dropped,
                 CASE WHEN $2::text = '' AND NOT pg_has_role('pg_read_all_stats', 'USAGE')
-                     THEN current_database() END AS limited_to
+                      AND NOT pg_has_role('pg_monitor', 'USAGE') THEN current_database() END AS limited_to
          FROM sys.statistics_info console_view WHERE $1::int8 IN (0, node_id) ORDER BY node_id",
     ),
     (

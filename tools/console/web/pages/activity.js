@@ -14,13 +14,16 @@ const PIDS_PER_NODE = 1_000_000;
 
 /** @type {[value: string, label: string][]} */
 const ORDERS = [
-  ["total_time", "Total time"],
+  ["total_time", "Execution time"],
   ["max_time", "Maximum time"],
   ["calls", "Calls"],
   ["errors", "Errors"],
   ["rows_read", "Rows read"],
   ["conflicts", "Conflicts"],
+  ["retries", "Retries"],
   ["lock_time", "Lock waits"],
+  ["commit_time", "Commit waits"],
+  ["snapshot_time", "Snapshot waits"],
   ["region_time", "Cross-region waits"],
 ];
 
@@ -28,7 +31,7 @@ const ORDERS = [
 const STATEMENT_COLUMNS = [
   ["Statement", (row) => twoLines(statement(row.query), `${row.role_name ?? format.MISSING} · ${row.database_name ?? format.MISSING} · ${format.plural(Number(row.nodes), "node")}`), "code"],
   ["Calls\nErrors", pair(format.number, "calls", "errors"), "number"],
-  ["Total time", (row) => format.milliseconds(row.total_time), "number"],
+  ["Execution", (row) => format.milliseconds(row.total_time), "number"],
   ["Mean\nMax", pair(format.milliseconds, "mean_time", "max_time"), "number"],
   ["Rows\nRows read", pair(format.number, "rows", "rows_read"), "number"],
   ["Conflicts\nRetries", pair(format.number, "conflicts", "retries"), "number"],
@@ -83,7 +86,7 @@ export function activityPage(refresh) {
       { class: "stack" },
       scope.notes,
       card("Sessions", "On the selected nodes that answer", outcome, sessions.element),
-      card("Statements", "The top 100, summed over the selected nodes since they started or were reset", field("Sort by", order), statements.element),
+      card("Statements", "The top 100, summed over the selected nodes since they started or were reset. Execution times exclude an implicit commit.", field("Sort by", order), statements.element),
       card("Slow statements", "The latest 20, each with the last plan that its node logged. Only a superuser sees all plans.", slow.element),
     ),
     controls: scope.controls,
