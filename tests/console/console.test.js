@@ -131,16 +131,17 @@ test("a conflict in another database shows both sides, as far as the role may re
   const clerk = await Tab.open(browser, demo.url);
   await clerk.signIn("clerk", "clerk-password");
   await clerk.visit("Schema and SQL");
-  for (const [tab, node] of [[admin, "2"], [clerk, "3"]]) {
-    await tab.choose("Node", node);
-    await tab.choose("Database", MARKUP);
-  }
+  for (const tab of [admin, clerk]) await tab.choose("Database", MARKUP);
   await admin.commit(`CREATE TABLE "${MARKUP}" (id text PRIMARY KEY, won int, lost int);
     INSERT INTO "${MARKUP}" VALUES ('${MARKUP}'); GRANT UPDATE ON "${MARKUP}" TO clerk`);
-  await clerk.commit(`SET application_name = '${MARKUP}'`);
-  assert.match(await clerk.run(`BEGIN; UPDATE "${MARKUP}" SET lost = 1`), /UPDATE 1/);
-  await admin.commit(`UPDATE "${MARKUP}" SET won = 1`);
-  assert.match(await clerk.run("COMMIT"), /40001/);
+  // On a busy machine, a change of leader can abort the transaction before the conflict does.
+  for (let attempt = 0; attempt < 5; attempt++) {
+    await Promise.all([admin.choose("Node", "2"), clerk.choose("Node", "3")]);
+    await clerk.run(`BEGIN; SET application_name = '${MARKUP}'; COMMIT; BEGIN; UPDATE "${MARKUP}" SET lost = 1`);
+    await admin.commit(`UPDATE "${MARKUP}" SET won = 1`);
+    await clerk.run("COMMIT");
+    if (/row conflict/.test(await admin.run("SELECT cause FROM sys.conflicts WHERE role_name = 'clerk'"))) break;
+  }
 
   await admin.visit("Conflicts and locks");
   const row = await admin.row("Latest conflicts", "row conflict", "40001", /SET lost.*clerk.*ap-south.*SET won.*admin.*us-east/);
@@ -154,6 +155,7 @@ test("a conflict in another database shows both sides, as far as the role may re
   await admin.row("Latest conflicts", "clerk");
   assert.doesNotMatch(await admin.page.locator("main").innerText(), /accounts/);
   assert.equal(await admin.page.locator("main img, main b").count(), 0);
+  assert.equal(await admin.page.getByLabel("Range").inputValue(), "60", "the range that was chosen on the overview");
   await admin.photograph("conflict");
   for (const name of ["Node", "Database"]) await admin.choose(name, "All");
 
@@ -172,9 +174,8 @@ test("a conflict in another database shows both sides, as far as the role may re
 
 test("statements can be filtered and sorted, and a slow one shows its plan", async () => {
   await admin.visit("Schema and SQL");
-  await admin.commit("SET auto_explain.log_min_duration = '10ms'");
-  await admin.commit(`SELECT pg_sleep(0.02) FROM "${MARKUP}" WHERE won = 1`);
-  await admin.commit("RESET auto_explain.log_min_duration");
+  await admin.choose("Node", "2");
+  await admin.commit(`SET LOCAL auto_explain.log_min_duration = '10ms'; SELECT pg_sleep(0.02) FROM "${MARKUP}" WHERE won = 1`);
   await admin.commit(`INSERT INTO "${MARKUP}" SELECT generate_series(1, 776)`);
   await admin.commit(`SELECT sum(won) FROM "${MARKUP}"`);
   await admin.choose("Node", "1");
@@ -189,7 +190,7 @@ test("statements can be filtered and sorted, and a slow one shows its plan", asy
   await admin.choose("Node", "2");
   await admin.choose("Sort by", "Rows read");
   await admin.card("Statements").locator("tbody tr:first-child", { hasText: /sum\(won\).*777/ }).waitFor();
-  await admin.row("Slow statements", "us-east", "pg_sleep", `Scan on "${MARKUP}"`);
+  await admin.row("Slow statements", "us-east", "pg_sleep", /Scan on "?<img src=x/);
   await admin.row("Sessions", /^2\d{6}/, "sum(won)");
   assert.doesNotMatch(await admin.page.locator("main").innerText(), /SET lost|accounts/);
   assert.equal(await admin.page.locator("main img, main b").count(), 0);

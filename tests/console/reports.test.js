@@ -68,8 +68,8 @@ test("an anomaly is drawn and explained, faults are marked, and markup stays tex
     const [axis, fault] = [await chart.locator(".grid").first().boundingBox(), await chart.locator(".fault").boundingBox()];
     assert.deepEqual([fault.x - axis.x, fault.width].map((pixels) => ((pixels / axis.width) * 2.54).toFixed(1)), ["1.0", "1.0"]);
   }
-  await tab.row("Latency", NAME, /40$/);
-  await tab.row("Latency", "us-east", /70$/);
+  await tab.row("Latency", NAME, /40\s*$/);
+  await tab.row("Latency", "us-east", /70\s*$/);
   await tab.row("Errors", "40001", NAME);
 });
 

@@ -59,6 +59,10 @@ impl Scale {
                 let last = (top / step + 1e-6).min(10.0) as u32;
                 (0..=last).map(|index| f64::from(index) * step).collect()
             }
+            Scale::Logarithmic { low, high } if high - low <= 2 => {
+                let decade = |at| [1.0, 2.0, 5.0].map(|factor| factor * 10_f64.powi(at));
+                (low..high).flat_map(decade).chain([10_f64.powi(high)]).collect()
+            }
             Scale::Logarithmic { low, high } => (low..=high).map(|at| 10_f64.powi(at)).collect(),
         }
     }
@@ -127,7 +131,7 @@ pub(crate) fn timelines(
     let row = |(index, fault): (usize, &Fault)| {
         vec![format!("{}. {}", index + 1, fault.name), seconds(fault.from), seconds(fault.to)]
     };
-    let columns = ["Fault (shaded)", "From", "To"].map(str::to_owned).into();
+    let columns = ["fault (shaded)", "from", "to"].map(str::to_owned).into();
     page::table(out, &Table { columns, rows: faults.iter().enumerate().map(row).collect() })
 }
 
@@ -141,8 +145,8 @@ pub(crate) fn spans(timeline: &Timeline, end: f64) -> Vec<(f64, f64, Interval)> 
         timeline.widen();
     }
     let length = timeline.interval_seconds();
-    // A short remainder joins the last interval, because its own rate would be an outlier.
-    let last = ((end / length).round() as usize).max(1) - 1;
+    // The remainder joins the last interval, because its own rate would be an outlier.
+    let last = ((end / length) as usize).max(1) - 1;
     let span = |index: usize| {
         let from = index as f64 * length;
         (from, if index == last { end } else { from + length }, Interval::default())
@@ -209,7 +213,7 @@ impl TimeAxis<'_> {
                 if let Some(value) = value {
                     let (x, y) = (self.percent(*seconds), 100.0 - scale.percent(*value));
                     // The short stroke makes a point between two gaps visible.
-                    let (command, stroke) = if is_connected { ("L", "") } else { ("M", "h.1") };
+                    let (command, stroke) = if is_connected { ("L", "") } else { ("M", "h-.4h.4") };
                     write!(out, "{command}{x:.1} {y:.1}{stroke}")?;
                 }
                 is_connected = value.is_some();

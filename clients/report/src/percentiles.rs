@@ -18,12 +18,12 @@ pub(crate) fn table(out: &mut String, all: &[Percentiles]) -> fmt::Result {
          The dot is p50, the bar ends at p99, and the line at the maximum.</span></figcaption>\
          <div class=scroll tabindex=0><table class=percentiles><thead><tr>",
     );
-    out.extend(has_regions.then_some("<th>Region"));
-    out.extend(has_operations.then_some("<th>Operation"));
-    for title in ["Count", "p50", "p90", "p99", "p99.9", "Max"] {
+    out.extend(has_regions.then_some("<th>region"));
+    out.extend(has_operations.then_some("<th>operation"));
+    for title in ["count", "p50", "p90", "p99", "p99.9", "max"] {
         write!(out, "<th class=number>{title}")?;
     }
-    out.extend(has_round_trips.then_some("<th class=number>Round trips<br>p50 / p99"));
+    out.extend(has_round_trips.then_some("<th class=number>round trips<br>p50 / p99"));
     out.push_str("<th class=range><svg aria-hidden=true>");
     for tick in scale.ticks() {
         let (x, tick) = (scale.percent(tick), number(tick));

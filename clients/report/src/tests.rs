@@ -97,7 +97,7 @@ fn report_shades_a_fault_and_interrupts_the_latency_line_during_an_outage() {
     let faults = vec![Fault { name: "kill".to_owned(), from: millis(250), to: millis(750) }];
     let page = page_of(vec![Block::Timelines { series: vec![(String::new(), timeline)], faults }]);
     assert_eq!(page.matches("<rect class=fault x=25.0% width=50.0% ").count(), 3);
-    assert!(page.contains("d=\"M12.5 69.9h.1M87.5 69.9h.1\""), "{page}");
+    assert!(page.contains("d=\"M12.5 69.9h-.4h.4M87.5 69.9h-.4h.4\""), "{page}");
 }
 
 #[test]

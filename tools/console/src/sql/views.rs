@@ -39,7 +39,8 @@ const VIEWS: &[(&str, &str)] = &[
     (
         "statements",
         "SELECT min(query) AS query, role_name, database_name, count(DISTINCT node_id) AS nodes,
-                sum(calls) AS calls, sum(errors) AS errors, sum(total_exec_time) AS total_time,
+                sum(calls) AS calls, sum(errors) AS errors,
+                sum(total_exec_time + failed_exec_time) AS total_time,
                 sum(total_exec_time) / nullif(sum(calls), 0) AS mean_time, max(max_exec_time) AS max_time,
                 sum(rows) AS rows, sum(rows_read) AS rows_read,
                 sum(conflicts) AS conflicts, sum(retries) AS retries, sum(lock_wait_time) AS lock_time,

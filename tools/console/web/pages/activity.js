@@ -86,7 +86,7 @@ export function activityPage(refresh) {
       { class: "stack" },
       scope.notes,
       card("Sessions", "On the selected nodes that answer", outcome, sessions.element),
-      card("Statements", "The top 100, summed over the selected nodes since they started or were reset. Execution times exclude an implicit commit.", field("Sort by", order), statements.element),
+      card("Statements", "The top 100, summed over the selected nodes since they started or were reset. Execution includes failed calls, but not an implicit commit.", field("Sort by", order), statements.element),
       card("Slow statements", "The latest 20, each with the last plan that its node logged. Only a superuser sees all plans.", slow.element),
     ),
     controls: scope.controls,

@@ -31,7 +31,7 @@ export function contentionPage(refresh) {
   const conflicts = viewPanel("conflicts", "No conflicts.", [
     ["Time", (row) => twoLines(format.timeOfDay(row.time), row.database_name)],
     ["Cause", (row) => twoLines(row.cause, row.retried === "t" ? badge("retried", "neutral") : badge("40001", "warning"))],
-    ["Table and key", (row) => twoLines(row.relation_name, row.key ?? row.detail), "code"],
+    ["Table and key", (row) => twoLines(row.relation_name && h("span", { class: "identifier" }, row.relation_name), row.key ?? row.detail), "code"],
     ["Loser", (row) => side(row, ""), "code"],
     ["Winner", (row) => side(row, "other_"), "code"],
   ]);
