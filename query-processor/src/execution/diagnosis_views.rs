@@ -41,9 +41,7 @@ pub fn rows(
     if let Some(rows) = environment.usage.view_rows((relation.oid, role)) {
         return Ok(Some(rows));
     }
-    if environment.services.node.others_commit()
-        && !environment.services.has(Feature::DsqlFunctions)
-    {
+    if environment.services.node.others_commit() && !environment.services.has(Feature::Diagnosis) {
         let message = "the statistics of other nodes are missing until the upgrade is finalized";
         environment.session.notice(warning(sqlstate::WARNING, message));
     }

@@ -185,7 +185,7 @@ impl Services {
     async fn broadcast(self: &Arc<Self>, request: Request) -> SqlResult<Replies> {
         let (own, network) = (self.node.number(), self.peers.network.get());
         let mut nodes = network.map(|network| network.nodes()).unwrap_or_default();
-        if matches!(request, Request::Diagnosis { .. }) && !self.has(Feature::DsqlFunctions) {
+        if matches!(request, Request::Diagnosis { .. }) && !self.has(Feature::Diagnosis) {
             nodes.clear();
         }
         nodes.push(own);

@@ -13,14 +13,14 @@ use crate::DdlEnvironment;
 /// The new views. The two OIDs after a view's are those of its row type and of that type's array.
 const VIEWS: [(Oid, &str, Feature); 3] = [
     (13_380, "sys.iam_pg_role_mappings", Feature::DsqlFunctions),
-    (13_400, "sys.statements", Feature::DsqlFunctions),
-    (13_403, "sys.statistics_info", Feature::DsqlFunctions),
+    (13_400, "sys.statements", Feature::Diagnosis),
+    (13_403, "sys.statistics_info", Feature::Diagnosis),
 ];
 /// `sys.nodes`, `sys.jobs` and `sys.conflicts`, with the numbers of their columns before cluster version 5.
 const WIDENED: [(Oid, AttributeNumber, Feature); 3] = [
-    (13_100, 10, Feature::DsqlFunctions),
+    (13_100, 10, Feature::Diagnosis),
     (13_106, 8, Feature::DsqlFunctions),
-    (13_109, 7, Feature::DsqlFunctions),
+    (13_109, 7, Feature::Diagnosis),
 ];
 
 /// Fails if some node may lack the built-in relation, type or function `oid`.
