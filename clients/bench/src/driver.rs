@@ -80,6 +80,7 @@ pub(crate) async fn drive(
         skipped_regions: sites.skipped.clone(),
         checks: checks.count,
         violations: checks.violations,
+        is_unreachable: matches!(checked, Err(BenchError::Connect(_))),
         error: checked.err().map(|error| format!("the final checks could not run: {error}")),
         events,
     })

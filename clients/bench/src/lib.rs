@@ -67,6 +67,10 @@ pub async fn run(options: BenchOptions) -> Result<i32, BenchError> {
             }
             Ok(if report.passed() && report.error().is_none() {
                 EXIT_SUCCESS
+            } else if report.passed()
+                && report.measurements().iter().any(|one| one.1.is_unreachable)
+            {
+                EXIT_CONNECTION
             } else {
                 EXIT_FAILURE
             })

@@ -185,12 +185,16 @@ pub struct Measurement {
     /// Why the final checks, or the later measurements, could not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Whether that error is a failure to connect, which has its own exit code.
+    #[serde(skip)]
+    pub is_unreachable: bool,
     #[serde(skip)]
     pub events: Vec<Fault>,
 }
 
 impl Measurement {
     pub(crate) fn note_later_failure(&mut self, error: &BenchError) {
+        self.is_unreachable |= matches!(error, BenchError::Connect(_));
         self.error.get_or_insert_with(|| format!("a later measurement could not run: {error}"));
     }
 
