@@ -214,10 +214,15 @@ fn check_and_bench_run_on_three_regions_with_tls_and_passwords() {
     assert_eq!(names(&result["servers"]), regions);
     let bench = format!("bench bank {urls} --init --verify -c 2 -R 30 -T 2s --report bench");
     finish(user.spawn(&bench), 0);
-    let waits = "select sum(cross_region_waits) > 0, count(distinct region) from sys.statements";
+    let waits =
+        "select sum(cross_region_waits) > 0 as waited, count(distinct region) from sys.statements";
     let mut shell = Command::new(program());
-    let shown = shell.args(["sql", "-At", "-c", waits]).args(urls.split(' ').take(2)).output();
-    assert_eq!(String::from_utf8_lossy(&shown.expect("the shell runs").stdout), "t|3\n");
+    let shown =
+        shell.args(["sql", "--format=csv", "-c", waits]).args(urls.split(' ').take(2)).output();
+    assert_eq!(
+        String::from_utf8_lossy(&shown.expect("the shell runs").stdout),
+        "waited,count\nt,3\n"
+    );
     let password = urls.split([':', '@']).nth(2).expect("a password");
     for name in ["h", "check", "bench"] {
         let text = user.read(name);
