@@ -218,7 +218,7 @@ fn check_and_bench_run_on_three_regions_with_tls_and_passwords() {
         "select sum(cross_region_waits) > 0 as waited, count(distinct region) from sys.statements";
     let mut shell = Command::new(program());
     let shown =
-        shell.args(["sql", "--format=csv", "-c", waits]).args(urls.split(' ').take(2)).output();
+        shell.args(["sql", "--format=csv", "-c", waits]).args(urls.split(' ').nth(1)).output();
     assert_eq!(
         String::from_utf8_lossy(&shown.expect("the shell runs").stdout),
         "waited,count\nt,3\n"
