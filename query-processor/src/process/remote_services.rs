@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::SessionActivity;
+use commit::CommitFailure;
 use commit::outcome::Xid;
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{TableId, Timestamp};
 use types::{Oid, Row, SqlResult};
 
 use crate::admission::UsageByRole;
@@ -18,14 +19,12 @@ use crate::process::messages::{AsyncRequest, Request};
 use crate::process::remote_locks::RemoteLocks;
 use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
-use crate::services::commit::history::{SubmittedCommit, commit_number};
+use crate::services::commit::history::SubmittedCommit;
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
 use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::{Services, SharedServices};
-use crate::statistics::conflicts::Conflict;
-use crate::statistics::trace::Origin;
 
 pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
     let node =
@@ -64,8 +63,8 @@ impl Broadcast for RemoteNode {
     }
 }
 
-/// Implements `Monitor` by RPC to the node. The node records each commit when it receives it, so
-/// `commit_submitted` only keeps the origin that is sent with the commit.
+/// Implements `Monitor` by RPC to the node. `commit_submitted` does nothing here, because the node
+/// records each commit when it receives it.
 impl Monitor for RemoteNode {
     fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
         self.rpc.call(&Request::Sessions).unwrap_or_default()
@@ -95,28 +94,11 @@ impl Monitor for RemoteNode {
 
     fn count_changed_rows(&self, _: &CommitRequest) {}
 
-    fn commit_submitted(
-        &self,
-        _: &Services,
-        _: i32,
-        request: &CommitRequest,
-        origin: Origin,
-    ) -> Option<SubmittedCommit> {
-        self.rpc.origins.lock().insert(commit_number(request.id), origin);
+    fn commit_submitted(&self, _: &Services, _: i32, _: &CommitRequest) -> Option<SubmittedCommit> {
         None
     }
 
-    fn commit_decided(&self, id: TransactionId) {
-        self.rpc.origins.lock().remove(&commit_number(id));
-    }
-
-    fn record_conflict(&self, _: &Arc<Services>, conflict: Conflict) {
-        let _ = self.rpc.call::<()>(&Request::Conflict(Box::new(conflict)));
-    }
-
-    fn publish_usage(&self, services: &Services) {
-        let _ = self.rpc.call::<()>(&Request::Usage { counted: services.usage.take() });
-    }
+    fn commit_decided(&self, _: SubmittedCommit, _: i64, _: &Result<Timestamp, CommitFailure>) {}
 }
 
 /// The node holds the sessions' notification mailboxes, and itself sends the notifications to the

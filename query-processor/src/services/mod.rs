@@ -9,7 +9,6 @@ pub(crate) mod advisory;
 pub(crate) mod catalogs;
 pub mod commit;
 mod demotion;
-pub mod diagnosis;
 pub mod directory;
 pub mod events;
 pub(crate) mod hot_keys;
@@ -50,7 +49,6 @@ use crate::admission::Admission;
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
-use crate::services::diagnosis::Diagnosis;
 use crate::services::hot_keys::HotKeys;
 use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
 use crate::services::monitor::{LocalMonitor, Monitor};
@@ -73,7 +71,6 @@ pub struct Services {
     pub node: Arc<dyn NodeView>,
     pub config: ProcessorConfig,
     pub peers: Peers,
-    pub diagnosis: Diagnosis,
     pub(crate) shared: SharedServices,
     pub(crate) activity: SessionList,
     pub(crate) admission: Admission,
@@ -163,7 +160,6 @@ impl Services {
                 node,
                 config,
                 peers: Peers::default(),
-                diagnosis: Diagnosis::default(),
                 shared,
                 activity: SessionList::default(),
                 statistics: StatisticsCache::default(),

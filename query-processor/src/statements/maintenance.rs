@@ -21,7 +21,6 @@ use crate::execution::expression_statistics::with_expressions;
 use crate::session::Session;
 use crate::session::commit::restart_block;
 use crate::session::execute::run_blocking;
-use crate::session::failures::record;
 use crate::session::snapshot::statement_environment;
 use crate::statements::ddl::run_ddl;
 use crate::statements::online_ddl::is_sole_statement;
@@ -140,7 +139,6 @@ async fn rewrite(session: &mut Session, table: Oid) -> SqlResult<()> {
             Err(error)
                 if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE && tries < REWRITE_TRIES =>
             {
-                record(session, &error, true);
                 restart_block(session, false).await?;
                 tries += 1;
             }

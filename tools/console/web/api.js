@@ -4,7 +4,6 @@
 
 /** @typedef {{ token: string, user: string, database: string, is_superuser: boolean }} Session */
 /** @typedef {{ node?: number, database?: string }} Target */
-/** @typedef {{ relation?: string, only_node?: number, only_database?: string, order?: string }} Filter */
 
 // Unlike a cookie, session storage is private to this port and is never sent by the browser itself.
 const STORAGE_KEY = "quorate.session";
@@ -104,11 +103,11 @@ function resolve({ node, database }) {
 /**
  * @param {string} name
  * @param {Target} target
- * @param {Filter} [filter]
+ * @param {string} [relation] an OID
  * @returns {Promise<{ rows: Row[], omitted: number }>}
  */
-export async function view(name, target, filter) {
-  const parameters = Object.entries({ ...resolve(target), ...filter });
+export async function view(name, target, relation) {
+  const parameters = Object.entries({ ...resolve(target), ...(relation && { relation }) });
   const query = new URLSearchParams(parameters.map(([key, value]) => [key, String(value)]));
   /** @type {Table} */
   const table = await call("GET", `views/${name}?${query}`);

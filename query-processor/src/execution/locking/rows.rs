@@ -32,7 +32,6 @@ use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
 };
-use crate::statistics::conflicts::Finding;
 use crate::transaction::Transaction;
 
 /// Each announcement costs a lock request and a second check at COMMIT. A transaction with this many
@@ -117,11 +116,6 @@ fn changed_keys(
     Ok(changed)
 }
 
-/// The error for a row that has changed since the transaction's snapshot.
-fn conflict_on(environment: &StatementEnvironment, key: &[u8]) -> types::SqlError {
-    environment.session.trace.explained(outdated(), Finding::of_key(key, environment.snapshot()))
-}
-
 fn lock_without_waiting(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -164,8 +158,7 @@ impl Locks for StatementEnvironment {
             LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
             LockWait::NoWait | LockWait::SkipLocked => {}
         }
-        let keys = note_locked(self, keys, mode);
-        let changed = changed_keys(self, &keys, mode)?;
+        let changed = changed_keys(self, &note_locked(self, keys, mode), mode)?;
         if changed.is_empty() {
             return Ok(if self.attempt.is_outdated() { Locked::Outdated } else { Locked::Current });
         }
@@ -174,7 +167,7 @@ impl Locks for StatementEnvironment {
             return Ok(Locked::Busy);
         }
         if !self.reads_latest() {
-            return Err(conflict_on(self, &keys[changed[0].position]));
+            return Err(outdated());
         }
         match self.attempt.note_outdated(true) {
             true => Ok(Locked::Outdated),
@@ -190,10 +183,8 @@ impl Locks for StatementEnvironment {
         let (keys, before) =
             (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
         acquire_in_place(self, &keys, mode, mode)?;
-        if !self.reads_latest()
-            && let Some(changed) = changed_keys(self, &keys, mode)?.first()
-        {
-            return Err(conflict_on(self, &keys[changed.position]));
+        if !self.reads_latest() && !changed_keys(self, &keys, mode)?.is_empty() {
+            return Err(outdated());
         }
         note_locked(self, keys, mode);
         Ok(self.transaction.tau_start() > before)
@@ -248,9 +239,9 @@ impl Locks for StatementEnvironment {
                 true => Ok(None),
                 false if on_duplicate == OnDuplicate::Fail && !transaction.serializable => {
                     let latest = self.services.read_row(key, transaction.locks.horizon())?;
-                    latest.map(Some).ok_or_else(|| conflict_on(self, key))
+                    latest.map(Some).ok_or_else(outdated)
                 }
-                false => Err(conflict_on(self, key)),
+                false => Err(outdated()),
             };
         }
         if transaction.tau_start() > before {

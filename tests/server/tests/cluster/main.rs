@@ -3,7 +3,6 @@
 mod advisory;
 mod availability;
 mod blue_green;
-mod consistency;
 mod counters;
 mod demo;
 mod events;

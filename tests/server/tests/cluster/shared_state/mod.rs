@@ -3,7 +3,6 @@
 
 mod catalog;
 mod credentials;
-mod diagnosis;
 mod logins;
 mod maintenance;
 mod open_transactions;
