@@ -42,7 +42,8 @@ Examples:
   quorate demo                           run a three-region cluster on this machine
 
 Exit codes: 0 success, 1 failure, 2 usage, 4 not ready, 5 port in use,
-6 data directory unusable, 7 disk full, 8 data corrupt, 9 clock beyond --max-clock-offset.";
+6 data directory unusable, 7 disk full, 8 data corrupt, 9 clock beyond --max-clock-offset,
+10 history invalid, 11 history inconclusive.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -108,6 +109,8 @@ enum Command {
     },
     /// Run a benchmark workload.
     Bench(Box<BenchOptions>),
+    /// Run transactions on a cluster, and check their history for isolation anomalies.
+    Consistency(Box<ConsistencyOptions>),
     /// Run a demo cluster with fault injection on this machine.
     Demo(demo::DemoOptions),
 }
@@ -165,6 +168,14 @@ struct SqlOptions {
 struct BenchOptions {
     #[command(flatten)]
     options: bench::BenchOptions,
+    #[command(flatten, next_help_heading = "Connection")]
+    node: LocalNode,
+}
+
+#[derive(Debug, Args)]
+struct ConsistencyOptions {
+    #[command(flatten)]
+    options: consistency_check::Options,
     #[command(flatten, next_help_heading = "Connection")]
     node: LocalNode,
 }
@@ -263,6 +274,7 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::Sql(options) => run_shell(*options).await,
         Command::Bench(options) => run_bench(*options).await,
+        Command::Consistency(options) => Box::pin(run_consistency(*options)).await,
         Command::Check(options) => check::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Backup(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Restore(command) => command.run().await.map(|()| ExitCode::SUCCESS),
@@ -421,4 +433,24 @@ async fn run_bench(BenchOptions { mut options, node }: BenchOptions) -> Result<E
     }
     let code = bench::run(options).await.map_err(|error| Exit::failure(error.to_string()))?;
     Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+}
+
+async fn run_consistency(command: ConsistencyOptions) -> Result<ExitCode, Exit> {
+    let ConsistencyOptions { mut options, node } = command;
+    if options.demo {
+        return demo::check_consistency(&options).await.map(ExitCode::from);
+    }
+    let no_connection = |exit: Exit| Exit::new(Code::Usage, exit.message);
+    if options.recheck.is_none()
+        && options.url.is_empty()
+        && options.port.is_none()
+        && let Some(local) = node.resolve(options.host.as_deref()).map_err(no_connection)?
+    {
+        options.host = Some(local.host);
+        options.port = Some(local.port);
+        options.password =
+            options.password.or(local_password(local.password, options.user.as_deref()));
+        options.ca_file = options.ca_file.or(local.ca_file);
+    }
+    consistency_check::run(&options).await.map(ExitCode::from)
 }

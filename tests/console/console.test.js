@@ -7,9 +7,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 
-import { NARROW, startBrowser, startDemo, startInsecureNode, Tab, WIDE } from "./harness.js";
+import { MARKUP, NARROW, startBrowser, startDemo, startInsecureNode, Tab, WIDE } from "./harness.js";
 
-const MARKUP = "<img src=x onerror=alert(1)><b>";
 const PAGES = ["Overview", "Topology", "Resources", "Events", "Statements and sessions", "Conflicts and locks", "Backups and jobs", "Schema and SQL"];
 
 /** @type {Awaited<ReturnType<typeof startDemo>>} */
@@ -72,13 +71,13 @@ test("each node has a line for CPU, memory and disk", async () => {
 
 test("the workload's statements, sessions and hot key show up", async () => {
   await admin.visit("Statements and sessions");
-  await admin.row("Statements", "UPDATE accounts");
+  await admin.row("Statements", "UPDATE accounts", "3 nodes");
   await admin.row("Sessions", "demo workload", /^3\d{6}/);
   assert.doesNotMatch(await admin.card("Statements").innerText(), /console_view/);
   await admin.photograph("activity");
   await admin.visit("Conflicts and locks");
   await admin.row("Hot keys", "public.accounts", "(1)");
-  await admin.row("Latest conflicts", "data", "public.accounts");
+  await admin.row("Latest conflicts", "public.accounts", "demo workload");
   await admin.photograph("contention");
   await admin.visit("Overview");
   await admin.page.getByLabel("Range").selectOption("1 minute");
@@ -123,6 +122,80 @@ test("markup in names, values, errors and query text stays text", async () => {
   await admin.row("Cluster", "node 3 joined");
   assert.equal(await admin.page.locator("main img, main b").count(), 0);
   await admin.photograph("events");
+});
+
+test("a conflict in another database shows both sides, as far as the role may read them", async () => {
+  await admin.visit("Schema and SQL");
+  await admin.commit(`CREATE DATABASE "${MARKUP}"`);
+  await admin.commit("CREATE ROLE clerk LOGIN PASSWORD 'clerk-password'");
+  const clerk = await Tab.open(browser, demo.url);
+  await clerk.signIn("clerk", "clerk-password");
+  await clerk.visit("Schema and SQL");
+  for (const tab of [admin, clerk]) await tab.choose("Database", MARKUP);
+  await admin.commit(`CREATE TABLE "${MARKUP}" (id text PRIMARY KEY, won int, lost int);
+    INSERT INTO "${MARKUP}" VALUES ('${MARKUP}'); GRANT UPDATE ON "${MARKUP}" TO clerk`);
+  // On a busy machine, a change of leader can abort the transaction before the conflict does.
+  for (let attempt = 0; attempt < 5; attempt++) {
+    await Promise.all([admin.choose("Node", "2"), clerk.choose("Node", "3")]);
+    await clerk.run(`BEGIN; SET application_name = '${MARKUP}'; COMMIT; BEGIN; UPDATE "${MARKUP}" SET lost = 1`);
+    await admin.commit(`UPDATE "${MARKUP}" SET won = 1`);
+    await clerk.run("COMMIT");
+    if (/row conflict/.test(await admin.run("SELECT cause FROM sys.conflicts WHERE role_name = 'clerk'"))) break;
+  }
+
+  await admin.visit("Conflicts and locks");
+  const row = await admin.row("Latest conflicts", "row conflict", "40001", /SET lost.*clerk.*ap-south.*SET won.*admin.*us-east/);
+  // The database, the table, the key, both statements, and the loser's application.
+  assert.equal((await row.innerText()).split(MARKUP).length - 1, 6);
+  await admin.choose("Database", MARKUP);
+  await admin.choose("Node", "1");
+  await admin.see("No conflicts.");
+  await admin.choose("Node", "3");
+  await admin.row("Hot keys", `(${MARKUP})`);
+  await admin.row("Latest conflicts", "clerk");
+  assert.doesNotMatch(await admin.page.locator("main").innerText(), /accounts/);
+  assert.equal(await admin.page.locator("main img, main b").count(), 0);
+  assert.equal(await admin.page.getByLabel("Range").inputValue(), "60", "the range that was chosen on the overview");
+  await admin.photograph("conflict");
+  for (const name of ["Node", "Database"]) await admin.choose(name, "All");
+
+  await clerk.visit("Conflicts and locks");
+  await clerk.see("one database at a time");
+  await clerk.choose("Database", MARKUP);
+  await clerk.row("Latest conflicts", /SET lost.*<insufficient privilege>admin/);
+  assert.doesNotMatch(await clerk.page.locator("main").innerText(), /SET won|\(id\)=\(<img/);
+  await admin.visit("Schema and SQL");
+  await admin.commit("GRANT pg_monitor TO clerk");
+  await clerk.choose("Database", "All");
+  await clerk.row("Latest conflicts", "SET won");
+  assert.deepEqual(clerk.problems, []);
+  await clerk.page.close();
+});
+
+test("statements can be filtered and sorted, and a slow one shows its plan", async () => {
+  await admin.visit("Schema and SQL");
+  await admin.choose("Node", "2");
+  await admin.commit(`SET LOCAL auto_explain.log_min_duration = '10ms'; SELECT pg_sleep(0.02) FROM "${MARKUP}" WHERE won = 1`);
+  await admin.commit(`INSERT INTO "${MARKUP}" SELECT generate_series(1, 776)`);
+  await admin.commit(`SELECT sum(won) FROM "${MARKUP}"`);
+  await admin.choose("Node", "1");
+  await admin.choose("Database", "postgres");
+
+  await admin.visit("Statements and sessions");
+  await admin.choose("Database", MARKUP);
+  await admin.choose("Node", "3");
+  await admin.card("Sessions").getByText(/^2\d{6}$/).first().waitFor({ state: "detached" });
+  await admin.row("Statements", "SET lost", "clerk");
+  await admin.see("No plans.");
+  await admin.choose("Node", "2");
+  await admin.choose("Sort by", "Rows read");
+  await admin.card("Statements").locator("tbody tr:first-child", { hasText: /sum\(won\).*777/ }).waitFor();
+  await admin.row("Slow statements", "us-east", "pg_sleep", /Scan on "?<img src=x/);
+  await admin.row("Sessions", /^2\d{6}/, "sum(won)");
+  assert.doesNotMatch(await admin.page.locator("main").innerText(), /SET lost|accounts/);
+  assert.equal(await admin.page.locator("main img, main b").count(), 0);
+  await admin.photograph("statements");
+  for (const name of ["Node", "Database"]) await admin.choose(name, "All");
 });
 
 test("backups show the restorable window, and jobs their result", async () => {
@@ -206,6 +279,9 @@ test("a killed node shows up, the console goes on, and the node comes back", asy
   await admin.visit("Schema and SQL");
   assert.match(await admin.run("SELECT 1"), /this is a new SQL session/);
   await admin.commit("UPDATE accounts SET owner = 'survivor' WHERE id = 5");
+  await admin.visit("Conflicts and locks");
+  await admin.see("Node 1 did not report its conflicts.");
+  await admin.row("Latest conflicts", "clerk");
   await admin.visit("Overview");
   await admin.press("Restart: node 1");
   await admin.see("Survives the loss of any node or a whole region");

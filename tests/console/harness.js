@@ -11,6 +11,7 @@ import { chromium } from "playwright-core";
 /** For conditions that hold within seconds on an idle machine. */
 const TIMEOUT_MS = 90_000;
 
+export const MARKUP = "<img src=x onerror=alert(1)><b>";
 export const WIDE = { width: 1360, height: 900 };
 export const NARROW = { width: 375, height: 700 };
 
@@ -53,7 +54,8 @@ export async function startDemo(options) {
 export async function startInsecureNode(folder) {
   const addresses = ["sql", "http", "node"].flatMap((name) => [`--${name}-addr`, "127.0.0.1:0"]);
   const { printed, stop } = await start(["start", "--insecure", "--data-dir", folder, ...addresses], "", "console_url");
-  return { url: JSON.parse(printed).console_url, stop };
+  const { console_url: url, sql_url: sqlUrl } = JSON.parse(printed);
+  return { url, sqlUrl, stop };
 }
 
 /** @returns {Promise<Browser>} */
@@ -64,7 +66,7 @@ export function startBrowser() {
   });
 }
 
-/** One browser tab with the console. */
+/** One browser tab with the console or a report. */
 export class Tab {
   /** Script errors, violations of the content security policy, and requests to other origins. @type {string[]} */
   problems = [];
@@ -124,6 +126,14 @@ export class Tab {
         await this.page.screenshot({ path: `${folder}/${name}-${colorScheme}-${size}.png`, fullPage: true });
       }
     }
+  }
+
+  /**
+   * @param {string} name of a drop-down list
+   * @param {string} option
+   */
+  choose(name, option) {
+    return this.page.getByRole("combobox", { name, exact: true }).selectOption(option);
   }
 
   /** @param {string} name */

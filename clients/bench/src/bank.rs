@@ -97,7 +97,9 @@ pub(crate) async fn transfer(
     if let (Some(from), Some(to)) = (balance_of(source), balance_of(destination)) {
         // Transfer at most the source's balance, so that it never goes below zero.
         let moved = amount.min(from);
-        let writes = [(source, from - moved), (destination, to + moved)];
+        let mut writes = [(source, from - moved), (destination, to + moved)];
+        // Writing in key order prevents deadlocks in locking mode and on PostgreSQL.
+        writes.sort_unstable();
         for (account, balance) in writes {
             client.execute(&prepared[1], &[&account, &balance]).await.map_err(before_commit)?;
         }

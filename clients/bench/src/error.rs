@@ -16,6 +16,8 @@ pub enum BenchError {
     NotInitialized(String),
     /// The report cannot be written.
     Output(#[source] std::io::Error),
+    /// The file of `--report` or `--plot` cannot be written.
+    File { path: std::path::PathBuf, source: std::io::Error },
     /// A client task panicked.
     Task(String),
 }
@@ -32,6 +34,9 @@ impl std::fmt::Display for BenchError {
                 None => write!(formatter, "{doing}: {source}"),
             },
             Self::Output(source) => write!(formatter, "could not write the report: {source}"),
+            Self::File { path, source } => {
+                write!(formatter, "could not write {}: {source}", path.display())
+            }
             Self::Task(message) => write!(formatter, "a client ended unexpectedly: {message}"),
         }
     }

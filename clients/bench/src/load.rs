@@ -12,6 +12,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
+use crate::sites::Sites;
 use crate::workload::Workload;
 
 /// The rows per INSERT. Each INSERT is one transaction, well below the size limit.
@@ -63,16 +64,24 @@ pub(crate) async fn clean_up(
 
 pub(crate) async fn initialize(
     options: &BenchOptions,
+    sites: &Sites,
     workload: &Workload,
 ) -> Result<(), BenchError> {
     clean_up(options, workload).await?;
     let session = session(options).await?;
     let definitions = match workload {
-        Workload::Regions(_) => crate::regions::definitions(options).await?,
+        Workload::Regions(_) => {
+            crate::regions::definitions(&session.client, &sites.regions).await?
+        }
         _ => workload.definitions().iter().map(|text| (*text).to_owned()).collect(),
     };
     for definition in &definitions {
         execute(&session, definition, "creating tables").await?;
+    }
+    if matches!(workload, Workload::Counter(_)) && sites.is_quorate {
+        for definition in crate::counter::DELTA_DEFINITIONS {
+            execute(&session, definition, "creating tables").await?;
+        }
     }
     if let Workload::Tpcb(tpcb) = workload {
         for statement in tpcb.small_inserts() {
@@ -88,6 +97,8 @@ pub(crate) async fn initialize(
         // tables are created.
         Workload::Counter(_) => 0,
         Workload::Regions(regions) => regions.row_count(),
+        Workload::App(app) => app.keys,
+        Workload::Queue => options.keys,
     };
     let batch = match workload {
         Workload::Kv(_) => (BATCH_BYTES / (options.value_size as u64 + 16)).clamp(1, BATCH_ROWS),
@@ -121,6 +132,8 @@ pub(crate) async fn initialize(
                     Workload::Bank(bank) => bank.insert(from, to),
                     Workload::Tpcb(tpcb) => tpcb.insert(from, to),
                     Workload::Regions(regions) => regions.insert(from, to),
+                    Workload::App(_) => crate::app::insert(from, to),
+                    Workload::Queue => crate::queue::insert(to - from),
                     Workload::Tpcc(_) | Workload::Counter(_) => return Ok(()),
                 };
                 execute(&session, &statement, "loading").await?;

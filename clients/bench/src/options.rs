@@ -10,7 +10,9 @@ use crate::error::BenchError;
 use crate::tpcc::{FULL_CUSTOMERS, FULL_ITEMS};
 
 /// The upper limit for `--clients`. Each client needs a session on the server.
-const MAXIMUM_CLIENTS: usize = 4_000;
+pub(crate) const MAXIMUM_CLIENTS: usize = 4_000;
+/// The value of `--regions` that selects every region.
+pub(crate) const ALL_REGIONS: &str = "all";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum WorkloadName {
@@ -27,6 +29,20 @@ pub enum WorkloadName {
     Counter,
     /// Clients in every region, which access rows of their own region and of other regions
     MultiRegion,
+    /// A web shop's checkout as an ORM sends it, with row locks, foreign keys and a savepoint
+    App,
+    /// A job queue whose workers use FOR UPDATE SKIP LOCKED
+    Queue,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Concurrency {
+    /// Conflicts fail at COMMIT
+    Optimistic,
+    /// Conflicting statements wait, as in PostgreSQL
+    Locking,
+    /// One run in each mode
+    Both,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -58,8 +74,8 @@ Examples:
   Half reads, half writes on a hot key set, at a fixed rate:
     quorate bench kv --init --read-percent 50 --distribution zipf --rate 2000
 
-  Latency from each region, with a plot:
-    quorate bench multi-region --init --rate 300 --foreign-percent 20 --plot regions.svg
+  Latency from each region in both modes, with an HTML report:
+    quorate bench app --init --regions all --concurrency both --rate 60 --report app.html
 
   TPC-C with ten warehouses, its conditions verified before and after:
     quorate bench tpcc --warehouses 10 --clients 16 --seconds 120 --load --check
@@ -80,7 +96,7 @@ pub struct BenchOptions {
     pub action: Action,
 
     /// Connection URL; supports sslmode and sslrootcert, and spreads clients over multiple hosts.
-    /// multi-region: one URL per region [default: one node in each of the cluster's regions]
+    /// Repeat it to give each region's address
     #[arg(long, env = "QUORATE_URL", hide_env_values = true, help_heading = "Connection")]
     pub url: Vec<String>,
     /// Comma-separated host names or addresses [default: localhost]
@@ -110,7 +126,14 @@ pub struct BenchOptions {
     #[arg(long, conflicts_with = "ca_file", help_heading = "Connection")]
     pub insecure: bool,
 
-    /// Number of concurrent sessions
+    /// Run clients in these regions, or in "all", at the SQL addresses that the cluster advertises
+    /// [default for multi-region and with several --url: all]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", help_heading = "Load")]
+    pub regions: Vec<String>,
+    /// Concurrency mode of the sessions [default: the server's]
+    #[arg(long, value_enum, value_name = "MODE", help_heading = "Load")]
+    pub concurrency: Option<Concurrency>,
+    /// Number of concurrent sessions in each region
     #[arg(short = 'c', long, default_value_t = 8, value_name = "N", help_heading = "Load")]
     pub clients: usize,
     /// How long to measure: 500ms, 30s, 5m, 1h
@@ -121,7 +144,8 @@ pub struct BenchOptions {
     #[arg(long, default_value = "1s", value_parser = parse_duration, value_name = "TIME",
           help_heading = "Load")]
     pub warmup: Duration,
-    /// Open loop: start N transactions per second, measuring latency from the scheduled start
+    /// Open loop: start N transactions per second over all regions, measuring latency from the
+    /// scheduled start
     #[arg(short = 'R', long, value_name = "N", value_parser = parse_rate, help_heading = "Load")]
     pub rate: Option<f64>,
     /// Maximum attempts per transaction on conflict, including the first
@@ -134,10 +158,11 @@ pub struct BenchOptions {
     #[arg(long, visible_alias = "load", help_heading = "Load")]
     pub init: bool,
 
-    /// kv: number of keys; multi-region: keys per region
+    /// kv: number of keys; multi-region: keys per region; app: customers and products; queue:
+    /// initial jobs
     #[arg(long, default_value_t = 10_000, value_name = "N", help_heading = "Workload")]
     pub keys: u64,
-    /// kv, multi-region: percentage of transactions that read
+    /// kv, multi-region, app: percentage of transactions that read
     #[arg(long, default_value_t = 80, value_name = "PERCENT", help_heading = "Workload",
           value_parser = clap::value_parser!(u8).range(0..=100))]
     pub read_percent: u8,
@@ -145,7 +170,7 @@ pub struct BenchOptions {
     #[arg(long, default_value_t = 20, value_name = "PERCENT", help_heading = "Workload",
           value_parser = clap::value_parser!(u8).range(0..=100))]
     pub foreign_percent: u8,
-    /// kv, bank: how keys and accounts are chosen
+    /// kv, bank, app: how keys, accounts and products are chosen
     #[arg(long, value_enum, default_value_t = Distribution::Uniform, help_heading = "Workload")]
     pub distribution: Distribution,
     /// Skew of the zipf distribution, between 0 (none) and 1
@@ -181,10 +206,16 @@ pub struct BenchOptions {
 
     /// Verify after the run. bank: the ledger has every acknowledged transfer and no failed one,
     /// and matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
-    /// 3.3.2.12, also before the run. counter and multi-region always verify their sums
+    /// 3.3.2.12, also before the run. counter, multi-region, app and queue always verify
     #[arg(long, visible_alias = "check", help_heading = "Report")]
     pub verify: bool,
-    /// multi-region: plot each region's latencies to an SVG file
+    /// Write an HTML report, with percentiles, and throughput and latency over time
+    #[arg(long, value_name = "FILE", help_heading = "Report")]
+    pub report: Option<PathBuf>,
+    /// Unit of the latencies in round trips [default: from each region to its nearest other region]
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", help_heading = "Report")]
+    pub round_trip: Option<Duration>,
+    /// Plot each region's latencies to an SVG file
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub plot: Option<PathBuf>,
     /// Print the report as JSON
@@ -211,6 +242,48 @@ impl BenchOptions {
         }
     }
 
+    /// Whether the clients and the figures are divided by region.
+    pub(crate) fn is_regional(&self) -> bool {
+        self.workload == WorkloadName::MultiRegion || self.url.len() > 1 || !self.regions.is_empty()
+    }
+
+    /// The value of `quorate.concurrency` for each run. `None` keeps the server's default.
+    pub(crate) fn modes(&self, is_quorate: bool) -> Result<Vec<Option<&'static str>>, BenchError> {
+        match (self.concurrency, is_quorate) {
+            (None, _) | (Some(Concurrency::Locking), false) => Ok(vec![None]),
+            (Some(Concurrency::Optimistic), true) => Ok(vec![Some("optimistic")]),
+            (Some(Concurrency::Locking), true) => Ok(vec![Some("locking")]),
+            (Some(Concurrency::Both), true) => Ok(vec![Some("optimistic"), Some("locking")]),
+            (Some(Concurrency::Optimistic | Concurrency::Both), false) => Err(BenchError::Options(
+                "the server is not Quorate, and has no optimistic mode; omit --concurrency".into(),
+            )),
+        }
+    }
+
+    /// The flags that shape the workload's transactions, for the headings of reports.
+    pub(crate) fn workload_flags(&self) -> String {
+        let skew = match self.distribution {
+            Distribution::Uniform => String::new(),
+            Distribution::Zipf => format!(" --distribution zipf --theta {}", self.theta),
+        };
+        let (keys, reads) = (self.keys, format!("--read-percent {}", self.read_percent));
+        let think = if self.think { " --think" } else { "" };
+        let own = match self.workload {
+            WorkloadName::Kv => {
+                format!("--keys {keys} {reads} --value-size {}{skew} ", self.value_size)
+            }
+            WorkloadName::Bank => format!("--accounts {}{skew} ", self.accounts),
+            WorkloadName::Tpcb => format!("--scale {} ", self.scale),
+            WorkloadName::Tpcc => format!("--warehouses {}{think} ", self.warehouses),
+            WorkloadName::MultiRegion => {
+                format!("{reads} --foreign-percent {} ", self.foreign_percent)
+            }
+            WorkloadName::App => format!("--keys {keys} {reads}{skew} "),
+            WorkloadName::Counter | WorkloadName::Queue => String::new(),
+        };
+        format!("{own}--max-tries {}", self.max_tries)
+    }
+
     pub(crate) fn validate(&self) -> Result<(), BenchError> {
         let reject = |message: &str| Err(BenchError::Options(message.to_owned()));
         if self.clients == 0 || self.clients > MAXIMUM_CLIENTS {
@@ -228,12 +301,29 @@ impl BenchOptions {
         if self.keys == 0 || self.keys > 1_000_000_000 {
             return reject("--keys must be between 1 and 1000000000");
         }
-        let is_regional = self.workload == WorkloadName::MultiRegion;
-        if is_regional && !(2..=1_000_000).contains(&self.keys) {
+        if self.workload == WorkloadName::MultiRegion && !(2..=1_000_000).contains(&self.keys) {
             return reject("--keys per region must be between 2 and 1000000");
         }
-        if !is_regional && (self.url.len() > 1 || self.plot.is_some()) {
-            return reject("--plot and multiple --url values apply only to multi-region");
+        if self.workload == WorkloadName::App && self.keys < 2 {
+            return reject("--keys must be at least 2 for app");
+        }
+        // An empty URL, as from an unset shell variable, would mean localhost.
+        if self.url.iter().any(|url| url.trim().is_empty()) {
+            return reject("a --url is empty");
+        }
+        if self.round_trip.is_some_and(|time| time.is_zero() || !self.is_regional()) {
+            return reject("--round-trip must be above zero, and needs --regions or several --url");
+        }
+        if self.report.is_some() && self.action != Action::Run {
+            return reject("--report applies only to a run");
+        }
+        for file in self.report.iter().chain(&self.plot).filter(|_| self.action == Action::Run) {
+            if file.is_dir() || !file.with_file_name(".").is_dir() {
+                return reject(&format!(
+                    "{} is not a file in an existing directory",
+                    file.display()
+                ));
+            }
         }
         if self.value_size > 1_000_000 {
             return reject("--value-size must be at most 1000000");
@@ -347,8 +437,13 @@ mod tests {
             "tpcc --warehouses 0",
             "tpcc --customers 25",
             "counter --rounds 0",
-            "kv --plot x.svg",
-            "kv --url postgresql://a --url postgresql://b",
+            "kv --plot no/such/x.svg",
+            "kv --report .",
+            "kv init --report x.html",
+            "kv --round-trip 30ms",
+            "kv --regions all --round-trip 0s",
+            "app --keys 1",
+            "kv --url=",
             "multi-region --keys 1",
         ] {
             let options = parse(words).expect("parses");

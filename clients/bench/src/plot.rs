@@ -1,12 +1,13 @@
 //! Plots the latencies of all regions as SVG.
 //!
 //! Each region has a panel with one cumulative distribution per kind of transaction. The time axis
-//! is logarithmic and the same in all panels.
+//! is logarithmic and the same in all panels. Each measurement has a row of panels.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use crate::BenchOptions;
-use crate::regions::RegionsReport;
+use crate::report::{ActionReport, Measurement};
 
 const PANEL_WIDTH: f64 = 360.0;
 const PANEL_HEIGHT: f64 = 260.0;
@@ -16,19 +17,15 @@ const MARGIN_BOTTOM: f64 = 48.0;
 const GAP: f64 = 40.0;
 /// The minimum width of the picture, which leaves room for the heading and the legend even with a
 /// single panel.
-const MINIMUM_WIDTH: f64 = 640.0;
+const MINIMUM_WIDTH: f64 = 900.0;
 const TITLE: &str = "Transaction latency by client region (cumulative distribution)";
 /// The percentages that get a horizontal grid line.
 const MARKS: [f64; 5] = [0.0, 25.0, 50.0, 75.0, 100.0];
-/// The label, colour and dash pattern of each curve. A curve is solid for transactions on data of
-/// the client's own region ("home"), and dashed for data of other regions ("foreign"). Home and
-/// foreign curves can thus be told apart without colour.
-const STYLES: [(&str, &str, &str); 4] = [
-    ("read home", "#1f77b4", ""),
-    ("read foreign", "#1f77b4", "5 4"),
-    ("write home", "#d62728", ""),
-    ("write foreign", "#d62728", "5 4"),
-];
+/// Two successive operations share a colour. One of them is dashed, so that they can be told apart.
+const COLOURS: [&str; 3] = ["#1f77b4", "#d62728", "#2ca02c"];
+
+/// The operation, colour and dash pattern of a curve.
+type Style = (&'static str, &'static str, &'static str);
 
 /// Maps milliseconds to an x coordinate in a panel. The bounds are base-10 logarithms.
 struct Scale {
@@ -38,9 +35,10 @@ struct Scale {
 
 impl Scale {
     /// Creates the narrowest scale whose bounds are powers of ten and that contains all latencies
-    /// in `report`.
-    fn around(report: &RegionsReport) -> Scale {
-        let curves = report.regions.iter().flat_map(|one| one.report.curves.values());
+    /// in `runs`.
+    fn around(runs: &[(String, &Measurement)]) -> Scale {
+        let curves =
+            runs.iter().flat_map(|(_, run)| &run.regions).flat_map(|one| one.curves.values());
         let times: Vec<f64> = curves.flatten().map(|(milliseconds, _)| *milliseconds).collect();
         let least = times.iter().copied().fold(f64::INFINITY, f64::min).clamp(0.01, 1_000.0);
         let most = times.iter().copied().fold(0.0, f64::max).clamp(least * 1.01, 1e6);
@@ -58,27 +56,46 @@ fn height_of(percent: f64) -> f64 {
 }
 
 /// Returns the SVG document.
-pub(crate) fn draw(report: &RegionsReport, options: &BenchOptions) -> String {
-    let scale = Scale::around(report);
-    let panels = report.regions.len() as f64;
+pub(crate) fn draw(report: &ActionReport, options: &BenchOptions) -> String {
+    let runs = report.measurements();
+    let scale = Scale::around(&runs);
+    let reports = runs.iter().flat_map(|(_, run)| &run.regions);
+    let operations: BTreeSet<_> = reports.flat_map(|one| one.curves.keys().copied()).collect();
+    let styles = operations.iter().enumerate().map(|(index, operation)| {
+        let is_dashed = index % 2 == 0 && index + 1 < operations.len();
+        (*operation, COLOURS[index / 2 % COLOURS.len()], if is_dashed { "5 4" } else { "" })
+    });
+    let styles: Vec<Style> = styles.collect();
+    let panels = runs.first().map_or(0, |(_, run)| run.regions.len()) as f64;
     let width = (MARGIN_LEFT + panels * (PANEL_WIDTH + GAP)).max(MINIMUM_WIDTH);
-    let height = MARGIN_TOP + PANEL_HEIGHT + MARGIN_BOTTOM;
+    let row_height = MARGIN_TOP + PANEL_HEIGHT + MARGIN_BOTTOM;
+    let height = row_height * runs.len() as f64;
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _ = write!(
         out,
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n\
+         <title>{TITLE}</title>\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
     );
-    heading(&mut out, report, options);
-    legend(&mut out);
+    for (index, (title, run)) in runs.iter().enumerate() {
+        let _ = writeln!(out, "<g transform=\"translate(0 {})\">", index as f64 * row_height);
+        heading(&mut out, title, run, options);
+        legend(&mut out, &styles);
+        curves(&mut out, run, &scale, &styles);
+        out.push_str("</g>\n");
+    }
+    out + "</svg>\n"
+}
+
+fn curves(out: &mut String, report: &Measurement, scale: &Scale, styles: &[Style]) {
     for (index, region) in report.regions.iter().enumerate() {
         let left = MARGIN_LEFT + index as f64 * (PANEL_WIDTH + GAP);
         let _ = writeln!(out, "<g transform=\"translate({left} {MARGIN_TOP})\">");
-        axes(&mut out, &scale, &region.region, index == 0);
-        for (operation, colour, dashes) in STYLES {
-            let Some(curve) = region.report.curves.get(operation) else { continue };
+        axes(out, scale, region.region.as_deref().unwrap_or_default(), index == 0);
+        for (operation, colour, dashes) in styles {
+            let Some(curve) = region.curves.get(operation) else { continue };
             let points: Vec<String> = curve
                 .iter()
                 .map(|(time, percent)| {
@@ -94,25 +111,17 @@ pub(crate) fn draw(report: &RegionsReport, options: &BenchOptions) -> String {
         }
         out.push_str("</g>\n");
     }
-    out.push_str("</svg>\n");
-    out
 }
 
 /// The title, and the parameters that are needed to repeat the run.
-fn heading(out: &mut String, report: &RegionsReport, options: &BenchOptions) {
+fn heading(out: &mut String, title: &str, report: &Measurement, options: &BenchOptions) {
     let _ = writeln!(
         out,
-        "<title>{TITLE}</title>\n\
-         <text x=\"{MARGIN_LEFT}\" y=\"26\" font-size=\"16\" font-weight=\"bold\">{TITLE}</text>"
+        "<text x=\"{MARGIN_LEFT}\" y=\"26\" font-size=\"16\" font-weight=\"bold\">{TITLE}</text>"
     );
-    let Some(first) = report.regions.first().map(|region| &region.report) else { return };
-    let rate = options.rate.map_or("closed loop".to_owned(), |rate| format!("{rate}/s requested"));
-    let committed: f64 = report.regions.iter().map(|one| one.report.committed_per_second).sum();
+    let (first, committed) = (&report.regions[0], report.committed_per_second());
     let lines = [
-        format!(
-            "{} clients per region, {}% reads, {}% on rows of another region, {rate}",
-            first.clients, options.read_percent, options.foreign_percent
-        ),
+        format!("{title}, {}, {}", crate::text::load(first), options.workload_flags()),
         format!(
             "{committed:.0}/s committed over {:.1} s, seed {}, server {}",
             first.measured_seconds, first.seed, first.server_version
@@ -127,9 +136,9 @@ fn heading(out: &mut String, report: &RegionsReport, options: &BenchOptions) {
     }
 }
 
-fn legend(out: &mut String) {
-    for (index, (operation, colour, dashes)) in STYLES.iter().enumerate() {
-        let left = MARGIN_LEFT + index as f64 * 130.0;
+fn legend(out: &mut String, styles: &[Style]) {
+    for (index, (operation, colour, dashes)) in styles.iter().enumerate() {
+        let left = MARGIN_LEFT + index as f64 * 140.0;
         let _ = writeln!(
             out,
             "<line x1=\"{left}\" y1=\"86\" x2=\"{}\" y2=\"86\" stroke=\"{colour}\" stroke-width=\"2\" \

@@ -6,10 +6,14 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use tokio_postgres::{Client, Error, Statement};
 
+use crate::app::App;
 use crate::bank::Bank;
+use crate::checks::Tally;
 use crate::counter::Counter;
+use crate::error::BenchError;
 use crate::kv::Kv;
 use crate::options::{BenchOptions, WorkloadName};
+use crate::record::TransactionResult;
 use crate::regions::Regions;
 use crate::tpcb::Tpcb;
 use crate::tpcc::Tpcc;
@@ -24,6 +28,8 @@ pub(crate) enum Workload {
     Tpcc(Tpcc),
     Counter(Counter),
     Regions(Regions),
+    App(App),
+    Queue,
 }
 
 /// The parameters of one transaction. Retries reuse them.
@@ -37,10 +43,15 @@ pub(crate) enum Plan {
     Add,
     RegionRead { region: i32, id: i32, is_home: bool },
     RegionWrite { region: i32, from: i32, to: i32, amount: i64, is_home: bool },
+    ListOrders { customer: i64 },
+    Checkout { customer: i64, products: [i64; 2] },
+    Enqueue,
+    Dequeue,
 }
 
 impl Plan {
-    pub(crate) fn operation(&self) -> &'static str {
+    /// The name under which the report lists the transaction.
+    pub(crate) fn operation(&self, result: &TransactionResult) -> &'static str {
         match self {
             Self::Read { .. } => "read",
             Self::Write { .. } => "write",
@@ -52,15 +63,16 @@ impl Plan {
             Self::RegionRead { .. } => "read foreign",
             Self::RegionWrite { is_home: true, .. } => "write home",
             Self::RegionWrite { .. } => "write foreign",
+            Self::ListOrders { .. } => "list_orders",
+            Self::Checkout { .. } => "checkout",
+            Self::Enqueue => "enqueue",
+            Self::Dequeue if *result == TransactionResult::RolledBack => "dequeue_empty",
+            Self::Dequeue => "dequeue",
         }
     }
 
-    pub(crate) fn only_reads(&self) -> bool {
-        matches!(self, Self::Read { .. } | Self::RegionRead { .. })
-    }
-
     /// Whether the transaction is meant to end in ROLLBACK.
-    pub(crate) fn is_rolled_back(&self) -> bool {
+    fn is_rolled_back(&self) -> bool {
         matches!(self, Self::Tpcc(transaction) if transaction.is_rolled_back())
     }
 
@@ -82,6 +94,12 @@ impl Plan {
         let (keying, thinking) = transaction.operator_seconds(random);
         (Duration::from_secs_f64(keying), Duration::from_secs_f64(thinking))
     }
+}
+
+/// How an attempt without an error has ended.
+pub(crate) enum Ending {
+    Commit,
+    Rollback,
 }
 
 /// A failed attempt to run a transaction. `may_have_committed` is set if COMMIT had been sent.
@@ -111,8 +129,41 @@ impl Workload {
             // `Counter::Plain` is a placeholder: the benchmark alternates between the plain and the
             // delta counter.
             WorkloadName::Counter => Self::Counter(Counter::Plain),
-            // Region 0 is a placeholder: the benchmark later creates one workload per region.
-            WorkloadName::MultiRegion => Self::Regions(Regions::new(options, 0, regions)),
+            WorkloadName::MultiRegion => Self::Regions(Regions::new(options, regions)),
+            WorkloadName::App => Self::App(App::new(options)),
+            WorkloadName::Queue => Self::Queue,
+        }
+    }
+
+    /// Adjusts the workload to the data that was loaded, or fails if that is too little.
+    pub(crate) async fn with_loaded_scale(&self, client: &Client) -> Result<Self, BenchError> {
+        match self {
+            Self::Tpcc(tpcc) => tpcc.with_loaded_scale(client).await.map(Self::Tpcc),
+            Self::Regions(regions) => regions.with_loaded_scale(client).await.map(Self::Regions),
+            Self::App(app) => app.require_loaded(client).await.map(|()| self.clone()),
+            Self::Kv(_) | Self::Bank(_) | Self::Tpcb(_) | Self::Counter(_) | Self::Queue => {
+                Ok(self.clone())
+            }
+        }
+    }
+
+    pub(crate) fn tallies(&self) -> &'static [Tally] {
+        match self {
+            Self::Counter(counter) => counter.tallies(),
+            Self::Regions(_) => crate::regions::TALLIES,
+            Self::App(_) => crate::app::TALLIES,
+            Self::Queue => crate::queue::TALLIES,
+            Self::Kv(_) | Self::Bank(_) | Self::Tpcb(_) | Self::Tpcc(_) => &[],
+        }
+    }
+
+    /// A query with one row for each invariant: NULL if it holds, and otherwise the violation.
+    pub(crate) fn invariants(&self) -> Option<&'static str> {
+        match self {
+            Self::Regions(_) => Some(crate::regions::INVARIANTS),
+            Self::App(_) => Some(crate::app::INVARIANTS),
+            Self::Queue => Some(crate::queue::INVARIANTS),
+            Self::Kv(_) | Self::Bank(_) | Self::Tpcb(_) | Self::Tpcc(_) | Self::Counter(_) => None,
         }
     }
 
@@ -124,6 +175,8 @@ impl Workload {
             Self::Tpcc(_) => "tpcc",
             Self::Counter(_) => "counter",
             Self::Regions(_) => "multi-region",
+            Self::App(_) => "app",
+            Self::Queue => "queue",
         }
     }
 
@@ -138,6 +191,8 @@ impl Workload {
             Self::Tpcc(_) => crate::tpcc::TABLES,
             Self::Counter(_) => crate::counter::TABLES,
             Self::Regions(_) => crate::regions::TABLES,
+            Self::App(_) => crate::app::TABLES,
+            Self::Queue => crate::queue::TABLES,
         }
     }
 
@@ -149,6 +204,8 @@ impl Workload {
             Self::Tpcc(_) => crate::tpcc::DEFINITIONS,
             Self::Counter(_) => crate::counter::DEFINITIONS,
             Self::Regions(_) => crate::regions::DEFINITIONS,
+            Self::App(_) => crate::app::DEFINITIONS,
+            Self::Queue => crate::queue::DEFINITIONS,
         }
     }
 
@@ -162,6 +219,8 @@ impl Workload {
             Self::Tpcc(_) => return crate::tpcc::transactions::statements(),
             Self::Counter(counter) => return vec![counter.statement()],
             Self::Regions(_) => crate::regions::STATEMENTS,
+            Self::App(_) => crate::app::STATEMENTS,
+            Self::Queue => crate::queue::STATEMENTS,
         };
         fixed.iter().map(|text| (*text).to_owned()).collect()
     }
@@ -174,8 +233,8 @@ impl Workload {
         Ok(prepared)
     }
 
-    /// Chooses the next transaction for the client with index `client`, counted from 0. `id` is
-    /// unique over all transactions of all benchmark runs.
+    /// Chooses a client's next transaction. `client` modulo the number of sites is the client's site.
+    /// `id` is unique over all runs, and rises by one with each transaction of a client.
     pub(crate) fn plan(&self, random: &mut StdRng, id: i64, client: usize) -> Plan {
         match self {
             Self::Kv(kv) => kv.plan(random),
@@ -183,7 +242,11 @@ impl Workload {
             Self::Tpcb(tpcb) => tpcb.plan(random),
             Self::Tpcc(tpcc) => Plan::Tpcc(tpcc.plan(random, client)),
             Self::Counter(_) => Plan::Add,
-            Self::Regions(regions) => regions.plan(random),
+            Self::Regions(regions) => regions.plan(random, client),
+            Self::App(app) => app.plan(random),
+            // The first operation varies with the client, so that clients do not alternate in step.
+            Self::Queue if (id + client as i64) % 2 == 0 => Plan::Enqueue,
+            Self::Queue => Plan::Dequeue,
         }
     }
 }
@@ -193,7 +256,7 @@ pub(crate) async fn attempt(
     client: &Client,
     prepared: &[Statement],
     plan: &Plan,
-) -> Result<(), AttemptError> {
+) -> Result<Ending, AttemptError> {
     match plan {
         Plan::Read { key } => crate::kv::read(client, prepared, *key).await,
         Plan::Write { key, value } => crate::kv::write(client, prepared, *key, value).await,
@@ -213,5 +276,12 @@ pub(crate) async fn attempt(
         Plan::RegionWrite { region, from, to, amount, .. } => {
             crate::regions::transfer(client, prepared, *region, (*from, *to), *amount).await
         }
-    }
+        Plan::ListOrders { customer } => crate::app::list_orders(client, prepared, *customer).await,
+        Plan::Checkout { customer, products } => {
+            crate::app::checkout(client, prepared, *customer, *products).await
+        }
+        Plan::Enqueue => crate::queue::enqueue(client, prepared).await,
+        Plan::Dequeue => return crate::queue::dequeue(client, prepared).await,
+    }?;
+    Ok(if plan.is_rolled_back() { Ending::Rollback } else { Ending::Commit })
 }

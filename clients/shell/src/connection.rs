@@ -178,7 +178,20 @@ pub async fn open(
 ) -> Result<Session, ConnectError> {
     let notice: Notice = Arc::new(notice);
     let attempt = |server, transport| log_in(server, transport, Arc::clone(&notice));
-    Ok(transport::connect_to_any(options, first, attempt).await?.1)
+    Ok(transport::connect_to_any(options, None, first, attempt).await?.1)
+}
+
+/// Like [`open`], but tries only `hosts`, instead of the hosts and ports of `options`. An empty list
+/// is an error.
+pub async fn open_at(
+    options: &ConnectOptions,
+    hosts: &[(String, u16)],
+    first: usize,
+    notice: impl Fn(DbError) + Send + Sync + 'static,
+) -> Result<Session, ConnectError> {
+    let notice: Notice = Arc::new(notice);
+    let attempt = |server, transport| log_in(server, transport, Arc::clone(&notice));
+    Ok(transport::connect_to_any(options, Some(hosts), first, attempt).await?.1)
 }
 
 type Notice = Arc<dyn Fn(DbError) + Send + Sync>;

@@ -23,7 +23,7 @@ impl ShellSession {
     pub(crate) async fn open(
         options: &ConnectOptions,
     ) -> Result<(ShellSession, Vec<Diagnostic>), ConnectError> {
-        Ok(transport::connect_to_any(options, 0, ShellSession::log_in).await?.1)
+        Ok(transport::connect_to_any(options, None, 0, ShellSession::log_in).await?.1)
     }
 
     async fn log_in(

@@ -50,6 +50,13 @@ impl Target {
             None => (Config::new(), TlsMode::Unstated, None, Wanted::Any),
         };
         if config.get_hosts().is_empty() {
+            let addresses: Vec<_> =
+                config.get_hostaddrs().iter().map(ToString::to_string).collect();
+            for address in addresses {
+                config.host(address);
+            }
+        }
+        if config.get_hosts().is_empty() {
             config.host(options.host.as_deref().unwrap_or("localhost"));
             if let Some(hosts) = &options.host
                 && hosts.contains(',')
@@ -302,6 +309,14 @@ mod tests {
         assert_eq!(target.mode, TlsMode::Disable);
         let hosts = target.hosts().expect("listed");
         assert_eq!(hosts, vec![("a".to_owned(), 1), ("b".to_owned(), 2)]);
+    }
+
+    #[test]
+    fn hostaddr_without_a_host_does_not_mean_localhost() {
+        for url in ["hostaddr=192.0.2.1 port=7", "postgresql:///shop?hostaddr=192.0.2.1&port=7"] {
+            let hosts = of_url(url).expect("valid").hosts().expect("listed");
+            assert_eq!(hosts, vec![("192.0.2.1".to_owned(), 7)]);
+        }
     }
 
     #[test]

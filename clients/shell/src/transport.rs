@@ -51,9 +51,10 @@ pub(crate) struct Server {
 }
 
 /// Tries the hosts in order from index `first`, and runs `log_in` on each reachable one until it
-/// finds the kind of server that is wanted.
+/// finds the kind of server that is wanted. `hosts` replaces the hosts of `options`.
 pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>>>(
     options: &ConnectOptions,
+    hosts: Option<&[(String, u16)]>,
     first: usize,
     log_in: impl Fn(Server, Transport) -> F,
 ) -> Result<(Server, T), ConnectError> {
@@ -63,7 +64,7 @@ pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>
     }
     let target = Arc::new(target);
     let timeout = target.config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-    let hosts = target.hosts()?;
+    let hosts = hosts.map_or_else(|| target.hosts(), |hosts| Ok(hosts.to_vec()))?;
     let mut failure = ConnectError::Options("no host to connect to".to_owned());
     let count = hosts.len();
     for (wanted, index) in

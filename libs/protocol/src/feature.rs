@@ -128,6 +128,7 @@ features! {
         InheritedCollations: "An index records that its functions ran with the collation of their arguments.",
         RangeRepair: "A node fetches the rows of a bad block from other nodes.",
         ReplicaComparison: "Nodes compare hashes of their rows.",
+        Diagnosis: "Nodes ask each other for conflicts and statement statistics; stored definitions can use their views.",
     }
 }
 

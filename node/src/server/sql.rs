@@ -68,6 +68,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let view = View {
         storage: rows.clone(),
         garbage: garbage.clone(),
+        heartbeats: member.heartbeats().clone(),
         versions: member.versions().clone(),
         membership: member.membership().clone(),
         journals: member.journals().clone(),

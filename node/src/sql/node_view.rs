@@ -9,6 +9,7 @@ use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
 use membership::cluster_version::Versions;
+use membership::heartbeat::Heartbeats;
 use membership::view::Membership;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
@@ -30,6 +31,7 @@ pub struct View {
     pub storage: Arc<dyn ReadStorage>,
     pub garbage: Arc<GarbageCollector>,
     pub membership: Arc<Membership>,
+    pub heartbeats: Arc<Heartbeats>,
     pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
     pub wal_directory: PathBuf,
@@ -130,6 +132,10 @@ impl View {
         let rows = self.membership.nodes().into_iter().map(|record| {
             let node = u64::from(record.node);
             let led = leaders.iter().filter(|(_, leader)| *leader == Some(node));
+            let response = self
+                .heartbeats
+                .last_response(record.node)
+                .filter(|_| record.node != self.membership.node_id());
             let share = record.held_slots().to_string();
             vec![
                 number(node),
@@ -145,6 +151,8 @@ impl View {
                     record.tags.iter().map(|tag| Datum::text(tag.as_str())).collect(),
                 ))),
                 Datum::text(share),
+                response
+                    .map_or(Datum::Null, |one| Datum::Float8(one.round_trip.as_secs_f64() * 1e3)),
             ]
         });
         rows.collect()

@@ -16,12 +16,14 @@ use protocol::key::ShardMap;
 use protocol::{Feature, JournalId, ServiceId};
 use query_processor::Services;
 use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
+use query_processor::services::diagnosis::Question;
 use transport::{Caller, Class, Route, Service};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout for a node that answered neither the last request nor the last heartbeat. It
 /// is short, so that a dead node does not slow down every statement.
 const SUSPECT_TIMEOUT: Duration = Duration::from_millis(100);
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets up this node's client and server for requests between the nodes that serve SQL, such as
 /// requests to list or cancel sessions.
@@ -29,8 +31,23 @@ pub fn connect(member: &Member, rpc: &transport::Services, services: &Arc<Servic
     let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
     let (journals, shards) = (member.journals().clone(), member.shards());
     let client = Client { membership, heartbeats, journals, shards, failed: Mutex::default() };
-    services.peers.connect(Arc::new(client));
+    let client = Arc::new(client);
+    runtime::spawn(follow_round_trip(client.clone(), services.clone()));
+    services.peers.connect(client);
     rpc.register(ServiceId::SqlPeer, Arc::new(Server(services.clone())));
+}
+
+/// Tells the statement statistics how far away the nearest other region is.
+async fn follow_round_trip(client: Arc<Client>, services: Arc<Services>) {
+    loop {
+        let (region, nodes) = (client.region(), client.membership.nodes());
+        let distant = nodes.iter().filter(|one| one.locality.region != region);
+        let nearest = distant
+            .filter_map(|one| Some(client.heartbeats.last_response(one.node)?.round_trip))
+            .min();
+        services.diagnosis.set_region_round_trip(nearest.unwrap_or_default());
+        tokio::time::sleep(ROUND_TRIP_INTERVAL).await;
+    }
 }
 
 /// Forwards a CancelRequest to the node that has the session.
@@ -71,6 +88,10 @@ impl Client {
 }
 
 impl PeerNetwork for Client {
+    fn region(&self) -> String {
+        self.membership.get(self.membership.node_id()).unwrap_or_default().locality.region
+    }
+
     fn nodes(&self) -> Vec<u32> {
         if !self.membership.version().has(Feature::PeerSessions) {
             return Vec::new();
@@ -97,8 +118,12 @@ impl PeerNetwork for Client {
     fn send(self: Arc<Self>, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
         Box::pin(async move {
             let timeout = if self.is_suspect(node) { SUSPECT_TIMEOUT } else { REQUEST_TIMEOUT };
-            let route =
-                Route { node: node.into(), class: Class::Reads, service: ServiceId::SqlPeer };
+            // Megabytes of statistics must not delay lock requests and remote reads.
+            let class = match request {
+                Request::Diagnosis { question: Question::Statements(_), .. } => Class::Bulk,
+                _ => Class::Reads,
+            };
+            let route = Route { node: node.into(), class, service: ServiceId::SqlPeer };
             let response = self.membership.call::<Option<Response>>(route, &request, timeout).await;
             match &response {
                 Ok(_) => self.failed.lock().remove(&node),

@@ -214,7 +214,7 @@ fn milliseconds(begun: Instant) -> f64 {
 }
 
 /// Converts the executor's counters to the form that EXPLAIN prints.
-fn node_actuals(counted: executor::NodeActuals) -> planner::NodeActuals {
+pub fn node_actuals(counted: executor::NodeActuals) -> planner::NodeActuals {
     planner::NodeActuals {
         rows: counted.rows,
         loops: counted.loops,

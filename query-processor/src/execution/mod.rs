@@ -7,6 +7,7 @@ pub(crate) mod current_of;
 mod current_snapshot;
 pub(crate) mod custom_plans;
 pub(crate) mod ddl;
+mod diagnosis_views;
 pub(crate) mod environment;
 pub(crate) mod explain;
 pub(crate) mod expression_statistics;

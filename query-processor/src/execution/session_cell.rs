@@ -31,6 +31,7 @@ use crate::settings::{
     REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path, value_bytes,
 };
 use crate::statistics::growth::TableGrowth;
+use crate::statistics::trace::Trace;
 
 /// Notices kept for one statement; more are dropped.
 const MAXIMUM_NOTICES: usize = 1_000;
@@ -158,6 +159,7 @@ pub struct SessionCell {
     requester: Mutex<Option<Requester>>,
     pub resources: SessionResources,
     pub audit: Trail,
+    pub trace: Trace,
     pub temporary: TemporaryObjects,
     pub temporary_growth: TableGrowth,
     pub fetched_values: FetchedValues,
@@ -223,6 +225,7 @@ impl SessionCell {
             }),
             requester: Mutex::new(None),
             audit: Trail::new(state),
+            trace: Trace::default(),
             temporary: TemporaryObjects::of(state),
             temporary_growth: TableGrowth::default(),
             fetched_values: FetchedValues::default(),

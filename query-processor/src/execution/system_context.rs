@@ -203,6 +203,7 @@ impl SystemContext for StatementEnvironment {
             self.transaction.locks.release_permits();
         }
         let (taken, held) = with_waiter(self, |waiter| {
+            let _timer = request.waits.then(|| self.session.trace.time_lock_wait());
             let waiter = request.waits.then_some(waiter);
             if request.for_transaction {
                 let held = HeldLock::acquire(Arc::clone(locks), &wanted, waiter)?;
@@ -347,7 +348,6 @@ impl SystemContext for StatementEnvironment {
             "role_usage" => Some(super::role_usage::rows(self)),
             "stale_indexes" => Some(super::ddl::context::stale_index_rows(self)),
             "transactions"
-            | "conflicts"
             | "pg_stat_statements"
             | "pg_stat_statements_info"
             | "relation_use"
@@ -355,7 +355,8 @@ impl SystemContext for StatementEnvironment {
                 let rows = self.services.shared.monitor.view_rows(&self.services, relation);
                 rows.map(|rows| match relation {
                     "pg_stat_statements" => statistics_views::visible_statements(self, rows),
-                    _ => statistics_views::visible_history(self, relation, rows),
+                    "transactions" => statistics_views::visible_transactions(self, rows),
+                    _ => rows,
                 })
             }
             _ => self.services.node.system_rows(relation),

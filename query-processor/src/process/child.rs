@@ -15,7 +15,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use crate::process::channel::Channel;
 use crate::process::control_socket::ControlSocket;
 use crate::process::host::raise_file_limit;
-use crate::process::messages::{Activities, Call, HELLO, Report, protocol};
+use crate::process::messages::{Activities, AsyncRequest, Call, HELLO, Report, protocol};
 use crate::process::metrics_buffer::MetricsBuffer;
 use crate::process::remote_commit::{RemoteCommit, RemoteNodeView};
 use crate::process::remote_storage::RemoteStorage;
@@ -146,10 +146,16 @@ fn answer(socket: Option<OwnedFd>, answer: &impl serde::Serialize) {
     let _ = encode(&[], answer).and_then(|answer| io::Write::write_all(&mut stream, &answer));
 }
 
-/// Refreshes the statistics cache whenever the node's statistics epoch changes.
+/// Refreshes the statistics cache whenever the node's statistics epoch changes, and copies the node's
+/// round-trip time to other regions.
 async fn follow_statistics(services: Arc<Services>, rpc: Arc<RpcClient>) {
     let mut seen = rpc.known.statistics();
     loop {
+        if rpc.known.others_commit()
+            && let Ok(time) = rpc.call_async(&AsyncRequest::RegionRoundTrip).await
+        {
+            services.diagnosis.set_region_round_trip(time);
+        }
         tokio::time::sleep(STATISTICS_TICK).await;
         let now = rpc.known.statistics();
         if now == seen {

@@ -31,10 +31,12 @@ use crate::services::pressure::Pressure;
 use crate::services::sequences::{OrderedRequest, ValueRange};
 use crate::services::slots::record::CommitPosition;
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
+use crate::statistics::conflicts::Conflict;
+use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 15;
+const NUMBER: u32 = 16;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -374,6 +376,10 @@ pub enum Request {
     /// database and a query id. If it is `None`, resets the statistics of all tables and databases
     /// instead. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
+    /// As [`AsyncRequest::Usage`], before a statement reads the statistics.
+    Usage { counted: Counted },
+    /// Records a serialization failure. Response: `()`.
+    Conflict(Box<Conflict>),
     /// Reads the node's place in the commit stream. Response: `Result<CommitPosition, WireError>`.
     CommitPosition,
     /// Reads commits from the journals. Response: `Result<CommitBatch, WireError>`.
@@ -438,11 +444,14 @@ impl Request {
 /// A request from a query processor to the node. It may take a long time, so the node serves it in
 /// an async task, which blocks no thread.
 #[derive(Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each commit an allocation")]
 pub enum AsyncRequest {
     /// Submits a commit. `number` is its sequence number among the commits of this process.
     /// Response: [`protocol::transaction::Outcome`]. If the commit succeeds, the response is
     /// delayed until the commit is visible to readers.
-    Commit { session: Option<i32>, number: u64, request: CommitRequest },
+    Commit { session: Option<i32>, number: u64, request: CommitRequest, origin: Origin },
+    /// Asks for the round-trip time to the nearest other region. Response: `Duration`.
+    RegionRoundTrip,
     /// Looks up the outcome of a commit. Response: [`protocol::transaction::TransactionStatus`].
     Status { id: TransactionId },
     /// Waits until storage has applied all commits up to `tau`. Response: `Result<(),

@@ -12,6 +12,7 @@ use types::{Datum, SqlResult};
 use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
+use crate::services::commit::history::commit_number;
 use crate::services::node::NodeView;
 use crate::services::slots::CommitBatch;
 use crate::services::slots::record::CommitPosition;
@@ -25,7 +26,10 @@ impl RemoteCommit {
         let rpc = Arc::clone(&self.rpc);
         Box::pin(async move {
             let number = rpc.next_commit();
-            let answered = rpc.call_async(&AsyncRequest::Commit { session, number, request }).await;
+            let origin =
+                rpc.origins.lock().get(&commit_number(request.id)).cloned().unwrap_or_default();
+            let answered =
+                rpc.call_async(&AsyncRequest::Commit { session, number, request, origin }).await;
             if let Ok(Outcome::Refused(Refusal::TooOld { floor })) = &answered {
                 rpc.known.note_floor(*floor);
             }

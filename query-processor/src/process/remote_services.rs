@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::SessionActivity;
-use commit::CommitFailure;
 use commit::outcome::Xid;
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
-use protocol::{TableId, Timestamp};
+use protocol::{TableId, Timestamp, TransactionId};
 use types::{Oid, Row, SqlResult};
 
 use crate::admission::UsageByRole;
@@ -19,12 +18,14 @@ use crate::process::messages::{AsyncRequest, Request};
 use crate::process::remote_locks::RemoteLocks;
 use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
-use crate::services::commit::history::SubmittedCommit;
+use crate::services::commit::history::{SubmittedCommit, commit_number};
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
 use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::{Services, SharedServices};
+use crate::statistics::conflicts::Conflict;
+use crate::statistics::trace::Origin;
 
 pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
     let node =
@@ -63,8 +64,8 @@ impl Broadcast for RemoteNode {
     }
 }
 
-/// Implements `Monitor` by RPC to the node. `commit_submitted` does nothing here, because the node
-/// records each commit when it receives it.
+/// Implements `Monitor` by RPC to the node. The node records each commit when it receives it, so
+/// `commit_submitted` only keeps the origin that is sent with the commit.
 impl Monitor for RemoteNode {
     fn sessions(&self, _: &Services) -> Vec<SessionActivity> {
         self.rpc.call(&Request::Sessions).unwrap_or_default()
@@ -94,11 +95,28 @@ impl Monitor for RemoteNode {
 
     fn count_changed_rows(&self, _: &CommitRequest) {}
 
-    fn commit_submitted(&self, _: &Services, _: i32, _: &CommitRequest) -> Option<SubmittedCommit> {
+    fn commit_submitted(
+        &self,
+        _: &Services,
+        _: i32,
+        request: &CommitRequest,
+        origin: Origin,
+    ) -> Option<SubmittedCommit> {
+        self.rpc.origins.lock().insert(commit_number(request.id), origin);
         None
     }
 
-    fn commit_decided(&self, _: SubmittedCommit, _: i64, _: &Result<Timestamp, CommitFailure>) {}
+    fn commit_decided(&self, id: TransactionId) {
+        self.rpc.origins.lock().remove(&commit_number(id));
+    }
+
+    fn record_conflict(&self, _: &Arc<Services>, conflict: Conflict) {
+        let _ = self.rpc.call::<()>(&Request::Conflict(Box::new(conflict)));
+    }
+
+    fn publish_usage(&self, services: &Services) {
+        let _ = self.rpc.call::<()>(&Request::Usage { counted: services.usage.take() });
+    }
 }
 
 /// The node holds the sessions' notification mailboxes, and itself sends the notifications to the

@@ -9,6 +9,7 @@
 //! response:  length (4) │ node progress │ postcard
 //! ```
 
+use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -29,6 +30,7 @@ use crate::process::messages::{
     AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeFlags, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
 use crate::services::interruptible::POLL_INTERVAL;
+use crate::statistics::trace::Origin;
 
 /// The most idle sockets in each of the two pools.
 const IDLE_SOCKETS_MAX: usize = 128;
@@ -259,6 +261,8 @@ impl KnownProgress {
 /// The RPC client of a query processor process, with its socket pools.
 pub struct RpcClient {
     pub known: KnownProgress,
+    /// Who makes each undecided commit, by its `commit_number`.
+    pub origins: Mutex<HashMap<u128, Origin>>,
     control: Arc<ControlSocket>,
     blocking_sockets: Mutex<Vec<RpcSocket>>,
     async_sockets: Mutex<Vec<tokio::net::UnixStream>>,
@@ -269,6 +273,7 @@ impl RpcClient {
     pub fn new(control: Arc<ControlSocket>, progress: NodeProgress) -> RpcClient {
         RpcClient {
             known: KnownProgress::new(progress),
+            origins: Mutex::default(),
             control,
             blocking_sockets: Mutex::default(),
             async_sockets: Mutex::default(),

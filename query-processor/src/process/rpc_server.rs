@@ -21,9 +21,10 @@ use crate::process::host::{Attempt, Child};
 use crate::process::messages::{AsyncRequest, NodeProgress, Request, WireError, WireLockRow};
 use crate::process::rpc::{RpcSocket, encode, receive};
 use crate::process::{interrupts, metrics_buffer, pushed_scans};
-use crate::services::Services;
 use crate::services::advisory::Waiter;
 use crate::services::peers::SessionSource;
+use crate::services::{Services, diagnosis};
+use crate::statistics::trace::Origin;
 
 /// Serves the blocking requests of one socket until it closes.
 pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
@@ -157,7 +158,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
     }
 }
 
-/// Answers the requests about advisory locks, sequences and notifications.
+/// Answers the requests about advisory locks, sequences, notifications and statistics.
 fn answer_shared(
     services: &Arc<Services>,
     socket: &RpcSocket,
@@ -223,6 +224,8 @@ fn answer_shared(
         Request::Channels { process_id, database } => {
             respond(services, &notifications.mailbox(process_id, database).channels())
         }
+        Request::Usage { counted } => respond(services, &services.usage.add_counted(counted)),
+        Request::Conflict(conflict) => respond(services, &diagnosis::record(services, *conflict)),
         Request::NotificationUsage => respond(services, &notifications.usage()),
         Request::TemporaryTable => {
             respond(services, &sql_to_wire(services.shared.ids.temporary_table(services)))
@@ -273,13 +276,13 @@ pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) 
 async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8>> {
     let services = &child.services;
     match request {
-        AsyncRequest::Commit { session, number, request } => {
+        AsyncRequest::Commit { session, number, request, origin } => {
             let id = request.id;
             let was_open = session.is_some_and(|session| {
                 let before = child.attempts.insert(session, Attempt { id, number, is_open: true });
                 before.is_some_and(|before| before.is_open)
             });
-            let outcome = commit(services, session, request).await;
+            let outcome = commit(services, session, request, origin).await;
             if let (Some(session), Outcome::Refused(_)) = (session, &outcome)
                 && let Some(mut attempt) = child.attempts.get_mut(&session)
             {
@@ -287,6 +290,7 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
             }
             respond(services, &outcome)
         }
+        AsyncRequest::RegionRoundTrip => respond(services, &services.diagnosis.region_round_trip()),
         AsyncRequest::Status { id } => respond(services, &services.committer.status(id).await),
         AsyncRequest::AskCluster { request } => {
             respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)
@@ -305,7 +309,12 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
 }
 
 /// Commits, waits until the commit is visible, and delivers its notifications.
-async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitRequest) -> Outcome {
+async fn commit(
+    services: &Arc<Services>,
+    session: Option<i32>,
+    request: CommitRequest,
+    origin: Origin,
+) -> Outcome {
     let table = NOTIFICATION_TABLE.0.to_be_bytes();
     let notified: Vec<Bytes> = (request.writes.system_writes())
         .filter(|write| write.value.is_some() && write.key.starts_with(&table))
@@ -316,7 +325,7 @@ async fn commit(services: &Arc<Services>, session: Option<i32>, request: CommitR
     let notifications = &services.shared.notifications;
     notified.iter().for_each(|key| notifications.committing(key.clone()));
     let commit = SessionCommit { session, request, scope: None, retries: false };
-    match services.commit_for(commit, Default::default()).await {
+    match services.commit_for(commit, Default::default(), origin).await {
         Ok(tau_commit) => {
             if has_job {
                 services.jobs.wake();

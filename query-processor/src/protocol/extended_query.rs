@@ -19,7 +19,10 @@ use crate::protocol::simple_query::begin_statement;
 use crate::session::Session;
 use crate::session::client::Client;
 use crate::session::commit::finish_implicit;
-use crate::session::execute::{count_utility, next_batch, start_planned, start_planned_in};
+use crate::session::execute::{
+    count_planned, count_utility, next_batch, start_planned, start_planned_in,
+};
+use crate::session::failures::record_retry;
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_rows};
 use crate::session::portal::{Portal, PortalState, Running, Source};
 use crate::session::retry::{
@@ -273,7 +276,7 @@ async fn execute_portal(
         };
         remaining = remaining.saturating_sub(session.retry.take_cost());
         session.statement_failed();
-        session.cell.audit.retry();
+        record_retry(session, &error);
         session.cell.take_notices();
         (portal.state, portal.parameters, portal.position) = (PortalState::Ready, parameters, 0);
     }
@@ -293,7 +296,12 @@ async fn run_statement(
 ) -> SqlResult<()> {
     let state = std::mem::replace(&mut portal.state, PortalState::Finished);
     let running = match state {
-        PortalState::Running(running) => running,
+        PortalState::Running(running) => {
+            if prepared::is_planned(statement) {
+                count_planned(session, prepared, &running.environment);
+            }
+            running
+        }
         PortalState::Finished | PortalState::Failed => {
             wire::command_complete(session.client.output(), "SELECT 0");
             return Ok(());
@@ -337,7 +345,7 @@ async fn start_portal(
             .map(Some);
     }
     session.extended_query.keep_environment(None);
-    count_utility(&session.services, &session.cell, &mut session.timer, statement, &prepared.text);
+    count_utility(&session.services, &session.cell, statement, &prepared.text);
     if let Statement::Copy(copy) = &**statement {
         Box::pin(crate::statements::copy::run(session, copy, &prepared.text)).await?;
         return Ok(None);
@@ -376,7 +384,8 @@ async fn run_portal(
         session.client.send_rows(&running, &step.rows).await?;
         if let Some(tag) = step.tag {
             session.statement_succeeded();
-            session.timer.finish(&tag);
+            session.cell.trace.finish(&tag);
+            session.log.plan(&session.services, None);
             session.client.send_notices(&session.cell);
             wire::command_complete(session.client.output(), &tag);
             return Ok(());
@@ -385,6 +394,8 @@ async fn run_portal(
             *remaining -= step.rows.len().min(*remaining);
             if *remaining == 0 {
                 session.statement_succeeded();
+                session.log.plan(&session.services, None);
+                session.cell.trace.suspend();
                 running.environment.freeze();
                 portal.state = PortalState::Running(running);
                 // The name does not matter here: a named portal already has a charge.
@@ -434,7 +445,7 @@ pub async fn retry_at_sync(
         if !session.client.discard_output_since(retryable.begins) {
             break;
         }
-        session.cell.audit.retry();
+        record_retry(session, &error);
         while let Err(error) = run_again(session, &retryable).await {
             let may_retry = may_retry_statement(session, &error) && remaining > 0;
             session.statement_failed();
@@ -442,7 +453,7 @@ pub async fn retry_at_sync(
                 return send_error(session, &error, &retryable.prepared.text);
             }
             remaining = remaining.saturating_sub(session.retry.take_cost());
-            session.cell.audit.retry();
+            record_retry(session, &error);
             session.cell.take_notices();
         }
         retryable.ends = session.client.position();

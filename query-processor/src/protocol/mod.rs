@@ -95,12 +95,17 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
         }
         awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
             || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
+        let kind = frame.kind;
         // A panic while a message is handled ends only this session.
         let result = AssertUnwindSafe(handle_message(&mut session, frame)).catch_unwind().await;
         match result.unwrap_or_else(|_| Err(panicked())) {
             Ok(Next::Continue) => skip_to_sync = false,
             Ok(Next::End) => return close_session(session).await,
             Err(error) => {
+                // The error of a Parse or Bind message is not that of the statement before it.
+                if kind != b'E' {
+                    session.cell.trace.end_statement();
+                }
                 skip_to_sync = true;
                 session.statement_failed();
                 session.client.send_notices(&session.cell);
@@ -301,9 +306,9 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
         b'B' => bind_message(session, body).await.map(|()| Next::Continue),
         b'D' => describe_message(session, body).await.map(|()| Next::Continue),
         b'E' => {
-            execute_message(session, body).await?;
+            let result = execute_message(session, body).await;
             session.log.duration(session.client.settings(), &session.live, began);
-            Ok(Next::Continue)
+            result.map(|()| Next::Continue)
         }
         b'C' => close_message(session, body).map(|()| Next::Continue),
         b'H' => {
@@ -344,6 +349,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
 }
 
 fn finish_query(session: &mut Session) {
+    session.cell.trace.end_statement();
     session.cell.audit.end_message(&session.services, session.block.is_open());
     if session.client.is_terminated() {
         return;

@@ -16,6 +16,7 @@ use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{count_utility, start_planned, start_planned_in};
+use crate::session::failures::record_retry;
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
 use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
@@ -50,7 +51,7 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
         {
             return send_error(session, &error, &text);
         }
-        session.cell.audit.retry();
+        record_retry(session, &error);
         left = left.saturating_sub(session.retry.take_cost());
     }
 }
@@ -126,13 +127,13 @@ async fn run_simple_statement(
     range: Option<Range<usize>>,
 ) -> SqlResult<()> {
     begin_statement(session, &statement, text).await?;
-    session.timer.set_range(range.clone());
+    session.cell.trace.set_range(range.clone());
     if prepared::is_planned(&statement) {
         let found = range.and_then(|range| find_template(session, &text[range]));
         let template = found.as_ref().map(|(template, pattern)| (&**template, pattern));
         return run_planned(session, text, template, Some(statement)).await;
     }
-    count_utility(&session.services, &session.cell, &mut session.timer, &statement, text);
+    count_utility(&session.services, &session.cell, &statement, text);
     if let Statement::Copy(copy) = &statement {
         return crate::statements::copy::run(session, copy, text).await;
     }
@@ -172,6 +173,7 @@ pub async fn begin_statement(
     statement: &Statement,
     text: &Arc<str>,
 ) -> SqlResult<()> {
+    session.cell.trace.begin_statement();
     let query = &session.simple_query;
     session.cell.audit.begin_statement(text, query.range_in(text), query.position());
     if !allowed_when_failed(statement) {
@@ -185,7 +187,6 @@ pub async fn begin_statement(
     let now = session.statement_time();
     let started = session.block.get().map_or(now, |block| block.started_at());
     session.live.statement_started(text, now, started);
-    session.timer.start();
     choose_age(session, statement).await
 }
 

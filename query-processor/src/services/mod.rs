@@ -9,6 +9,7 @@ pub(crate) mod advisory;
 pub(crate) mod catalogs;
 pub mod commit;
 mod demotion;
+pub mod diagnosis;
 pub mod directory;
 pub mod events;
 pub(crate) mod hot_keys;
@@ -49,6 +50,7 @@ use crate::admission::Admission;
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
+use crate::services::diagnosis::Diagnosis;
 use crate::services::hot_keys::HotKeys;
 use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
 use crate::services::monitor::{LocalMonitor, Monitor};
@@ -71,6 +73,7 @@ pub struct Services {
     pub node: Arc<dyn NodeView>,
     pub config: ProcessorConfig,
     pub peers: Peers,
+    pub diagnosis: Diagnosis,
     pub(crate) shared: SharedServices,
     pub(crate) activity: SessionList,
     pub(crate) admission: Admission,
@@ -160,6 +163,7 @@ impl Services {
                 node,
                 config,
                 peers: Peers::default(),
+                diagnosis: Diagnosis::default(),
                 shared,
                 activity: SessionList::default(),
                 statistics: StatisticsCache::default(),

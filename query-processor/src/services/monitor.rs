@@ -1,17 +1,20 @@
 //! Node-wide monitoring state: sessions, recent commits, usage counters and changed rows.
 
+use std::sync::Arc;
+
 use catalog::SessionActivity;
-use commit::CommitFailure;
 use protocol::key::DESCRIPTOR_TABLE;
 use protocol::transaction::CommitRequest;
-use protocol::{TableId, Timestamp};
+use protocol::{TableId, TransactionId};
 use types::{Datum, Oid, Row};
 
 use crate::admission::UsageByRole;
-use crate::services::commit::history::{History, SubmittedCommit};
-use crate::services::{Services, micros_of};
+use crate::services::commit::history::SubmittedCommit;
+use crate::services::{Services, diagnosis, micros_of};
 use crate::statistics::changes::ChangeCounts;
+use crate::statistics::conflicts::Conflict;
 use crate::statistics::database::Counter;
+use crate::statistics::trace::Origin;
 
 /// Selects entries of `pg_stat_statements` by user, database and query id; 0 matches all.
 pub type StatementFilter = (Oid, Oid, i64);
@@ -41,25 +44,26 @@ pub trait Monitor: Send + Sync {
     /// Counts the rows that a submitted commit writes.
     fn count_changed_rows(&self, request: &CommitRequest);
 
-    /// If the result is `Some`, the caller must pass it to [`Monitor::commit_decided`].
+    /// The caller must call [`Monitor::commit_decided`] later, and add a result of `Some` to the
+    /// history of commits.
     fn commit_submitted(
         &self,
         services: &Services,
         process_id: i32,
         request: &CommitRequest,
+        origin: Origin,
     ) -> Option<SubmittedCommit>;
 
-    fn commit_decided(
-        &self,
-        commit: SubmittedCommit,
-        at: i64,
-        result: &Result<Timestamp, CommitFailure>,
-    );
+    fn commit_decided(&self, id: TransactionId);
+
+    fn record_conflict(&self, services: &Arc<Services>, conflict: Conflict);
+
+    /// Makes the node's statistics include everything that this process has counted.
+    fn publish_usage(&self, services: &Services);
 }
 
 #[derive(Default)]
 pub struct LocalMonitor {
-    history: History,
     changes: ChangeCounts,
 }
 
@@ -102,7 +106,10 @@ impl Monitor for LocalMonitor {
         if view == "database_use" {
             collect_page_reads(services);
         }
-        self.history.rows(view).or_else(|| services.usage.rows(view))
+        match view {
+            "transactions" => Some(services.diagnosis.commits.rows()),
+            _ => services.usage.rows(view),
+        }
     }
 
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
@@ -134,6 +141,7 @@ impl Monitor for LocalMonitor {
         services: &Services,
         process_id: i32,
         request: &CommitRequest,
+        origin: Origin,
     ) -> Option<SubmittedCommit> {
         Some(SubmittedCommit {
             id: request.id,
@@ -142,15 +150,15 @@ impl Monitor for LocalMonitor {
             began_at: micros_of(request.tau_start),
             writes: request.writes.len() + request.row_deltas.len(),
             reads: request.checks.len() + request.ranges.len(),
+            origin,
         })
     }
 
-    fn commit_decided(
-        &self,
-        commit: SubmittedCommit,
-        at: i64,
-        result: &Result<Timestamp, CommitFailure>,
-    ) {
-        self.history.decided(commit, at, result);
+    fn commit_decided(&self, _: TransactionId) {}
+
+    fn record_conflict(&self, services: &Arc<Services>, conflict: Conflict) {
+        diagnosis::record(services, conflict);
     }
+
+    fn publish_usage(&self, _: &Services) {}
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use commit::amend::Additions;
 use commit::reclaim::reclaim_key;
@@ -27,6 +27,7 @@ use crate::session::block_state::BlockState;
 use crate::session::ddl::{apply_on_commit_actions, collectable_prefixes};
 use crate::session::ddl_merge::Merge;
 use crate::session::execute::run_blocking;
+use crate::session::failures::finding_of;
 use crate::session::large_commit::{
     abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope, stage_commit,
 };
@@ -280,7 +281,7 @@ async fn try_commit(
         id = request.id;
         Box::pin(wait_for_leases(session, &transaction, &request)).await?;
     };
-    COMMIT_SECONDS.record(started.elapsed());
+    count_commit_wait(session, started.elapsed());
     note_commit(&session.services, &transaction, &result);
     match result {
         Ok(tau) => {
@@ -306,6 +307,14 @@ async fn try_commit(
     }
 }
 
+fn count_commit_wait(session: &Session, waited: Duration) {
+    COMMIT_SECONDS.record(waited);
+    session.cell.trace.count(|costs| {
+        costs.commit_wait += waited;
+        session.services.diagnosis.count_if_distant(costs, waited);
+    });
+}
+
 /// Submits the transaction's commit request, and waits for the outcome.
 async fn submit(
     session: &mut Session,
@@ -318,9 +327,10 @@ async fn submit(
     let xid = xid.map(|xid| outcome::check_undecided(&services.committer, xid, tau_start));
     let additions = Additions { staged, xid: xid.transpose()?, lock_checks: None };
     let scope = revalidation_scope(services, &session.cell, transaction, &request)?;
+    let origin = session.cell.trace.origin(&request.schema);
     let commit =
         SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
-    let acknowledgement = services.commit_for(commit, additions);
+    let acknowledgement = services.commit_for(commit, additions, origin);
     let governor = &session.governor;
     Ok(match services.node.others_commit() {
         true => interruptible::commit(acknowledgement, || governor.check()).await,
@@ -416,7 +426,8 @@ fn refusal_error(
         describe_key(&catalog, role, table, key, &formats)
             .or_else(|| describe_key(catalog.committed(), role, table, key, &formats))
     });
-    Ok(note_refusal(&session.block, &mut session.retry, transaction, &refusal, error))
+    let error = note_refusal(&session.block, &mut session.retry, transaction, &refusal, error);
+    Ok(session.cell.trace.explained(error, finding_of(&refusal, transaction)))
 }
 
 /// Commits or rolls back in the middle of a statement, and opens an implicit transaction block with

@@ -28,7 +28,6 @@ use crate::session::prepared::publish_system_views;
 use crate::session::snapshot::{
     has_outdated_functions, publish_change, statement_environment, unpin_catalog,
 };
-use crate::session::statement_timer::StatementTimer;
 use crate::wire;
 
 /// A plan with its parameters, result formats and environment, ready to run.
@@ -232,14 +231,13 @@ async fn start_with(
     if environment.transaction.state.is_read_only() {
         check_read_only(&plan)?;
     }
-    session.timer.count_as(|range| {
-        let text = range.and_then(|range| prepared.text.get(range)).unwrap_or(&prepared.text);
-        let (user, database) = (environment.role.oid(), session.cell.database_oid());
-        match &prepared.parsed {
-            Some(parsed) => parsed.counters(&session.services.usage, user, database, text),
-            None => session.services.usage.counters(user, database, text),
-        }
-    });
+    count_planned(session, prepared, &environment);
+    if let Some(settings) = session.client.settings().logging.plans
+        && !session.functions.is_active()
+    {
+        let id = (session.cell.database_oid(), session.cell.trace.statement().unwrap_or_default());
+        session.log.watch_plan(settings, &plan, &prepared.text, id);
+    }
     if reads_session_views(&plan) {
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
@@ -281,6 +279,7 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
     let BoundPlan { plan, parameters, columns, formats, environment, placement, .. } = bound;
     audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     let kind = plan.kind;
+    let watched = if session.functions.is_active() { None } else { session.log.run_plan(&plan) };
     if let Some(owner) = run_as_owner::writer(&environment, &plan) {
         let context = Arc::clone(&environment);
         let write = move || run_as_owner::write(&context, owner, plan, parameters);
@@ -301,12 +300,21 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
         let source = Source::Rows { rows, tag, counts: false };
         return Ok(Box::new(Running { columns, formats, environment, source }));
     }
-    let execution = guarded(move || executor::Execution::start(plan, parameters, context))?;
+    let start = match watched {
+        Some(_) => executor::Execution::with_instrumentation,
+        None => executor::Execution::start,
+    };
+    let execution = guarded(move || start(plan, parameters, context))?;
     let running = Box::new(Running {
         columns,
         formats,
         environment,
-        source: Source::Plan { execution: Box::new(Mutex::new(execution)), kind, placement },
+        source: Source::Plan {
+            execution: Box::new(Mutex::new(execution)),
+            kind,
+            placement,
+            watched,
+        },
     });
     if kind == planner::plan::StatementKind::Select {
         return Ok(running);
@@ -337,20 +345,26 @@ pub async fn run_to_end(
     }
 }
 
+/// Chooses the `pg_stat_statements` entry of a planned statement.
+pub fn count_planned(session: &Session, prepared: &Prepared, environment: &StatementEnvironment) {
+    session.cell.trace.count_as(|range| {
+        let text = range.and_then(|range| prepared.text.get(range)).unwrap_or(&prepared.text);
+        let (user, database) = (environment.role.oid(), session.cell.database_oid());
+        match &prepared.parsed {
+            Some(parsed) => parsed.counters(&session.services.usage, user, database, text),
+            None => session.services.usage.counters(user, database, text),
+        }
+    });
+}
+
 /// Chooses the `pg_stat_statements` entry of a utility statement. EXECUTE counts as the
 /// prepared statement; PREPARE and DEALLOCATE are not counted.
-pub fn count_utility(
-    services: &Services,
-    cell: &SessionCell,
-    timer: &mut StatementTimer,
-    statement: &Statement,
-    text: &str,
-) {
+pub fn count_utility(services: &Services, cell: &SessionCell, statement: &Statement, text: &str) {
     if matches!(statement, Statement::Execute(_) | Statement::Prepare(_) | Statement::Deallocate(_))
     {
         return;
     }
-    timer.count_as(|range| {
+    cell.trace.count_as(|range| {
         let text = range.and_then(|range| text.get(range)).unwrap_or(text);
         let (user, database) = (cell.current_user().0, cell.database_oid());
         services.usage.counters(user, database, text)

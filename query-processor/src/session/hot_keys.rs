@@ -13,6 +13,7 @@ use crate::session::Session;
 use crate::session::execute::{BoundPlan, run_blocking, run_bound};
 use crate::session::portal::Running;
 use crate::session::retry::RetryState;
+use crate::statistics::conflicts::Finding;
 use crate::transaction::read_set::Comparison;
 
 /// The maximum number of contended keys for which one statement waits in a row lock queue. Once a
@@ -77,9 +78,11 @@ fn conflict_on(
     metrics::counter!("quorate_txn_conflicts_total", "kind" => "early").increment(1);
     let table = protocol::key::table_of(&key);
     let detail = table.and_then(|table| environment.describe_key(table, &key));
+    let finding = Finding::of_key(&key, environment.snapshot());
     retry.note_conflict(key);
-    match detail {
+    let error = match detail {
         Some(detail) => errors::conflict().detail(detail),
         None => errors::conflict(),
-    }
+    };
+    environment.session.trace.explained(error, finding)
 }

@@ -15,7 +15,7 @@ use protocol::transaction::{Refusal, SchemaUse};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
-use crate::execution::ddl::conflict_errors::changed_concurrently;
+use crate::execution::ddl::conflict_errors::relation_changed;
 use crate::execution::ddl::conflicts::{is_created, object_locks};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
@@ -100,7 +100,7 @@ pub async fn catch_up_statement(
             .into_iter()
             .for_each(|all| environment.attempt.set_catalog_at(all.catalog()));
         return match changes {
-            Changes::Definitions(oid) => Err(changed_concurrently(&environment.catalog, oid)),
+            Changes::Definitions(oid) => Err(relation_changed(environment, oid)),
             Changes::None | Changes::Rows => Ok(None),
         };
     }

@@ -15,6 +15,7 @@ pub(crate) mod ddl;
 mod ddl_merge;
 pub(crate) mod execute;
 pub(crate) mod extended_query;
+pub(crate) mod failures;
 mod function_state;
 pub(crate) mod handover;
 mod hot_keys;
@@ -22,6 +23,7 @@ mod large_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
 pub(crate) mod placement;
+mod plan_log;
 pub(crate) mod portal;
 pub(crate) mod prepared;
 pub(crate) mod retry;
@@ -31,10 +33,10 @@ pub(crate) mod stale_reads;
 mod standby;
 pub(crate) mod state_sync;
 mod statement_log;
-mod statement_timer;
 pub(crate) mod table_locks;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use catalog::{Catalog, SessionActivity};
 use session::{ClientConnection, SessionHandle, SessionState};
@@ -56,7 +58,6 @@ use crate::session::retry::RetryState;
 use crate::session::simple_query::SimpleQueryState;
 use crate::session::state_sync::StateReporter;
 use crate::session::statement_log::StatementLog;
-use crate::session::statement_timer::StatementTimer;
 use crate::statistics::activity::LiveSession;
 
 /// The components of a client session. Only its connection task accesses them; a running statement
@@ -79,7 +80,6 @@ pub struct Session {
     pub extended_query: ExtendedQueryState,
     pub retry: RetryState,
     pub functions: FunctionState,
-    pub timer: StatementTimer,
     pub log: StatementLog,
     /// The state that the session had when it arrived at this query processor. This copy is not
     /// updated. Other fields of `Session` hold the current values of the parts that can change.
@@ -108,6 +108,7 @@ impl Session {
         let application = cell.with_settings(|settings| {
             settings.get("application_name").unwrap_or_default().to_owned()
         });
+        cell.trace.set_application(&application);
         let tls_part = |place| Some(state.tls.as_ref()?.split(' ').nth(place)?.to_owned());
         let activity = SessionActivity {
             process_id: state.process_id,
@@ -142,7 +143,6 @@ impl Session {
             extended_query: ExtendedQueryState::default(),
             retry: RetryState::default(),
             functions: FunctionState::new(requests, serve_function),
-            timer: StatementTimer::default(),
             log: StatementLog::new(&state),
             initial_state: state,
             reporter,
@@ -194,6 +194,19 @@ impl Session {
     /// is none.
     pub fn statement_time(&self) -> i64 {
         self.extended_query.statement_time().unwrap_or_else(|| self.services.now())
+    }
+
+    /// Starts timing a wait for a snapshot. A single node has none, and saves reading the clock.
+    pub fn begin_snapshot_wait(&self) -> Option<Instant> {
+        self.services.node.others_commit().then(Instant::now)
+    }
+
+    pub fn end_snapshot_wait(&self, began: Option<Instant>) {
+        let Some(waited) = began.map(|began| began.elapsed()) else { return };
+        self.cell.trace.count(|costs| {
+            costs.snapshot_wait += waited;
+            self.services.diagnosis.count_if_distant(costs, waited);
+        });
     }
 
     /// Adds the effects of a successful statement to its transaction.

@@ -3,10 +3,10 @@
 use types::{Severity, SqlError, SqlResult};
 
 use crate::execution::prepared::BATCH_ROWS;
-use crate::session::Session;
 use crate::session::execute::next_batch;
 use crate::session::portal::Running;
 use crate::session::standby::with_primary_hint;
+use crate::session::{Session, failures};
 use crate::wire;
 
 /// Sends the pending notifications of the channels that the session listens on, unless a
@@ -28,6 +28,7 @@ pub fn send_notifications(session: &mut Session) {
 
 /// Logs and sends an error. A fatal one ends the session.
 pub fn send_error(session: &mut Session, error: &SqlError, text: &str) {
+    failures::record(session, error, false);
     let settings = session.client.settings();
     let promoted = settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
     let error = promoted.as_ref().unwrap_or(error);
@@ -52,6 +53,7 @@ pub fn send_reports(session: &mut Session) {
     for (name, value) in reports {
         if name == "application_name" {
             session.live.set_application_name(&value);
+            session.cell.trace.set_application(&value);
         }
         wire::parameter_status(session.client.output(), name, &value, charset);
     }
@@ -59,7 +61,8 @@ pub fn send_reports(session: &mut Session) {
 
 /// Sends CommandComplete, or defers it until the implicit transaction has committed.
 pub fn complete_statement(session: &mut Session, tag: &str) {
-    session.timer.finish(tag);
+    session.cell.trace.finish(tag);
+    session.log.plan(&session.services, None);
     session.client.send_notices(&session.cell);
     if !session.simple_query.defer_tag(tag) {
         wire::command_complete(session.client.output(), tag);

@@ -17,6 +17,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
 use crate::session::placement::Placement;
+use crate::session::plan_log::WatchedPlan;
 use crate::wire::Format;
 
 /// The memory of a started plan's operators and scans, beside the rows that they hold.
@@ -291,7 +292,13 @@ pub struct Running {
 /// The source of a running statement's rows.
 pub enum Source {
     /// The mutex is never contended. It only makes a portal `Sync`, which `Execution` is not.
-    Plan { execution: Box<Mutex<Execution>>, kind: StatementKind, placement: Placement },
+    Plan {
+        execution: Box<Mutex<Execution>>,
+        kind: StatementKind,
+        placement: Placement,
+        /// Set if the statement log wants the counts of the execution.
+        watched: Option<Arc<WatchedPlan>>,
+    },
     /// Rows that are already in memory, such as the result of SHOW, EXPLAIN or RETURNING. If
     /// `counts` is set, the row count is appended to `tag`.
     Rows { rows: VecDeque<Row>, tag: String, counts: bool },
@@ -331,7 +338,7 @@ impl Source {
     /// tag. A short batch is filled up for at most the time `gathering`.
     pub fn step(&mut self, limit: usize, sent: u64, gathering: Duration) -> SqlResult<Step> {
         match self {
-            Source::Plan { execution, kind, placement } => {
+            Source::Plan { execution, kind, placement, watched } => {
                 let (execution, began) = (execution.get_mut(), Instant::now());
                 let mut batch = execution.fetch(limit);
                 let is_last = match &mut batch {
@@ -342,6 +349,9 @@ impl Source {
                     ended => ended.is_ok(),
                 };
                 placement.record_batch(began.elapsed(), is_last);
+                if let Some(watched) = watched.as_ref().filter(|_| is_last || batch.is_err()) {
+                    watched.execution_ended(execution, batch.as_ref().err());
+                }
                 let rows = batch?.unwrap_or_default();
                 if !is_last {
                     return Ok(Step { rows, tag: None });

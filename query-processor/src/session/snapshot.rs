@@ -117,8 +117,11 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         services.require_version(Feature::LockingMode, "quorate.concurrency = locking")?;
     }
     let cluster_version = services.node.cluster_version();
+    session.cell.trace.begin_transaction();
+    let began = session.begin_snapshot_wait();
     let snapshot = std::pin::pin!(services.committer.snapshot(age, session.block.last_commit()));
     let tau_start = interruptible::check_on_wake(snapshot, || session.governor.check()).await?;
+    session.end_snapshot_wait(began);
 
     let block = session.block.get_mut().expect("a block is open");
     let transaction = Arc::new(
@@ -233,8 +236,10 @@ pub async fn catch_up_with_locks(session: &mut Session) -> SqlResult<()> {
     };
     if transaction.is_read_committed() {
         if !session.functions.is_active() {
+            let began = session.begin_snapshot_wait();
             refresh_snapshot(&session.services, &session.governor, &session.block, &transaction)
                 .await?;
+            session.end_snapshot_wait(began);
         }
         return follow_catalog(session, &transaction);
     }

@@ -1,21 +1,25 @@
 //! The statement log: `log_statement`, `log_min_duration_statement` and related parameters.
 //!
-//! Bind parameters are not logged, unless an error message quotes one. A text that may hold a secret
-//! is logged without its constants.
+//! Bind parameters are not logged, unless an error message or a plan quotes one. A text that may hold a
+//! secret is logged without its constants.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use session::SessionState;
 use syntax::ast::{CopyDirection, Statement};
 use syntax::normalize::redact;
-use types::{SqlError, sqlstate};
+use types::{Oid, SqlError, sqlstate};
 
 use crate::execution::explain;
 use crate::execution::prepared::is_planned;
+use crate::services::Services;
+use crate::session::plan_log::WatchedPlan;
 use crate::session::prepared::PreparedStatements;
 use crate::settings::ConnectionSettings;
-use crate::settings::logging::StatementClass;
+use crate::settings::logging::{PlanSettings, StatementClass};
 use crate::statistics::activity::LiveSession;
+use crate::statistics::usage::{SlowPlan, StatementId};
 
 /// Words that suggest that a statement's constants may be secrets. They are matched anywhere in the
 /// text, so that they also cover function bodies and statements with syntax errors.
@@ -31,7 +35,7 @@ const SENSITIVE_WORDS: [&str; 9] = [
     "alter user",
 ];
 
-fn is_sensitive(text: &str) -> bool {
+pub(super) fn is_sensitive(text: &str) -> bool {
     let text = text.to_ascii_lowercase();
     SENSITIVE_WORDS.iter().any(|word| text.contains(word))
 }
@@ -78,6 +82,7 @@ pub struct StatementLog {
     user: String,
     database: String,
     is_message_logged: bool,
+    watched: Option<Arc<WatchedPlan>>,
 }
 
 impl StatementLog {
@@ -87,12 +92,13 @@ impl StatementLog {
             user: state.session_user.clone(),
             database: state.database.clone(),
             is_message_logged: false,
+            watched: None,
         }
     }
 
     /// Begins a protocol message. Returns the current time if durations are logged.
     pub fn begin_message(&mut self, settings: &ConnectionSettings) -> Option<Instant> {
-        self.is_message_logged = false;
+        (self.is_message_logged, self.watched) = (false, None);
         settings.logging.times_statements().then(Instant::now)
     }
 
@@ -131,6 +137,57 @@ impl StatementLog {
             let millis = took.as_micros() as f64 / 1_000.0;
             self.write(format_args!("duration: {millis:.3} ms"), text.as_deref(), Some(millis));
         }
+    }
+
+    /// Keeps the plan of a statement that starts, unless it is left out of the sample.
+    pub fn watch_plan(
+        &mut self,
+        settings: PlanSettings,
+        plan: &Arc<planner::plan::Statement>,
+        text: &Arc<str>,
+        statement: (Oid, StatementId),
+    ) {
+        self.watched = (rand::random::<f32>() < settings.sample_rate).then(|| {
+            let (plan, text, began) = (Arc::clone(plan), Arc::clone(text), Instant::now());
+            Arc::new(WatchedPlan {
+                plan,
+                text,
+                statement,
+                settings,
+                began,
+                analyzed: OnceLock::new(),
+            })
+        });
+    }
+
+    /// Notes that the statement starts or restarts with `plan`. The result is `Some` if the execution must
+    /// count its rows.
+    pub fn run_plan(&mut self, plan: &Arc<planner::plan::Statement>) -> Option<Arc<WatchedPlan>> {
+        let watched = Arc::make_mut(self.watched.as_mut()?);
+        (watched.plan, watched.analyzed) = (Arc::clone(plan), OnceLock::new());
+        self.watched.clone().filter(|watched| watched.settings.analyze)
+    }
+
+    /// Logs the plan of a statement that has ended, if it was slow or cancelled.
+    pub fn plan(&mut self, services: &Services, error: Option<&SqlError>) {
+        let Some(watched) = self.watched.take().filter(|one| one.is_due(error)) else { return };
+        let (took, text) = (watched.began.elapsed(), watched.printed().to_owned());
+        services.usage.add_plan(SlowPlan {
+            statement: watched.statement,
+            at: services.now(),
+            took,
+            text,
+        });
+        let duration_ms = took.as_micros() as f64 / 1_000.0;
+        let redacted = is_sensitive(&watched.text).then(|| redact(&watched.text, false));
+        let statement = redacted.as_deref().unwrap_or(&watched.text);
+        let (pid, user, database) = (self.process_id, &self.user, &self.database);
+        let (queryid, sqlstate) =
+            (watched.statement.1.number.to_string(), error.map(SqlError::sqlstate));
+        tracing::info!(
+            target: "statements", pid, %user, %database, duration_ms, queryid, sqlstate, statement,
+            plan = watched.printed(), "plan"
+        );
     }
 
     pub fn error(&self, settings: &ConnectionSettings, error: &SqlError, text: &str) {

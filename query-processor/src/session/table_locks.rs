@@ -81,6 +81,7 @@ impl Poller<'_> {
             lease.note_wait();
         }
         self.environment.session.resources.threads.stay_parked(&mut self.parked)?;
+        let _timer = self.environment.session.trace.time_lock_wait();
         tokio::time::sleep(self.interval).await;
         self.interval = (self.interval * 2).min(POLL.1);
         Ok(())

@@ -1,7 +1,8 @@
-//! The `log_*` parameters: which statements go to the log.
+//! The `log_*` and `auto_explain.*` parameters: which statements go to the log.
 
 use std::time::Duration;
 
+use planner::ExplainFormat;
 use types::Severity;
 
 use crate::settings::Settings;
@@ -16,10 +17,40 @@ pub enum StatementClass {
     All,
 }
 
+/// Which plans are logged, and how.
+#[derive(Clone, Copy, Debug)]
+pub struct PlanSettings {
+    pub slow_millis: u32,
+    pub sample_rate: f32,
+    pub analyze: bool,
+    pub timing: bool,
+    pub verbose: bool,
+    pub format: ExplainFormat,
+}
+
+impl PlanSettings {
+    fn read(settings: &Settings) -> Option<PlanSettings> {
+        Some(PlanSettings {
+            slow_millis: settings.get("auto_explain.log_min_duration")?.parse().ok()?,
+            sample_rate: settings.get("auto_explain.sample_rate")?.parse().ok()?,
+            analyze: settings.is_on("auto_explain.log_analyze"),
+            timing: settings.is_on("auto_explain.log_timing"),
+            verbose: settings.is_on("auto_explain.log_verbose"),
+            format: match settings.get("auto_explain.log_format") {
+                Some("json") => ExplainFormat::Json,
+                Some("yaml") => ExplainFormat::Yaml,
+                Some("xml") => ExplainFormat::Xml,
+                _ => ExplainFormat::Text,
+            },
+        })
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogSettings {
     pub statements: StatementClass,
     pub durations: bool,
+    pub plans: Option<PlanSettings>,
     slow_millis: Option<u32>,
     sampled_millis: Option<u32>,
     sample_rate: f64,
@@ -39,6 +70,7 @@ impl LogSettings {
                 _ => StatementClass::None,
             },
             durations: settings.is_on("log_duration"),
+            plans: PlanSettings::read(settings),
             slow_millis: millis("log_min_duration_statement"),
             sampled_millis: millis("log_min_duration_sample"),
             sample_rate: settings

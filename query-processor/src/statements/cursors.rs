@@ -246,7 +246,8 @@ pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResu
     }
     let state = query.running.map_or(PortalState::Finished, |(execution, environment)| {
         let (execution, placement) = (Box::new(execution.into()), Placement::default());
-        let source = Source::Plan { execution, kind: StatementKind::Select, placement };
+        let source =
+            Source::Plan { execution, kind: StatementKind::Select, placement, watched: None };
         let (columns, formats) = (Arc::clone(&columns), vec![Format::Text; columns.len()]);
         PortalState::Running(Box::new(Running { columns, formats, environment, source }))
     });

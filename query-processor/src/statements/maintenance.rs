@@ -21,6 +21,7 @@ use crate::execution::expression_statistics::with_expressions;
 use crate::session::Session;
 use crate::session::commit::restart_block;
 use crate::session::execute::run_blocking;
+use crate::session::failures::record;
 use crate::session::snapshot::statement_environment;
 use crate::statements::ddl::run_ddl;
 use crate::statements::online_ddl::is_sole_statement;
@@ -139,6 +140,7 @@ async fn rewrite(session: &mut Session, table: Oid) -> SqlResult<()> {
             Err(error)
                 if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE && tries < REWRITE_TRIES =>
             {
+                record(session, &error, true);
                 restart_block(session, false).await?;
                 tries += 1;
             }

@@ -184,6 +184,8 @@ pub async fn run_utility_with(
         {
             Box::pin(create_table_with_arguments(session, create, arguments)).await
         }
+        // This module is built in.
+        Statement::Load(library) if library == "auto_explain" => tag("LOAD"),
         Statement::Lock(lock) => lock_tables(session, lock).await,
         Statement::Do(block) => run_do(session, block).await,
         other if ::ddl::is_ddl(other) => Box::pin(run_ddl(session, other)).await,

@@ -4,6 +4,7 @@
 //! They are kept in memory per node. A query processor process sends its counts to the node
 //! periodically.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,6 +24,11 @@ const MAXIMUM_STATEMENTS: usize = 5_000;
 const EVICTION_BATCH: usize = MAXIMUM_STATEMENTS / 20;
 /// The longest statement text that is kept. Longer texts are truncated.
 const MAXIMUM_TEXT_BYTES: usize = 16 << 10;
+/// The longest text that is sent to another node.
+const REPORTED_TEXT_BYTES: usize = 2 << 10;
+/// The number of statements whose last logged plan is kept, and how much of a plan.
+const MAXIMUM_PLANS: usize = 100;
+const MAXIMUM_PLAN_BYTES: usize = 8 << 10;
 
 /// The key of a `pg_stat_statements` entry. The text has placeholders in place of constants.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,6 +46,61 @@ impl Statement {
     }
 }
 
+/// A role and a `queryid`, which identify a statement within a database. Zero means unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StatementId {
+    pub role: Oid,
+    pub number: i64,
+}
+
+/// A statement's statistics. They are sent between nodes, so a change needs a cluster version.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Entry {
+    pub database: Oid,
+    pub id: StatementId,
+    pub text: String,
+    pub times: Times,
+}
+
+/// A plan that was logged under `auto_explain.log_min_duration`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowPlan {
+    pub statement: (Oid, StatementId),
+    pub at: i64,
+    pub took: Duration,
+    pub text: String,
+}
+
+/// The counters that `sys.statements` adds to `pg_stat_statements`. They include failed executions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Costs {
+    pub rows_read: u64,
+    pub errors: u64,
+    pub failed_time: Duration,
+    pub conflicts: u64,
+    pub retries: u64,
+    pub lock_wait: Duration,
+    pub snapshot_wait: Duration,
+    pub commit_wait: Duration,
+    pub cross_region_waits: u64,
+    pub cross_region_wait: Duration,
+}
+
+impl Costs {
+    fn add(&mut self, other: &Costs) {
+        self.rows_read += other.rows_read;
+        self.errors += other.errors;
+        self.failed_time += other.failed_time;
+        self.conflicts += other.conflicts;
+        self.retries += other.retries;
+        self.lock_wait += other.lock_wait;
+        self.snapshot_wait += other.snapshot_wait;
+        self.commit_wait += other.commit_wait;
+        self.cross_region_waits += other.cross_region_waits;
+        self.cross_region_wait += other.cross_region_wait;
+    }
+}
+
 /// The call count, row count and execution times of a statement. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Times {
@@ -49,16 +110,31 @@ pub struct Times {
     least: f64,
     most: f64,
     squares: f64,
+    pub costs: Costs,
 }
 
 impl Times {
     fn add(&mut self, other: &Times) {
+        self.costs.add(&other.costs);
+        if other.calls == 0 {
+            return;
+        }
         self.least = if self.calls == 0 { other.least } else { self.least.min(other.least) };
         self.most = self.most.max(other.most);
         self.calls += other.calls;
         self.rows += other.rows;
         self.total += other.total;
         self.squares += other.squares;
+    }
+
+    /// The calls, their total, mean and longest time, and their rows.
+    pub fn summary(&self) -> [Datum; 5] {
+        let [total, mean, most] = [self.total, self.mean(), self.most].map(Datum::Float8);
+        [count(self.calls), total, mean, most, count(self.rows)]
+    }
+
+    fn attempts(&self) -> u64 {
+        self.calls + self.costs.errors
     }
 
     fn mean(&self) -> f64 {
@@ -71,15 +147,23 @@ impl Times {
 }
 
 /// The counters of one statement.
-#[derive(Debug, Default)]
-pub struct Counters(Mutex<Times>);
+#[derive(Debug)]
+pub struct Counters(Mutex<Times>, StatementId);
 
 impl Counters {
+    pub fn id(&self) -> StatementId {
+        self.1
+    }
+
+    pub fn add_costs(&self, costs: &Costs) {
+        self.0.lock().costs.add(costs);
+    }
+
     /// Records one execution.
-    pub fn add(&self, took: Duration, rows: u64) {
+    pub fn add(&self, took: Duration, rows: u64, costs: Costs) {
         let millis = took.as_secs_f64() * 1_000.0;
         let (least, most, squares) = (millis, millis, millis * millis);
-        self.0.lock().add(&Times { calls: 1, rows, total: millis, least, most, squares });
+        self.0.lock().add(&Times { calls: 1, rows, total: millis, least, most, squares, costs });
     }
 }
 
@@ -119,6 +203,7 @@ pub struct Usage {
     /// When `pg_stat_reset` last ran; 0 means never.
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
+    plans: Mutex<VecDeque<SlowPlan>>,
     /// Incremented when statements are removed. Callers that cache [`Counters`] must then look them
     /// up again.
     epoch: AtomicU64,
@@ -132,11 +217,15 @@ pub struct Counted {
     statements: Vec<(Statement, Times)>,
     relations: Vec<(Oid, RelationUse)>,
     databases: Vec<(Oid, Counts)>,
+    plans: VecDeque<SlowPlan>,
 }
 
 impl Counted {
     pub fn is_empty(&self) -> bool {
-        self.statements.is_empty() && self.relations.is_empty() && self.databases.is_empty()
+        self.statements.is_empty()
+            && self.relations.is_empty()
+            && self.databases.is_empty()
+            && self.plans.is_empty()
     }
 }
 
@@ -164,21 +253,23 @@ impl Usage {
         if self.statements.len() >= MAXIMUM_STATEMENTS {
             self.evict_least_frequent();
         }
-        Arc::clone(&self.statements.entry(statement).or_default())
+        let id = StatementId { role: statement.user, number: statement.number() };
+        let new = || Arc::new(Counters(Mutex::default(), id));
+        Arc::clone(&self.statements.entry(statement).or_insert_with(new))
     }
 
     fn evict_least_frequent(&self) {
-        let calls = self.statements.iter().map(|one| one.value().0.lock().calls);
+        let calls = self.statements.iter().map(|one| one.value().0.lock().attempts());
         let mut calls: Vec<u64> = calls.collect();
         let place = EVICTION_BATCH.min(calls.len().saturating_sub(1));
         let least = if calls.is_empty() { 0 } else { *calls.select_nth_unstable(place).1 };
         let before = self.statements.len();
         // Evict all statements with fewer than `least` calls, and then those with exactly `least`
         // calls until `EVICTION_BATCH` are gone.
-        self.statements.retain(|_, counters| counters.0.lock().calls >= least);
+        self.statements.retain(|_, counters| counters.0.lock().attempts() >= least);
         let mut left = EVICTION_BATCH.saturating_sub(before - self.statements.len());
         self.statements.retain(|_, counters| {
-            let is_rare = left > 0 && counters.0.lock().calls == least;
+            let is_rare = left > 0 && counters.0.lock().attempts() == least;
             left -= usize::from(is_rare);
             !is_rare
         });
@@ -195,12 +286,14 @@ impl Usage {
     /// Implements `pg_stat_statements_reset`: removes the statements with this user, database and
     /// query id. Zero matches all.
     pub fn forget_statements(&self, user: Oid, database: Oid, number: i64, now: i64) {
-        let is_selected = |statement: &Statement| {
-            (user == 0 || statement.user == user)
-                && (database == 0 || statement.database == database)
-                && (number == 0 || statement.number() == number)
+        let is_selected = |(of, id): (Oid, StatementId)| {
+            (user == 0 || id.role == user)
+                && (database == 0 || of == database)
+                && (number == 0 || id.number == number)
         };
-        self.statements.retain(|statement, _| !is_selected(statement));
+        self.statements
+            .retain(|statement, counters| !is_selected((statement.database, counters.id())));
+        self.plans.lock().retain(|plan| !is_selected(plan.statement));
         self.epoch.fetch_add(1, Ordering::Relaxed);
         if (user, database, number) == (0, 0, 0) {
             self.evicted.store(0, Ordering::Relaxed);
@@ -228,7 +321,7 @@ impl Usage {
     pub fn take(&self) -> Counted {
         let statements = self.statements.iter().filter_map(|one| {
             let times = std::mem::take(&mut *one.value().0.lock());
-            (times.calls > 0).then(|| (one.key().clone(), times))
+            (times != Times::default()).then(|| (one.key().clone(), times))
         });
         let statements = statements.collect();
         let mut relations = Vec::new();
@@ -240,11 +333,13 @@ impl Usage {
         Counted {
             statements,
             relations,
+            plans: std::mem::take(&mut *self.plans.lock()),
             databases: databases.filter(|(_, counts)| *counts != Counts::default()).collect(),
         }
     }
 
     pub fn add_counted(&self, counted: Counted) {
+        counted.plans.into_iter().for_each(|plan| self.add_plan(plan));
         for (statement, times) in counted.statements {
             self.counters_of(statement).0.lock().add(&times);
         }
@@ -254,6 +349,33 @@ impl Usage {
         for (relation, more) in &counted.relations {
             self.add(*relation, more);
         }
+    }
+
+    pub fn add_plan(&self, mut plan: SlowPlan) {
+        plan.text = plan.text[..plan.text.floor_char_boundary(MAXIMUM_PLAN_BYTES)].to_owned();
+        let mut plans = self.plans.lock();
+        plans.retain(|known| known.statement != plan.statement);
+        plans.truncate(MAXIMUM_PLANS - 1);
+        plans.push_front(plan);
+    }
+
+    pub fn plans(&self) -> Vec<SlowPlan> {
+        self.plans.lock().iter().cloned().collect()
+    }
+
+    pub fn evicted(&self) -> u64 {
+        self.evicted.load(Ordering::Relaxed)
+    }
+
+    /// The statements that have run, and whose database and id `is_wanted` accepts.
+    pub fn entries(&self, is_wanted: impl Fn(Oid, StatementId) -> bool) -> Vec<Entry> {
+        let wanted = self.statements.iter().filter(|one| is_wanted(one.key().database, one.id()));
+        let entries = wanted.map(|one| {
+            let Statement { database, text, .. } = one.key();
+            let text = text[..text.floor_char_boundary(REPORTED_TEXT_BYTES)].to_owned();
+            Entry { database: *database, id: one.id(), text, times: *one.value().0.lock() }
+        });
+        entries.filter(|entry| entry.times != Times::default()).collect()
     }
 
     /// The rows of a statistics view, or `None` if `relation` is not such a view.
@@ -268,7 +390,7 @@ impl Usage {
                 measured.collect()
             }
             "pg_stat_statements_info" => {
-                vec![vec![count(self.evicted.load(Ordering::Relaxed)), time(&self.reset_at)]]
+                vec![vec![count(self.evicted()), time(&self.reset_at)]]
             }
             "database_use" => {
                 let rows = self.databases.iter().map(|one| {
@@ -310,7 +432,7 @@ fn time(micros: &AtomicI64) -> Datum {
     }
 }
 
-fn count(count: u64) -> Datum {
+pub fn count(count: u64) -> Datum {
     Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
@@ -340,9 +462,9 @@ mod tests {
     #[test]
     fn pg_stat_statements_groups_statements_that_differ_in_constants() {
         let usage = Usage::default();
-        usage.counters(10, 5, "select 1").add(Duration::from_millis(2), 1);
-        usage.counters(10, 5, "select 23").add(Duration::from_millis(4), 1);
-        usage.counters(11, 5, "select 23").add(Duration::from_millis(4), 1);
+        usage.counters(10, 5, "select 1").add(Duration::from_millis(2), 1, Costs::default());
+        usage.counters(10, 5, "select 23").add(Duration::from_millis(4), 1, Costs::default());
+        usage.counters(11, 5, "select 23").add(Duration::from_millis(4), 1, Costs::default());
         let rows = usage.rows("pg_stat_statements").expect("known");
         assert_eq!(rows.len(), 2);
         let own =
@@ -365,7 +487,7 @@ mod tests {
         let (child, node) = (Usage::default(), Usage::default());
         let counters = child.counters(10, 5, "select 1");
         for _ in 0..3 {
-            counters.add(Duration::from_millis(1), 1);
+            counters.add(Duration::from_millis(1), 1, Costs::default());
             child.add(77, &RelationUse { scans: 1, ..RelationUse::default() });
             node.add_counted(child.take());
         }
@@ -382,7 +504,7 @@ mod tests {
         for number in 0..MAXIMUM_STATEMENTS {
             let counters = usage.counters(10, 5, &format!("select a{number}"));
             let calls = if number == 17 { 1 } else { 2 };
-            (0..calls).for_each(|_| counters.add(Duration::ZERO, 0));
+            (0..calls).for_each(|_| counters.add(Duration::ZERO, 0, Costs::default()));
         }
         let epoch = usage.epoch();
         usage.counters(10, 5, "select b");

@@ -23,6 +23,7 @@ use crate::services::subscription_rows as rows;
 use crate::session::Session;
 use crate::session::commit::commit;
 use crate::session::execute::run_blocking;
+use crate::session::failures::record;
 use crate::session::snapshot::statement_environment;
 use crate::statements::parse_one;
 
@@ -150,7 +151,7 @@ pub async fn commit_changes(
     });
     if checks.is_empty() {
         drop(environment);
-        return commit(session).await;
+        return commit(session).await.inspect_err(|error| record(session, error, true));
     }
     checks.sort_by_key(|check| check.child);
     let check_all = move || {
@@ -161,7 +162,7 @@ pub async fn commit_changes(
         Ok(())
     };
     run_blocking(session, check_all).await?;
-    commit(session).await
+    commit(session).await.inspect_err(|error| record(session, error, true))
 }
 
 async fn truncate_tables(session: &mut Session, truncation: Truncation) -> SqlResult<()> {

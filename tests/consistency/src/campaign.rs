@@ -16,11 +16,11 @@ use crate::concurrency::Concurrency;
 use crate::layout::Layout;
 use crate::nemesis::Nemesis;
 use crate::network::Wiring;
-use crate::page;
 use crate::progress::Length;
 use crate::run::{Plan, run};
 use crate::scaling::ScalingPlan;
 use crate::scenarios::Availability;
+use crate::summary;
 use crate::verdict::{Report, name};
 use crate::workload::Workload;
 
@@ -59,7 +59,7 @@ pub struct Entry {
     pub faults: u64,
     pub availability: Availability,
     /// This run's part of the HTML report.
-    pub section: String,
+    pub section: html_report::Section,
 }
 
 /// The results of the test runs that have finished so far, on all cluster layouts.
@@ -92,8 +92,8 @@ impl Campaign {
         });
         let results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
         let table = match self.bad_days {
-            Some(wiring) => page::bad_days(&results.entries, self, wiring),
-            None => page::table(&results.entries, &layouts),
+            Some(wiring) => summary::bad_days(&results.entries, self, wiring),
+            None => summary::table(&results.entries, &layouts),
         };
         println!("\n{table}");
         println!("report: {}", self.folder.join("report.html").display());
@@ -156,7 +156,7 @@ impl Campaign {
             transactions: report.transactions(),
             faults: report.faults.0,
             availability: report.availability,
-            section: page::section(&layout_name(layout), &report),
+            section: summary::section(&layout_name(layout), &report),
         }
     }
 
@@ -199,7 +199,7 @@ impl Campaign {
             );
         }
         let path = self.folder.join("report.html");
-        let text = page::page(&results.entries, self);
+        let text = summary::page(&results.entries, self);
         let written =
             std::fs::create_dir_all(&self.folder).and_then(|()| std::fs::write(&path, text));
         if let Err(error) = written {
@@ -213,7 +213,7 @@ fn broken(layout: Option<Layout>, nemesis: Nemesis, panic: &(dyn Any + Send)) ->
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
     println!("{} × {}: {text}", layout_name(layout), name(nemesis));
-    let section = page::broken(&layout_name(layout), nemesis, text);
+    let section = summary::broken(&layout_name(layout), nemesis, text);
     let availability = Availability::default();
     Entry { layout, nemesis, is_valid: false, transactions: 0, faults: 0, availability, section }
 }

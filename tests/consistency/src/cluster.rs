@@ -19,13 +19,13 @@ use tests::wait::poll;
 use tests::{Options, Server, forming};
 
 use crate::authority::{Authority, FOUNDER};
+use crate::connections::{SqlTarget, force_write};
 use crate::faults::{self, Faults, nanos};
 use crate::gauges::{self, Gauge};
 use crate::layout::{Layout, NodeSpec};
 use crate::nemesis::Nemesis;
 use crate::network::{Links, Network, Wiring};
 use crate::scaling::Scaling;
-use crate::session::{SqlTarget, force_write};
 use crate::switchovers::Pair;
 
 /// The number of voters per journal. In a cluster with fewer nodes than this, only the first node

@@ -1,10 +1,11 @@
 //! The resource use of nodes: memory, file handles, threads and disk. It is checked against limits
 //! and charted for each run.
 
-use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
+
+use html_report::Block;
 
 /// The sampling interval.
 pub const TICK: Duration = Duration::from_secs(5);
@@ -93,32 +94,17 @@ pub fn findings(gauges: &[Gauge], time: Duration) -> Vec<String> {
     findings
 }
 
-/// An SVG with one small chart per resource and one line per node.
-pub fn charts(gauges: &[Gauge], time: Duration) -> String {
-    const WIDTH: f64 = 220.0;
-    const HEIGHT: f64 = 60.0;
-    const COLOURS: [&str; 4] = ["#2a6fb0", "#b04a2a", "#3a8a4a", "#8a5ab0"];
-    if gauges.is_empty() {
-        return String::new();
-    }
-    let mut text = format!("<svg viewBox=\"0 0 {} {}\">", 4.0 * WIDTH + 20.0, HEIGHT + 14.0);
-    let nodes = gauges.iter().map(|gauge| gauge.node).max().unwrap_or(0);
-    for (kind, left) in KINDS.iter().zip((0..).map(|index| f64::from(index) * (WIDTH + 5.0))) {
-        let most = gauges.iter().map(kind.of).fold(1.0, f64::max);
-        // Writing to a string does not fail.
-        let _ = write!(text, "<text x={left} y=10>{}: {most:.0} at most</text>", kind.what);
-        for node in 0..=nodes {
-            let colour = COLOURS[node % COLOURS.len()];
-            let _ = write!(text, "<polyline stroke={colour} points=\"");
-            for gauge in gauges.iter().filter(|gauge| gauge.node == node) {
-                let share = (gauge.at.as_secs_f64() / time.as_secs_f64()).min(1.0);
-                let height = (kind.of)(gauge) / most * HEIGHT;
-                let _ = write!(text, "{:.1},{:.1} ", left + share * WIDTH, HEIGHT + 14.0 - height);
-            }
-            text += "\" />";
-        }
-    }
-    text + "</svg>\n"
+/// One chart per resource, with one line per node.
+pub fn charts(gauges: &[Gauge]) -> Vec<Block> {
+    let Some(last) = gauges.iter().map(|gauge| gauge.node).max() else { return Vec::new() };
+    let chart = |kind: &Kind| {
+        let line = |node: usize| {
+            let own = gauges.iter().filter(|gauge| gauge.node == node);
+            (format!("node {}", node + 1), own.map(|gauge| (gauge.at, (kind.of)(gauge))).collect())
+        };
+        Block::Chart { title: kind.what.to_owned(), series: (0..=last).map(line).collect() }
+    };
+    KINDS.iter().map(chart).collect()
 }
 
 #[cfg(test)]

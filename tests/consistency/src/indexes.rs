@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 
-use crate::lists::Isolation;
+use crate::Isolation;
 use crate::session::{Failure, Outcome, Row, Session, number, rows};
 
 const ROWS: u64 = 120;
@@ -57,7 +57,7 @@ impl Indexes {
             ),
         };
         let body = async |client: &Client| rows(client, &sql).await;
-        session.transact(Isolation::Snapshot.begin(), body).await;
+        session.transact(Isolation::RepeatableRead.begin(), body).await;
     }
 
     /// Reads the same rows by several access paths in one snapshot, and compares them.

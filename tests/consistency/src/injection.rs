@@ -15,7 +15,7 @@ use crate::network::{LinkState, Links};
 use crate::progress::Progress;
 use crate::proxy::ProxyControl;
 use crate::scenarios::{self, Availability};
-use crate::timeline::{Fault, Timeline};
+use crate::timeline::Timeline;
 
 /// The range of the random delay between two faults, in milliseconds. The delay is added to the
 /// minimum pause that the test run's plan specifies.
@@ -34,6 +34,14 @@ const MIXED_KINDS: u64 = 7;
 /// The duration of a long pause of a node's process. It often exceeds the lease of an advisory
 /// lock, and is always shorter than the client timeout.
 const LONG_PAUSE_MS: std::ops::Range<u64> = 6_000..13_000;
+
+/// A fault and its time range.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    pub kind: Nemesis,
+    pub from: Duration,
+    pub to: Duration,
+}
 
 /// The faults of a run, and what was observed during them.
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,6 @@
 //! Black-box consistency tests: workloads on real nodes under faults, with histories validated by
-//! `tests/simulation/checkers`.
+//! `clients/checkers`. The sessions and the list, register and bank workloads are those of
+//! `clients/consistency`.
 //!
 //! ```text
 //!  clients ──▶ proxy ──▶ quorate ◀── kill, torn write, pause, SIGTERM, recycling
@@ -34,16 +35,15 @@
 //! | `switchovers` | a primary and a standby behind an endpoint, which swap roles |
 //! | `scaling` | a cluster that grows and shrinks under a backup and a standby |
 //! | `authority` | node certificates, including short-lived ones |
-//! | [`concurrency`] | which sessions are optimistic and which lock |
-//! | [`session`] | one client's connection, and the outcomes of its transactions |
-//! | [`lists`], [`registers`], [`bank`], [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`], [`bulk_updates`] | the workloads, each with its checker |
+//! | [`connections`] | how sessions connect to the nodes |
+//! | `coverage` | the minimum coverage of the list, register and bank workloads |
+//! | [`unique`], [`indexes`], [`migrations`], [`advisory`], [`sequences`], [`row_locks`], [`bulk_updates`] | the other workloads, each with its checker |
 //! | [`workload`], [`mod@run`] | concurrent workloads under one kind of fault |
 //! | [`progress`] | when a run ends: after a time, or once required counts are reached |
 //! | [`stale_reads`] | the negative control: stale reads that the checkers must find |
 //! | [`gauges`] | resource use and its limits |
-//! | [`timeline`], [`verdict`] | client latencies and errors; the result of a run |
-//! | [`campaign`], [`page`] | all runs on all layouts; the HTML report |
-//! | [`edn`] | histories in the format that Jepsen's Elle reads |
+//! | `errors`, [`verdict`] | the SQLSTATEs that a fault explains; the result of a run |
+//! | [`campaign`], `summary` | all runs on all layouts; their table and HTML report |
 //!
 //! Not covered: clocks slightly beyond their bound, and disks that acknowledge an fsync without
 //! writing.
@@ -52,39 +52,37 @@
 
 pub mod advisory;
 mod authority;
-pub mod bank;
 pub mod bulk_updates;
 pub mod campaign;
 pub mod cluster;
-pub mod concurrency;
-pub mod edn;
+pub mod connections;
+mod coverage;
+mod errors;
 pub mod faults;
 pub mod gauges;
 pub mod indexes;
 pub mod injection;
 pub mod layout;
 mod link_cuts;
-pub mod lists;
 mod members;
 pub mod migrations;
 pub mod nemesis;
 pub mod network;
-pub mod page;
 pub mod progress;
 pub mod proxy;
-pub mod registers;
 pub mod row_locks;
 pub mod run;
 mod scaling;
 pub mod scenarios;
 pub mod sequences;
-pub mod session;
 pub mod stale_reads;
+mod summary;
 mod switchovers;
-pub mod timeline;
 pub mod unique;
 pub mod verdict;
 pub mod workload;
+
+use consistency_check::{Isolation, concurrency, session, timeline};
 
 pub use cluster::Cluster;
 pub use concurrency::Concurrency;

@@ -13,12 +13,14 @@ use tokio_postgres::NoTls;
 
 use crate::cluster::Cluster;
 use crate::concurrency::Concurrency;
+use crate::connections::{CancelTokens, SqlTarget, new_session};
+use crate::errors::unexpected_errors;
 use crate::gauges;
 use crate::injection::{self, FaultLog};
 use crate::nemesis::Nemesis;
 use crate::progress::{Length, Progress};
 use crate::proxy;
-use crate::session::{CancelTokens, Outcome, Session, SqlTarget};
+use crate::session::{Outcome, Session};
 use crate::timeline::{Log, Timeline};
 use crate::verdict::{Report, Verdict};
 use crate::workload::{Work, Workload};
@@ -88,7 +90,7 @@ pub(crate) fn evaluate(plan: &Plan, done: FinishedRun) -> (Report, Cluster) {
     });
     let verdicts = evaluated.collect();
     let mut findings = fault_log.findings.clone();
-    findings.extend(timeline.unexpected_errors(plan.nemesis, &plan.conflicts()));
+    findings.extend(unexpected_errors(&timeline, plan.nemesis, &plan.conflicts()));
     findings.extend(cluster.differences_between_copies());
     findings.extend(cluster.damage());
     findings.extend(cluster.panics());
@@ -119,7 +121,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     }
     let soon = Instant::now() + HEALED_LIMIT;
     let setup_log: Log = Rc::new(RefCell::new(Timeline::new(Instant::now())));
-    let mut first = Session::new(working, cluster.sql_targets(), tokens.clone(), setup_log, soon);
+    let mut first = new_session(working, cluster.sql_targets(), tokens.clone(), setup_log, soon);
     create_tables(&plan.workloads, &mut first).await;
     let begun = Instant::now();
     let end = begun + plan.length.minimum_time();
@@ -129,7 +131,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let clients: Vec<_> = (0..working)
         .map(|slot| {
-            let mut session = Session::new(slot, proxies.clone(), tokens.clone(), log.clone(), end);
+            let mut session = new_session(slot, proxies.clone(), tokens.clone(), log.clone(), end);
             session.mode = plan.concurrency.mode(slot % plan.clients);
             let workload = slot / plan.clients;
             let (work, progress) = (works[workload].clone(), progress.clone());
@@ -168,7 +170,7 @@ async fn drive(plan: &Plan, cluster: Cluster) -> FinishedRun {
     let until = Instant::now() + HEALED_LIMIT;
     for (index, work) in works.iter().enumerate() {
         let (slot, nodes) = (working + index, cluster.sql_targets());
-        let mut last = Session::new(slot, nodes, tokens.clone(), log.clone(), until);
+        let mut last = new_session(slot, nodes, tokens.clone(), log.clone(), until);
         let finished = work.finish(&mut last).await;
         let name = plan.workloads[index];
         fault_log.findings.extend(finished.err().map(|finding| format!("{name:?}: {finding}")));

@@ -25,6 +25,7 @@ use tests::wait::poll;
 use tests::{Options, Server, command, copies, forming, global};
 
 use crate::cluster::{Cluster, LocalNode};
+use crate::connections::execute_once;
 use crate::faults::Faults;
 use crate::injection::redirect;
 use crate::layout::Layout;
@@ -32,7 +33,6 @@ use crate::members::run_command;
 use crate::nemesis::Nemesis;
 use crate::proxy::ProxyControl;
 use crate::scenarios::Availability;
-use crate::session::execute_once;
 
 const ZONES: usize = 3;
 const LIMIT: Duration = Duration::from_secs(300);

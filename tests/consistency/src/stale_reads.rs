@@ -21,17 +21,17 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use crate::Isolation;
 use crate::cluster::Cluster;
 use crate::concurrency::Concurrency;
+use crate::connections::{CancelTokens, new_session};
 use crate::injection::FaultLog;
-use crate::lists::{Isolation, Lists};
 use crate::nemesis::Nemesis;
 use crate::progress::Length;
 use crate::run::{self, FinishedRun, Plan};
-use crate::session::{CancelTokens, Session};
 use crate::timeline::{Log, Timeline};
 use crate::verdict::Report;
-use crate::workload::{Work, Workload};
+use crate::workload::{self, Work, Workload};
 
 /// How far the reader's clock is set back. A larger lag would not work, because a node stops
 /// trusting its wall clock once the clock differs too much from cluster time. The limit is 500 ms
@@ -65,11 +65,11 @@ async fn drive(plan: &Plan, mut cluster: Cluster, count: u64) -> FinishedRun {
     let tokens: CancelTokens = Rc::new(RefCell::new(vec![None; plan.clients]));
     let log: Log = Rc::new(RefCell::new(Timeline::new(begun)));
     let [mut writer, mut reader] = [WRITER, READER].map(|node| {
-        Session::new(node, vec![nodes[node].clone()], tokens.clone(), log.clone(), begun + DEADLINE)
+        new_session(node, vec![nodes[node].clone()], tokens.clone(), log.clone(), begun + DEADLINE)
     });
     run::create_tables(&plan.workloads, &mut writer).await;
     cluster.clock_behind(READER, LAG);
-    let lists = Lists::new(Isolation::Snapshot);
+    let lists = workload::lists(Isolation::RepeatableRead);
     let (mut stale, mut rounds) = (0, 0);
     while stale < count {
         let is_ready = writer.ready().await && reader.ready().await;

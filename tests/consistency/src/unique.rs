@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 
-use crate::lists::Isolation;
+use crate::Isolation;
 use crate::session::{Outcome, Session, number, rows};
 
 /// The number of inserts that compete for each unique name.
@@ -51,7 +51,7 @@ impl Unique {
             let (outcome, _) = session.autocommit(&sql).await;
             (outcome, None)
         } else {
-            session.transact(Isolation::Snapshot.begin(), body).await
+            session.transact(Isolation::RepeatableRead.begin(), body).await
         };
         if let Some(seen) = seen.filter(|_| reads_back)
             && (seen.len() != 1 || number(&seen[0], 0) != id)
@@ -80,7 +80,7 @@ impl Unique {
                     .await?;
             Ok((all, ordered))
         };
-        let (outcome, found) = session.transact(Isolation::Snapshot.begin(), body).await;
+        let (outcome, found) = session.transact(Isolation::RepeatableRead.begin(), body).await;
         let (Outcome::Committed, Some((all, grouped))) = (outcome, found) else {
             return Err("the names cannot be read in the end".to_owned());
         };

@@ -4,12 +4,13 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use clap::ValueEnum;
+pub use consistency_check::name;
 
 use crate::gauges::Gauge;
+use crate::injection::Fault;
 use crate::nemesis::Nemesis;
 use crate::scenarios::Availability;
-use crate::timeline::{ErrorCount, Fault, Timeline};
+use crate::timeline::{ErrorCount, Timeline};
 use crate::workload::{Evaluation, Workload};
 
 /// The most findings that are shown per workload.
@@ -38,11 +39,6 @@ pub struct Report {
     pub gauges: Vec<Gauge>,
     /// How well the cluster kept committing during failure scenarios and link cuts.
     pub availability: Availability,
-}
-
-/// The value's name on the command line.
-pub fn name(value: impl ValueEnum) -> String {
-    value.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 impl Report {

@@ -1,16 +1,18 @@
 //! The list of workloads, and their common interface.
 
+use checkers::{Level, check};
 use clap::ValueEnum;
+use consistency_check::bank::Bank;
+use consistency_check::lists::Lists;
+use consistency_check::registers::Registers;
+use consistency_check::{Isolation, edn};
 use rand::rngs::StdRng;
 
 use crate::advisory::{self, Advisory};
-use crate::bank::{self, Bank};
 use crate::bulk_updates::{self, BulkUpdates};
-use crate::edn;
+use crate::coverage;
 use crate::indexes::{self, Indexes};
-use crate::lists::{self, Isolation, Lists};
 use crate::migrations::{Migration, Migrations};
-use crate::registers::{self, Registers};
 use crate::row_locks::{self, RowLocks};
 use crate::sequences::{self, Sequences};
 use crate::session::Session;
@@ -72,10 +74,10 @@ impl Workload {
     /// The SQL that creates the workload's tables. No two workloads share a table.
     pub fn schema(self) -> String {
         match self {
-            Workload::Append => lists::schema(Isolation::Snapshot),
-            Workload::AppendSerializable => lists::schema(Isolation::Serializable),
-            Workload::Register => registers::SCHEMA.to_owned(),
-            Workload::Bank => bank::schema(),
+            Workload::Append => lists(Isolation::RepeatableRead).schema(),
+            Workload::AppendSerializable => lists(Isolation::Serializable).schema(),
+            Workload::Register => registers().schema(),
+            Workload::Bank => bank().schema(),
             Workload::Unique => unique::SCHEMA.to_owned(),
             Workload::Index => indexes::SCHEMA.to_owned(),
             Workload::CopyColumn => Migration::CopyColumn.schema(),
@@ -88,6 +90,20 @@ impl Workload {
             Workload::BulkUpdate => bulk_updates::schema(),
         }
     }
+}
+
+/// Each isolation level has its own table, so that the workloads for both can run at once.
+pub(crate) fn lists(isolation: Isolation) -> Lists {
+    let table = if isolation == Isolation::Serializable { "serial_lists" } else { "lists" };
+    Lists::new(table.to_owned(), isolation)
+}
+
+fn registers() -> Registers {
+    Registers::new("registers".to_owned(), Isolation::RepeatableRead)
+}
+
+fn bank() -> Bank {
+    Bank::new("", Isolation::RepeatableRead)
 }
 
 /// A running workload, with the results that it has recorded for its checker.
@@ -117,10 +133,10 @@ pub struct Evaluation {
 impl Work {
     pub fn new(workload: Workload) -> Work {
         match workload {
-            Workload::Append => Work::Lists(Lists::new(Isolation::Snapshot)),
-            Workload::AppendSerializable => Work::Lists(Lists::new(Isolation::Serializable)),
-            Workload::Register => Work::Registers(Registers::default()),
-            Workload::Bank => Work::Bank(Bank::default()),
+            Workload::Append => Work::Lists(lists(Isolation::RepeatableRead)),
+            Workload::AppendSerializable => Work::Lists(lists(Isolation::Serializable)),
+            Workload::Register => Work::Registers(registers()),
+            Workload::Bank => Work::Bank(bank()),
             Workload::Unique => Work::Unique(Unique::default()),
             Workload::Index => Work::Indexes(Indexes::default()),
             Workload::CopyColumn => Work::Migrations(Migrations::new(Migration::CopyColumn)),
@@ -181,9 +197,15 @@ impl Work {
     /// run would take without faults.
     pub fn has_enough(&self, seconds: u64) -> bool {
         match self {
-            Work::Lists(work) => work.has_enough(seconds),
-            Work::Registers(work) => work.has_enough(seconds),
-            Work::Bank(work) => work.has_enough(seconds),
+            Work::Lists(work) => {
+                let report = check(&work.record().history, work.isolation.model().level());
+                coverage::will_reach(&report, coverage::of_lists(seconds, work.isolation))
+            }
+            Work::Registers(work) => {
+                let report = check(&work.record().history, Level::StrongSnapshot);
+                coverage::will_reach(&report, coverage::of_registers(seconds))
+            }
+            Work::Bank(work) => coverage::shortfall_of_bank(&work.record(), seconds).is_none(),
             Work::Unique(work) => work.has_enough(seconds),
             Work::Indexes(work) => work.has_enough(seconds),
             Work::Migrations(work) => work.has_enough(seconds),
@@ -198,10 +220,22 @@ impl Work {
     /// commits and conflicts. The required numbers grow with `seconds`, which estimates how long
     /// the work done in this test run would take without faults.
     pub fn evaluate(self, seconds: u64) -> Evaluation {
-        let (history, report, short) = match self {
-            Work::Lists(work) => work.evaluate(seconds),
-            Work::Registers(work) => work.evaluate(seconds),
-            Work::Bank(work) => return without_history(work.evaluate(seconds)),
+        let (record, level, floors) = match self {
+            Work::Lists(work) => {
+                let floors = coverage::of_lists(seconds, work.isolation);
+                (work.record(), work.isolation.model().level(), floors)
+            }
+            Work::Registers(work) => {
+                (work.record(), Level::StrongSnapshot, coverage::of_registers(seconds))
+            }
+            Work::Bank(work) => {
+                let record = work.record();
+                let mut findings = record.wrong_reads(Level::StrongSnapshot);
+                findings.extend(record.ledger_differences());
+                findings.extend(coverage::shortfall_of_bank(&record, seconds));
+                let summary = format!("{} reads of all accounts", record.reads.len());
+                return without_history((summary, findings));
+            }
             Work::Unique(work) => return without_history(work.evaluate(seconds)),
             Work::Indexes(work) => return without_history(work.evaluate(seconds)),
             Work::Migrations(work) => return without_history(work.evaluate(seconds)),
@@ -210,10 +244,12 @@ impl Work {
             Work::BulkUpdates(work) => return without_history(work.evaluate()),
             Work::Sequences(work) => return without_history(work.evaluate(seconds)),
         };
+        let report = check(&record.history, level);
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();
-        findings.extend(short);
-        let summary = lists::summary(&report.counters);
-        Evaluation { summary, findings, history: Some(edn::write(&history)) }
+        findings.extend(record.violations);
+        findings.extend(report.vacuity(&floors));
+        let summary = coverage::summary(&report.counters);
+        Evaluation { summary, findings, history: Some(edn::write(&record.history)) }
     }
 }
 

@@ -8,8 +8,6 @@
 //! - every balance matches the ledger (atomicity);
 //! - the sum of balances never changes;
 //! - the ledger's index has as many entries as the ledger has rows.
-//!
-//! `tests/consistency` drives the same [`Accounts`] through its own sessions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -28,54 +26,12 @@ const WRITERS_PER_NODE: u64 = 2;
 const PROGRESS_TRANSFERS: u64 = 30;
 const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 const START_BALANCE: i64 = 1_000;
-const BANK: Accounts = Accounts { count: ACCOUNTS, start_balance: START_BALANCE };
 
 /// Creates the tables, empty.
-pub const TABLES: &str = "drop table if exists ledger; drop table if exists account;
+const TABLES: &str = "drop table if exists ledger; drop table if exists account;
     create table account (id bigint primary key, balance bigint not null);
     create table ledger (id bigint primary key, source bigint not null, target bigint not null,
                          amount bigint not null)";
-
-/// The accounts of a bank, numbered from 0.
-#[derive(Clone, Copy, Debug)]
-pub struct Accounts {
-    pub count: i64,
-    pub start_balance: i64,
-}
-
-impl Accounts {
-    /// The statement that opens the accounts.
-    pub fn insert(self) -> String {
-        let row = |id| format!("({id}, {})", self.start_balance);
-        let values: Vec<String> = (0..self.count).map(row).collect();
-        format!("insert into account values {}", values.join(", "))
-    }
-
-    /// The source and the target of a transfer, which differ.
-    pub fn pick_pair(self, random: &mut StdRng) -> (i64, i64) {
-        let source = random.random_range(0..self.count);
-        (source, (source + random.random_range(1..self.count)) % self.count)
-    }
-
-    /// Compares the rows of `account`, in order of id, with the rows of `ledger`. Returns one
-    /// message per difference.
-    pub fn reconcile(self, ledger: &[[i64; 4]], balances: &[[i64; 2]]) -> Vec<String> {
-        let mut expected: Vec<_> = (0..self.count).map(|id| [id, self.start_balance]).collect();
-        let index = |account: i64| usize::try_from(account).expect("an account's id");
-        for &[_, source, target, amount] in ledger {
-            expected[index(source)][1] -= amount;
-            expected[index(target)][1] += amount;
-        }
-        let wrong = expected.iter().zip(balances).filter(|(wanted, is)| wanted != is);
-        let mut found: Vec<String> = wrong
-            .map(|(wanted, is)| format!("an account is {is:?}, its ledger says {wanted:?}"))
-            .collect();
-        if expected.len() != balances.len() {
-            found.push(format!("{} accounts of {}", balances.len(), self.count));
-        }
-        found
-    }
-}
 
 /// The outcomes that one or more writers observed.
 #[derive(Debug, Default)]
@@ -93,7 +49,8 @@ pub async fn create(server: &Server) -> Result<(), Error> {
     client
         .batch_execute(&format!("{TABLES}; create index ledger_source on ledger (source)"))
         .await?;
-    client.batch_execute(&BANK.insert()).await
+    let values: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, {START_BALANCE})")).collect();
+    client.batch_execute(&format!("insert into account values {}", values.join(", "))).await
 }
 
 /// Makes transfers on one connection until told to stop or until the connection is lost.
@@ -123,7 +80,8 @@ pub async fn write_paced(
             tokio::time::sleep(pause).await;
         }
         let id = i64::try_from(next.fetch_add(1, Ordering::Relaxed)).expect("few transfers");
-        let (source, target) = BANK.pick_pair(&mut random);
+        let source = random.random_range(0..ACCOUNTS);
+        let target = (source + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
         let amount = random.random_range(1..10);
         match transfer(&server_client, id, source, target, amount).await {
             Ok(()) => {
@@ -283,7 +241,7 @@ pub async fn violations(server: &Server, acknowledged: &[i64]) -> Vec<String> {
     let balances = numbers(&client, "select id, balance from account order by id").await;
     let indexed = "select count(*) from ledger where source >= 0 and source < 1000000";
     let by_index = rows(&client, indexed).await;
-    let mut found = BANK.reconcile(&ledger, &balances);
+    let mut found = checkers::invariants::ledger(&ledger, &balances, ACCOUNTS, START_BALANCE);
     let mut present = HashSet::new();
     for &[id, ..] in &ledger {
         if !present.insert(id) {

@@ -213,7 +213,11 @@ async fn cluster(
 struct ViewQuery {
     node: Option<u32>,
     database: String,
+    /// This field and the next three are the parameters of the view's query, if present.
     relation: Option<u32>,
+    only_node: Option<u32>,
+    only_database: Option<String>,
+    order: Option<String>,
 }
 
 async fn view(
@@ -223,8 +227,10 @@ async fn view(
     query: Result<Query<ViewQuery>, QueryRejection>,
 ) -> Answer<Table> {
     let sql = views::find(&name).ok_or(ApiError::NotFound)?;
-    let ViewQuery { node, database, relation } = query?.0;
-    let parameters: Vec<String> = relation.iter().map(u32::to_string).collect();
+    let ViewQuery { node, database, relation, only_node, only_database, order } = query?.0;
+    let numbers = relation.iter().chain(&only_node).map(u32::to_string);
+    let parameters: Vec<String> = numbers.chain(only_database).chain(order).collect();
+    parameters.iter().try_for_each(|text| refuse_nul(text))?;
     let table = user.session.query(&state.target(node, database)?, sql, &parameters).await;
     state.check(&user, table).map(Json)
 }

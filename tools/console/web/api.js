@@ -4,6 +4,7 @@
 
 /** @typedef {{ token: string, user: string, database: string, is_superuser: boolean }} Session */
 /** @typedef {{ node?: number, database?: string }} Target */
+/** @typedef {{ relation?: string, only_node?: number, only_database?: string, order?: string }} Filter */
 
 // Unlike a cookie, session storage is private to this port and is never sent by the browser itself.
 const STORAGE_KEY = "quorate.session";
@@ -103,11 +104,11 @@ function resolve({ node, database }) {
 /**
  * @param {string} name
  * @param {Target} target
- * @param {string} [relation] an OID
+ * @param {Filter} [filter]
  * @returns {Promise<{ rows: Row[], omitted: number }>}
  */
-export async function view(name, target, relation) {
-  const parameters = Object.entries({ ...resolve(target), ...(relation && { relation }) });
+export async function view(name, target, filter) {
+  const parameters = Object.entries({ ...resolve(target), ...filter });
   const query = new URLSearchParams(parameters.map(([key, value]) => [key, String(value)]));
   /** @type {Table} */
   const table = await call("GET", `views/${name}?${query}`);

@@ -13,6 +13,8 @@ const MAXIMUM_POINTS = 150;
 const COLOURS = 8;
 
 let rangeSeconds = 300;
+/** @type {HTMLSelectElement[]} One for each page that has charts. */
+const rangeSelects = [];
 
 /** The length of the history that all charts show. */
 export function range() {
@@ -25,8 +27,10 @@ export function rangePicker(onChange) {
   /** @type {[string, string][]} */
   const ranges = [["60", "1 minute"], ["300", "5 minutes"], ["900", "15 minutes"], ["3600", "1 hour"]];
   setOptions(select, ranges, String(rangeSeconds));
+  rangeSelects.push(select);
   select.addEventListener("change", () => {
     rangeSeconds = Number(select.value);
+    for (const other of rangeSelects) other.value = select.value;
     onChange();
   });
   return field("Range", select);

@@ -27,6 +27,19 @@ export function table(label, columns, items) {
 }
 
 /**
+ * @param {Child} first
+ * @param {Child} second
+ */
+export function twoLines(first, second) {
+  return h("div", {}, h("div", {}, first || MISSING), h("div", { class: "muted" }, second));
+}
+
+/** @param {string | null} text */
+export function statement(text) {
+  return text ? h("div", { class: "clamp", title: text }, text) : null;
+}
+
+/**
  * A region that the keyboard can scroll.
  * @param {string} label
  * @param {HTMLElement} content
@@ -43,10 +56,13 @@ export function scrollable(label, content) {
  */
 export function viewPanel(name, whenEmpty, columns) {
   const element = h("div", {}, placeholder("Loading…"));
-  /** @param {api.Target} target */
-  async function load(target) {
+  /**
+   * @param {api.Target} target
+   * @param {api.Filter} [filter]
+   */
+  async function load(target, filter) {
     try {
-      const { rows, omitted } = await api.view(name, target);
+      const { rows, omitted } = await api.view(name, target, filter);
       const content = rows.length > 0 ? table(name.replace("_", " "), columns, rows) : placeholder(whenEmpty);
       render(element, content, omitted > 0 && placeholder(`${plural(omitted, "more row")} not shown.`));
     } catch (error) {

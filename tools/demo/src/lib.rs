@@ -4,6 +4,7 @@
 //! through a relay in this process, which `\demo` commands delay or cut. The nodes stop when the
 //! demo does. A temporary data directory is then removed, unless the demo was killed.
 
+mod consistency;
 mod console;
 mod nodes;
 mod relay;
@@ -25,6 +26,7 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+pub use self::consistency::check_consistency;
 use self::nodes::{Nodes, Shape};
 
 /// The limit on nodes, which all share one machine.
@@ -176,10 +178,7 @@ fn print_endpoints(
     took: Duration,
     latency: Duration,
 ) -> Result<shell::ShellOptions, Exit> {
-    let password_file = nodes.data_folder(1).join(data_directory::PASSWORD_FILE);
-    let password = std::fs::read_to_string(&password_file)
-        .map_err(|error| from_io(&password_file, "read", &error))?;
-    let (password, authority) = (password.trim().to_owned(), nodes.authority());
+    let (password, authority) = (nodes.password()?, nodes.authority());
     let (count, seconds) = (nodes.all.len(), took.as_secs_f64());
     println!(
         "{count} nodes ready in {seconds:.1} s, {} ms between regions; TLS, role admin",

@@ -173,6 +173,14 @@ impl Nodes {
         self.folder.join("ca.crt")
     }
 
+    /// The password of `admin`, which the first node has generated.
+    pub fn password(&self) -> Result<String, Exit> {
+        let file = self.data_folder(1).join(data_directory::PASSWORD_FILE);
+        let text =
+            std::fs::read_to_string(&file).map_err(|error| from_io(&file, "read", &error))?;
+        Ok(text.trim().to_owned())
+    }
+
     /// The value of `--home-regions`: all regions of the primary, or empty if it has only one.
     fn home_regions(&self) -> String {
         let primary = self.all.iter().filter(|node| !node.is_standby);
@@ -278,6 +286,15 @@ impl Nodes {
         };
         self.shell_must_move |= number == self.shell_node;
         child.kill().await.map_err(|error| Exit::failure(format!("node {number}: {error}")))
+    }
+
+    /// Sends a signal to a node and its child processes.
+    pub fn signal(&mut self, number: u32, signal: rustix::process::Signal) -> Result<(), Exit> {
+        let id = self.node_mut(number)?.child.as_ref().and_then(Child::id);
+        let group = id.and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
+        let group = group.ok_or_else(|| Exit::failure(format!("node {number} is not running")))?;
+        rustix::process::kill_process_group(group, signal)
+            .map_err(|error| Exit::failure(format!("node {number}: {error}")))
     }
 
     /// Restarts a node on its data directory, killing it first if it is running.

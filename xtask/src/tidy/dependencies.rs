@@ -41,7 +41,7 @@ enum Layer {
     Simulation,
     BlackBox,
     /// The consistency tests and the shapes, which run workloads on real clusters. The former
-    /// validate the histories with the simulation's checkers.
+    /// share workloads with `quorate consistency`.
     Consistency,
     /// The benchmarks, which reuse the network relay of the consistency tests.
     Benchmarks,
@@ -61,6 +61,8 @@ fn layer(folder: &str) -> Option<Layer> {
             Layer::Role
         }
         "clients/rust" => Layer::Driver,
+        // The checkers are pure functions, which the simulators and the tests use too.
+        "clients/checkers" => Layer::Library,
         "node" => Layer::Node,
         "xtask" => Layer::Xtask,
         "tests/server" => Layer::BlackBox,
@@ -95,7 +97,7 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
             imported == Layer::Simulation || is_product(imported) && !is_binary
         }
         Layer::Consistency => {
-            matches!(imported, Layer::Library | Layer::BlackBox | Layer::Simulation)
+            matches!(imported, Layer::Library | Layer::BlackBox | Layer::Client)
         }
         Layer::Benchmarks => {
             matches!(imported, Layer::BlackBox | Layer::Consistency | Layer::Launch)

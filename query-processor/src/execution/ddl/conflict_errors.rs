@@ -9,7 +9,9 @@ use types::{Oid, SqlError};
 
 use crate::execution::ddl::conflicts::is_created;
 use crate::execution::ddl::events::name_of;
+use crate::execution::environment::StatementEnvironment;
 use crate::execution::lock_visibility::stale_schema;
+use crate::statistics::conflicts::Finding;
 
 /// The kind and name of an object, such as `view "public.totals"`, even if the transaction has
 /// dropped it.
@@ -45,6 +47,12 @@ pub fn object_label(catalog: &Catalog, oid: Oid) -> String {
 pub fn changed_concurrently(catalog: &Catalog, oid: Oid) -> SqlError {
     let cause = if is_created(catalog, oid) { "took the name of" } else { "changed" };
     stale_schema().detail(format!("Another transaction {cause} {}.", object_label(catalog, oid)))
+}
+
+/// As [`changed_concurrently`], for a relation, which `sys.conflicts` then names.
+pub fn relation_changed(environment: &StatementEnvironment, oid: Oid) -> SqlError {
+    let finding = Finding::of_relation(oid, environment.catalog.version);
+    environment.session.trace.explained(changed_concurrently(&environment.catalog, oid), finding)
 }
 
 /// The error for a statement whose parameters have other types under the catalog `new` than in `plan`,

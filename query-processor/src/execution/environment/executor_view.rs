@@ -18,14 +18,15 @@ use protocol::pushdown::{Columns, RangeReads};
 use protocol::storage::{ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
 use protocol::{Feature, TableId};
-use types::{Oid, Row, SqlResult};
+use types::{Oid, Row, SqlResult, sqlstate};
 
 use crate::execution::audit::Auditor;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
-use crate::execution::plan_cache;
 use crate::execution::privileges::run_as_owner::{evaluate, evaluate_trigger};
+use crate::execution::{diagnosis_views, plan_cache};
 use crate::settings::Settings;
+use crate::statistics::conflicts::Finding;
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
 use crate::transaction::{self, Transaction};
@@ -40,10 +41,16 @@ impl Environment for StatementEnvironment {
     }
 
     fn get_stored(&self, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
-        match latest {
+        let found = match latest {
             true => self.transaction.get_latest(key),
             false => self.transaction.get_in(self.visible(), key),
-        }
+        };
+        found.map_err(|error| match error.sqlstate() {
+            sqlstate::SERIALIZATION_FAILURE => {
+                self.session.trace.explained(error, Finding::of_key(key, self.snapshot()))
+            }
+            _ => error,
+        })
     }
 
     fn multi_get_stored(&self, keys: &[Bytes]) -> SqlResult<Vec<Option<Bytes>>> {
@@ -120,6 +127,9 @@ impl Environment for StatementEnvironment {
         if !self.transaction.may_spill() && !self.services.has(Feature::LargeTransactions) {
             Transaction::check_row_for_version_1(&write)?;
         }
+        if write.class.is_some() {
+            self.session.trace.note_key(&write.key, true);
+        }
         self.transaction.write(write)?;
         self.flush_bulk()?;
         self.transaction.spill_if_large(self.spill_directory())
@@ -129,6 +139,7 @@ impl Environment for StatementEnvironment {
         if self.modes.is_read_only() && !is_temporary(&row_delta.key) {
             return Err(transaction::read_only_error("a write"));
         }
+        self.session.trace.note_key(&row_delta.key, true);
         self.transaction.add(row_delta, value)?;
         self.transaction.spill_if_large(self.spill_directory())
     }
@@ -137,6 +148,7 @@ impl Environment for StatementEnvironment {
         if self.modes.is_read_only() && !is_temporary(&check.key) {
             return Err(transaction::read_only_error("a row lock"));
         }
+        self.session.trace.note_key(&check.key, false);
         self.transaction.check(check);
         self.transaction.spill_if_large(self.spill_directory())
     }
@@ -157,6 +169,9 @@ impl Environment for StatementEnvironment {
 
     fn note_read(&self, scan: &Scan, index: Option<usize>, scans: u64, rows_read: u64) {
         let relation = &scan.relation;
+        self.session
+            .trace
+            .note_read(rows_read, self.transaction.serializable.then_some(relation.table_id));
         let leading_scans =
             if planner::placement::reads_by_leading_column(scan) { scans } else { 0 };
         let last_scan = if scans > 0 { self.times.statement() } else { 0 };
@@ -223,7 +238,10 @@ impl Environment for StatementEnvironment {
         relation: &Relation,
         search: catalog::keys::Search<'_>,
     ) -> SqlResult<Vec<Row>> {
-        catalog::virtual_rows(&self.catalog, relation, search, self)
+        match diagnosis_views::rows(self, relation)? {
+            Some(rows) => Ok(rows),
+            None => catalog::virtual_rows(&self.catalog, relation, search, self),
+        }
     }
 
     fn transition_rows(&self, relation: &Relation) -> Option<Arc<RowBuffer>> {

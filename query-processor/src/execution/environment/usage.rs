@@ -1,10 +1,10 @@
-//! The tables and sequences that a statement has used so far.
+//! The tables, sequences and views that a statement has used so far.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use types::Oid;
+use types::{Oid, Row};
 
 #[derive(Default)]
 pub struct StatementUsage {
@@ -19,6 +19,8 @@ pub struct StatementUsage {
     /// values in one cluster-wide order, through the session's `fetched_values`, which needs this
     /// count.
     sequence_draws: Mutex<HashMap<Oid, i64>>,
+    /// The rows of the views that ask all nodes, by view and role. A subquery may scan one many times.
+    cluster_views: Mutex<Vec<((Oid, Oid), Vec<Row>)>>,
 }
 
 impl StatementUsage {
@@ -40,6 +42,15 @@ impl StatementUsage {
     pub fn begin_call(&self) {
         self.forget_touched();
         self.sequence_draws.lock().clear();
+        self.cluster_views.lock().clear();
+    }
+
+    pub fn view_rows(&self, view: (Oid, Oid)) -> Option<Vec<Row>> {
+        self.cluster_views.lock().iter().find(|kept| kept.0 == view).map(|kept| kept.1.clone())
+    }
+
+    pub fn keep_view_rows(&self, view: (Oid, Oid), rows: Vec<Row>) {
+        self.cluster_views.lock().push((view, rows));
     }
 
     pub fn flushed_bytes(&self) -> usize {

@@ -32,6 +32,7 @@ use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
 };
+use crate::statistics::conflicts::Finding;
 use crate::transaction::Transaction;
 
 /// Each announcement costs a lock request and a second check at COMMIT. A transaction with this many
@@ -116,6 +117,11 @@ fn changed_keys(
     Ok(changed)
 }
 
+/// The error for a row that has changed since the transaction's snapshot.
+fn conflict_on(environment: &StatementEnvironment, key: &[u8]) -> types::SqlError {
+    environment.session.trace.explained(outdated(), Finding::of_key(key, environment.snapshot()))
+}
+
 fn lock_without_waiting(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -158,7 +164,8 @@ impl Locks for StatementEnvironment {
             LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
             LockWait::NoWait | LockWait::SkipLocked => {}
         }
-        let changed = changed_keys(self, &note_locked(self, keys, mode), mode)?;
+        let keys = note_locked(self, keys, mode);
+        let changed = changed_keys(self, &keys, mode)?;
         if changed.is_empty() {
             return Ok(if self.attempt.is_outdated() { Locked::Outdated } else { Locked::Current });
         }
@@ -167,7 +174,7 @@ impl Locks for StatementEnvironment {
             return Ok(Locked::Busy);
         }
         if !self.reads_latest() {
-            return Err(outdated());
+            return Err(conflict_on(self, &keys[changed[0].position]));
         }
         match self.attempt.note_outdated(true) {
             true => Ok(Locked::Outdated),
@@ -183,8 +190,10 @@ impl Locks for StatementEnvironment {
         let (keys, before) =
             (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
         acquire_in_place(self, &keys, mode, mode)?;
-        if !self.reads_latest() && !changed_keys(self, &keys, mode)?.is_empty() {
-            return Err(outdated());
+        if !self.reads_latest()
+            && let Some(changed) = changed_keys(self, &keys, mode)?.first()
+        {
+            return Err(conflict_on(self, &keys[changed.position]));
         }
         note_locked(self, keys, mode);
         Ok(self.transaction.tau_start() > before)
@@ -239,9 +248,9 @@ impl Locks for StatementEnvironment {
                 true => Ok(None),
                 false if on_duplicate == OnDuplicate::Fail && !transaction.serializable => {
                     let latest = self.services.read_row(key, transaction.locks.horizon())?;
-                    latest.map(Some).ok_or_else(outdated)
+                    latest.map(Some).ok_or_else(|| conflict_on(self, key))
                 }
-                false => Err(outdated()),
+                false => Err(conflict_on(self, key)),
             };
         }
         if transaction.tau_start() > before {

@@ -10,7 +10,7 @@ use syntax::ast::LockMode;
 use types::{Oid, SqlResult};
 
 use crate::errors;
-use crate::execution::ddl::conflict_errors::changed_concurrently;
+use crate::execution::ddl::conflict_errors::relation_changed;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
@@ -111,7 +111,7 @@ pub(crate) fn lock_table_in_place(
     acquire_in_place(environment, &[lock_key(relation.oid)], mode, mode)?;
     if let Changes::Definitions(oid) = check_locked_table(environment, relation.oid, mode)? {
         environment.attempt.note_outdated(false);
-        return Err(changed_concurrently(&environment.catalog, oid));
+        return Err(relation_changed(environment, oid));
     }
     Ok(())
 }

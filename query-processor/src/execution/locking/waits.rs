@@ -196,6 +196,7 @@ async fn request_locks(
         }
     }
     request.wait = wait;
+    let _timer = environment.session.trace.time_lock_wait();
     let outcome = Box::pin(wait_for_grant(environment, &mut request)).await;
     if !matches!(outcome, Ok(Outcome::Granted)) {
         withdraw(environment, &request);
@@ -214,7 +215,14 @@ async fn send_request(
     deadline: Option<Instant>,
 ) -> SqlResult<Grant> {
     let answer = lock_handle(environment).acquire(request.clone());
+    // A request that may queue is slow because of the lock's holder, wherever its leader is.
+    let diagnosis = &environment.services.diagnosis;
+    let is_timed = request.wait == Wait::No && !diagnosis.region_round_trip().is_zero();
+    let began = is_timed.then(Instant::now);
     let grant = await_answer(environment, answer, deadline).await?;
+    if let Some(began) = began {
+        environment.session.trace.count(|costs| diagnosis.count_if_distant(costs, began.elapsed()));
+    }
     environment.transaction.locks.raise_horizon(grant.horizon);
     request.keys.drain(..grant.granted.min(request.keys.len()));
     Ok(grant)
@@ -398,6 +406,7 @@ pub async fn refresh_with_permits(
 pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> SqlResult<bool> {
     let mut request =
         new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);
+    let _timer = environment.session.trace.time_lock_wait();
     let (began, mut holder) = (Instant::now(), None);
     let is_granted = loop {
         let grant = send_request(environment, &mut request, None).await?;

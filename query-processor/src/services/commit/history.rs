@@ -1,189 +1,196 @@
-//! The most recent commits and conflicts of this node, for `sys.transactions` and `sys.conflicts`.
+//! The most recent commits of this node, for `sys.transactions` and the winners in `sys.conflicts`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use commit::CommitFailure;
+use commit::{CommitFailure, micros_of};
 use parking_lot::Mutex;
-use protocol::TransactionId;
-use protocol::transaction::Refusal;
+use protocol::{Timestamp, TransactionId};
 use types::{Datum, Oid, Row};
 
-/// The number of transactions, and of conflicts, that are kept.
-const CAPACITY: usize = 1_000;
+use crate::statistics::conflicts::{Location, Party, Search, Winner, Winners, keep_first};
+use crate::statistics::trace::{KeyUse, Origin, statement_of};
 
-/// A transaction whose commit has been decided, or has an unknown outcome.
-struct TransactionRecord {
-    id: TransactionId,
-    process_id: i32,
-    database: Oid,
-    /// When the transaction began, in microseconds since 2000-01-01 UTC.
-    began_at: i64,
-    at: i64,
-    state: &'static str,
-    writes: usize,
-    reads: usize,
-}
-
-struct Conflict {
-    at: i64,
-    process_id: i32,
-    database: Oid,
-    loser: TransactionId,
-    winner: Option<TransactionId>,
-    kind: &'static str,
-    table: u32,
-    key: Bytes,
-}
-
-/// Ring buffers of recent transactions and conflicts.
-#[derive(Default)]
-pub struct History {
-    transactions: Mutex<VecDeque<TransactionRecord>>,
-    conflicts: Mutex<VecDeque<Conflict>>,
-}
+/// The number of commits that are kept. A winner must still be among them when its loser fails.
+const CAPACITY: usize = 8_192;
+/// The number of commits that `sys.transactions` shows.
+const SHOWN: usize = 1_000;
+/// A commit's timestamp may be this far ahead of the time at which its node learns the outcome.
+const TIMESTAMP_LEAD_MICROS: i64 = 100_000;
 
 /// The facts that are recorded when a commit is submitted.
-#[derive(Clone, Copy)]
 pub struct SubmittedCommit {
     pub id: TransactionId,
     pub process_id: i32,
     pub database: Oid,
+    /// When the transaction began, in microseconds since 2000-01-01 UTC.
     pub began_at: i64,
     pub writes: usize,
     pub reads: usize,
+    pub origin: Origin,
 }
 
-fn push_bounded<T>(all: &Mutex<VecDeque<T>>, one: T) {
-    let mut all = all.lock();
-    if all.len() == CAPACITY {
-        all.pop_front();
-    }
-    all.push_back(one);
+/// A transaction whose commit has been decided, or has an unknown outcome.
+struct Record {
+    id: TransactionId,
+    party: Party,
+    database: Oid,
+    began_at: i64,
+    at: i64,
+    state: &'static str,
+    committed_at: Option<Timestamp>,
+    writes: usize,
+    reads: usize,
+    key_count: usize,
 }
 
-fn conflict(refusal: &Refusal) -> Option<(&'static str, u32, Bytes, Option<TransactionId>)> {
-    Some(match refusal {
-        Refusal::Data { table, key, winner } => ("data", table.0, key.clone(), *winner),
-        Refusal::Fenced { table, key, holder } => ("data", table.0, key.clone(), Some(*holder)),
-        Refusal::Schema { table } => {
-            ("schema", crate::services::commit::relation_of(*table), Bytes::new(), None)
-        }
-        Refusal::TooOld { .. }
-        | Refusal::Expired
-        | Refusal::KeyTooLong { .. }
-        | Refusal::Unavailable { .. }
-        | Refusal::ReadOnly
-        | Refusal::DiskFull => return None,
-    })
+#[derive(Default)]
+struct Recent {
+    records: VecDeque<Record>,
+    /// The sampled keys of all records, in their order.
+    keys: VecDeque<KeyUse>,
+}
+
+#[derive(Default)]
+pub struct History(Mutex<Recent>);
+
+/// A number that is the same for all attempts of a commit.
+pub fn commit_number(id: TransactionId) -> u128 {
+    id.0.as_u128() / TransactionId::ATTEMPTS as u128
 }
 
 impl History {
-    pub fn decided<T>(
+    pub fn decided(
         &self,
         submitted: SubmittedCommit,
         at: i64,
-        result: &Result<T, CommitFailure>,
+        result: &Result<Timestamp, CommitFailure>,
     ) {
-        let SubmittedCommit { id, process_id, database, began_at, writes, reads } = submitted;
-        let state = match result {
-            Ok(_) => "committed",
-            Err(CommitFailure::Refused(_)) => "not committed",
-            Err(CommitFailure::Unknown { .. }) => "unknown",
+        let SubmittedCommit { id, process_id, database, began_at, writes, reads, origin } =
+            submitted;
+        let (state, committed_at) = match result {
+            Ok(tau) => ("committed", Some(*tau)),
+            Err(CommitFailure::Refused(_)) => ("not committed", None),
+            Err(CommitFailure::Unknown { .. }) => ("unknown", None),
         };
-        if let Err(CommitFailure::Refused(refusal)) = result
-            && let Some((kind, table, key, winner)) = conflict(refusal)
+        let Origin { application, statement, keys } = origin;
+        let (party, key_count) = (Party { process_id, application, statement }, keys.len());
+        let record = Record {
+            id,
+            party,
+            database,
+            began_at,
+            at,
+            state,
+            committed_at,
+            writes,
+            reads,
+            key_count,
+        };
+        let mut recent = self.0.lock();
+        if recent.records.len() == CAPACITY
+            && let Some(oldest) = recent.records.pop_front()
         {
-            let conflict =
-                Conflict { at, process_id, database, loser: id, winner, kind, table, key };
-            push_bounded(&self.conflicts, conflict);
+            recent.keys.drain(..oldest.key_count);
         }
-        push_bounded(
-            &self.transactions,
-            TransactionRecord { id, process_id, database, began_at, at, state, writes, reads },
-        );
+        recent.keys.extend(&keys);
+        recent.records.push_back(record);
     }
 
-    /// The rows of `sys.transactions` or `sys.conflicts`, newest first, each with its database's
-    /// OID appended. `None` for other views.
-    pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
-        let id = |id: TransactionId| Datum::Uuid(id.0);
+    /// Finds the winners among this node's commits, in one pass.
+    pub fn winners(&self, searches: &[Search], location: &Location) -> Winners {
+        let (mut by_id, mut by_key) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+        for search in searches {
+            match search.id {
+                Some(id) => by_id.entry(commit_number(id)).or_default().push(search),
+                None => by_key.entry(search.key).or_default().push(search),
+            }
+        }
+        let oldest = searches.iter().map(|one| micros_of(one.snapshot)).min().unwrap_or(i64::MAX);
+        let (recent, mut winners) = (self.0.lock(), Winners::new());
+        let mut start = recent.keys.len();
+        let count = (recent.records.iter().rev())
+            .take_while(|record| record.at >= oldest - TIMESTAMP_LEAD_MICROS)
+            .inspect(|record| start -= record.key_count)
+            .count();
+        for record in recent.records.range(recent.records.len() - count..) {
+            let keys = recent.keys.range(start..start + record.key_count);
+            start += record.key_count;
+            let mut found = by_id.get(&commit_number(record.id)).cloned().unwrap_or_default();
+            for written in keys.clone().filter(|used| used.is_write) {
+                if let Some((tau, open)) = record.committed_at.zip(by_key.get_mut(&written.key)) {
+                    found.extend(open.extract_if(.., |one| one.snapshot < tau && tau <= one.until));
+                }
+            }
+            for search in found {
+                let Record { id, committed_at, database, ref party, .. } = *record;
+                let party = Party {
+                    process_id: party.process_id,
+                    application: Arc::clone(&party.application),
+                    statement: statement_of(keys.clone(), search.key).unwrap_or(party.statement),
+                };
+                let winner =
+                    Winner { id, committed_at, party, database, location: location.clone() };
+                keep_first(&mut winners, *search, winner);
+            }
+        }
+        winners
+    }
+
+    /// The rows of `sys.transactions`, newest first, each with its database's OID appended.
+    pub fn rows(&self) -> Vec<Row> {
         let count = |count: usize| Datum::Int8(i64::try_from(count).unwrap_or(i64::MAX));
-        Some(match relation {
-            "transactions" => {
-                let transactions = self.transactions.lock();
-                let row = |one: &TransactionRecord| {
-                    vec![
-                        id(one.id),
-                        Datum::Int4(one.process_id),
-                        Datum::TimestampTz(one.began_at),
-                        Datum::TimestampTz(one.at),
-                        Datum::text(one.state),
-                        count(one.reads),
-                        count(one.writes),
-                        Datum::Oid(one.database),
-                    ]
-                };
-                transactions.iter().rev().map(row).collect()
-            }
-            "conflicts" => {
-                let conflicts = self.conflicts.lock();
-                let row = |one: &Conflict| {
-                    vec![
-                        Datum::TimestampTz(one.at),
-                        Datum::Int4(one.process_id),
-                        id(one.loser),
-                        one.winner.map_or(Datum::Null, id),
-                        Datum::text(one.kind),
-                        Datum::Oid(one.table),
-                        Datum::Bytea(one.key[..].into()),
-                        Datum::Oid(one.database),
-                    ]
-                };
-                conflicts.iter().rev().map(row).collect()
-            }
-            _ => return None,
-        })
+        let row = |one: &Record| {
+            vec![
+                Datum::Uuid(one.id.0),
+                Datum::Int4(one.party.process_id),
+                Datum::TimestampTz(one.began_at),
+                Datum::TimestampTz(one.at),
+                Datum::text(one.state),
+                count(one.reads),
+                count(one.writes),
+                Datum::Oid(one.database),
+            ]
+        };
+        self.0.lock().records.iter().rev().take(SHOWN).map(row).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use protocol::TableId;
-    use uuid::Uuid;
-
     use super::*;
+    use crate::statistics::trace::KeyDigest;
+    use crate::statistics::usage::StatementId;
 
-    /// For a conflict, the history records both the refused transaction and the one that committed.
     #[test]
-    fn commit_history_keeps_only_the_latest_transactions() {
+    fn commit_history_finds_winners_only_among_the_latest_transactions() {
         let history = History::default();
-        let id = |number| TransactionId(Uuid::from_u128(number));
-        for number in 0..CAPACITY as u128 + 5 {
+        let id = |number: u64| TransactionId(uuid::Uuid::from_u128(u128::from(number) << 8));
+        let key = KeyDigest::new(protocol::TableId(2_000), b"key");
+        for number in 0..CAPACITY as u64 + 5 {
+            let statement = StatementId { role: 10, number: number.cast_signed() };
+            let mut origin = Origin::default();
+            origin.keys.extend((0..number % 3).map(|_| KeyUse { key, is_write: true, statement }));
+            let (id, process_id, database) = (id(number), 1, 5);
             let submitted = SubmittedCommit {
-                id: id(number),
-                process_id: 1,
-                database: 5,
+                id,
+                process_id,
+                database,
                 began_at: 0,
                 writes: 1,
                 reads: 0,
+                origin,
             };
-            let refusal =
-                Refusal::Data { table: TableId(2_000), key: Bytes::new(), winner: Some(id(7)) };
-            let result: Result<(), _> = match number % 2 {
-                0 => Ok(()),
-                _ => Err(CommitFailure::Refused(refusal)),
-            };
-            history.decided(submitted, 9, &result);
+            history.decided(submitted, 9, &Ok(Timestamp(number)));
         }
-        let transactions = history.rows("transactions").expect("known");
-        assert_eq!(transactions.len(), CAPACITY);
-        assert!(matches!(&transactions[0][4], Datum::Text(outcome) if **outcome == *"committed"));
-        let conflicts = history.rows("conflicts").expect("known");
-        let is =
-            |datum: &Datum, number| matches!(datum, Datum::Uuid(found) if *found == id(number).0);
-        assert!(is(&conflicts[0][2], CAPACITY as u128 + 3));
-        assert!(is(&conflicts[0][3], 7));
-        assert!(history.rows("jobs").is_none());
+        assert_eq!(history.rows().len(), SHOWN);
+        let winner = |id| {
+            let search = Search { id, key, snapshot: Timestamp(8), until: Timestamp(20) };
+            let winners = history.winners(&[search], &Location::default());
+            winners.get(&search).map(|winner| winner.party.statement.number)
+        };
+        assert_eq!(winner(Some(id(4))), None);
+        assert_eq!(winner(id(14).attempts().last()), Some(14));
+        assert_eq!(winner(None), Some(10), "commit 9 did not write the key");
     }
 }

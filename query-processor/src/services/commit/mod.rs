@@ -16,6 +16,7 @@ use types::Oid;
 
 use crate::services::Services;
 use crate::services::monitor::Monitor;
+use crate::statistics::trace::Origin;
 
 /// Table-level conflict checks use two ids for each relation. The OID stands for writes to the
 /// relation, and the OID with this bit set stands for reads. No OID has this bit set.
@@ -41,6 +42,7 @@ impl Services {
         &self,
         mut commit: SessionCommit,
         additions: Additions<'_>,
+        origin: Origin,
     ) -> Acknowledgement {
         let checks = commit.session.map(|session| self.shared.locks.commit_checks(self, session));
         let lock_checks = match checks.transpose() {
@@ -50,18 +52,20 @@ impl Services {
         let locks = lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
         amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
         let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
-        let monitor = &self.shared.monitor;
-        let tracked = monitor
-            .commit_submitted(self, session, &commit.request)
-            .map(|submitted| (submitted, Arc::clone(monitor), Arc::clone(&self.clock)));
+        let (monitor, id) = (Arc::clone(&self.shared.monitor), commit.request.id);
+        let tracked =
+            monitor.commit_submitted(self, session, &commit.request, origin).map(|submitted| {
+                (submitted, Arc::clone(&self.diagnosis.commits), Arc::clone(&self.clock))
+            });
         self.committer.submit(commit, move |result| {
             if let Some(locks) = locks
                 && !matches!(result, Err(CommitFailure::Unknown { .. }))
             {
                 locks.commit_decided(session);
             }
-            if let Some((submitted, monitor, clock)) = tracked {
-                monitor.commit_decided(submitted, micros_of(clock.now().latest), result);
+            monitor.commit_decided(id);
+            if let Some((submitted, history, clock)) = tracked {
+                history.decided(submitted, micros_of(clock.now().latest), result);
             }
         })
     }

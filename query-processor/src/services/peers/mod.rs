@@ -1,5 +1,5 @@
-//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions and
-//! reserved blocks of sequence values.
+//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions, statistics
+//! and reserved blocks of sequence values.
 //!
 //! A request goes to the nodes in parallel, this one included, and is never retried. A node that
 //! does not answer in time is reported as unreachable, and each caller must handle that case
@@ -13,13 +13,14 @@ use std::sync::{Arc, OnceLock};
 use catalog::SessionActivity;
 use commit::outcome::Xid;
 use futures::future::join_all;
-use protocol::Timestamp;
 use protocol::journal::BoxFuture;
+use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
 use crate::admission::UsageByRole;
 use crate::services::Services;
+use crate::services::diagnosis::{self, Question, Report};
 use crate::services::pressure::Pressure;
 use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange};
 
@@ -38,6 +39,11 @@ pub enum Request {
     /// Requests sequence values that are ordered across nodes. Sent only to the node that allocates
     /// the sequence's values.
     OrderedValues(OrderedRequest),
+    /// Asks all nodes but the `skipped` ones for conflicts or statistics.
+    Diagnosis {
+        question: Question,
+        skipped: Vec<u32>,
+    },
 }
 
 impl Request {
@@ -48,6 +54,7 @@ impl Request {
             Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
             Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
             Request::OrderedValues(_) => false,
+            Request::Diagnosis { skipped, .. } => !skipped.contains(&node),
         }
     }
 }
@@ -60,6 +67,7 @@ pub enum Response {
     CaughtUp,
     SequenceBlocks(Vec<BlockPosition>),
     OrderedValues(ValueRange),
+    Diagnosis(Box<Report>),
 }
 
 /// The outcome of one request on all nodes.
@@ -73,6 +81,9 @@ pub struct Replies {
 pub trait PeerNetwork: Send + Sync {
     /// The other nodes that serve SQL and understand these requests.
     fn nodes(&self) -> Vec<u32>;
+
+    /// This node's region.
+    fn region(&self) -> String;
 
     /// The node, possibly this one, that allocates values in cluster-wide order for the sequence
     /// stored under `key`.
@@ -152,6 +163,10 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             let blocks = &services.shared.sequences;
             Response::SequenceBlocks(oids.iter().filter_map(|oid| blocks.position(*oid)).collect())
         }
+        Request::Diagnosis { question, .. } => {
+            let report = move || Box::new(diagnosis::answer(&services, &question));
+            Response::Diagnosis(runtime::spawn_blocking(report).await.ok()?)
+        }
         Request::OrderedValues(request) => {
             let serve = move || services.shared.sequences.serve_ordered(&services, request);
             // On an error, send no response. The requesting node then reserves a block of values
@@ -170,6 +185,9 @@ impl Services {
     async fn broadcast(self: &Arc<Self>, request: Request) -> SqlResult<Replies> {
         let (own, network) = (self.node.number(), self.peers.network.get());
         let mut nodes = network.map(|network| network.nodes()).unwrap_or_default();
+        if matches!(request, Request::Diagnosis { .. }) && !self.has(Feature::Diagnosis) {
+            nodes.clear();
+        }
         nodes.push(own);
         nodes.retain(|node| request.concerns(*node));
         let calls: Vec<BoxFuture<Option<Response>>> = nodes

@@ -10,18 +10,26 @@ use types::{Oid, SqlResult};
 
 use crate::DdlEnvironment;
 
-/// `sys.iam_pg_role_mappings`, its row type and that type's array.
-const ROLE_MAPPINGS: [Oid; 3] = [13_380, 13_381, 13_382];
-/// `sys.jobs`, and the number of its columns before cluster version 5.
-const JOBS: Oid = 13_106;
-const OLDER_JOB_COLUMNS: AttributeNumber = 8;
+/// The new views. The two OIDs after a view's are those of its row type and of that type's array.
+const VIEWS: [(Oid, &str, Feature); 3] = [
+    (13_380, "sys.iam_pg_role_mappings", Feature::DsqlFunctions),
+    (13_400, "sys.statements", Feature::Diagnosis),
+    (13_403, "sys.statistics_info", Feature::Diagnosis),
+];
+/// `sys.nodes`, `sys.jobs` and `sys.conflicts`, with the numbers of their columns before cluster version 5.
+const WIDENED: [(Oid, AttributeNumber, Feature); 3] = [
+    (13_100, 10, Feature::Diagnosis),
+    (13_106, 8, Feature::DsqlFunctions),
+    (13_109, 7, Feature::Diagnosis),
+];
 
 /// Fails if some node may lack the built-in relation, type or function `oid`.
 pub(crate) fn require_object(environment: &dyn DdlEnvironment, oid: Oid) -> SqlResult<()> {
-    if ROLE_MAPPINGS.contains(&oid) {
-        require(environment, "sys.iam_pg_role_mappings")
+    if let Some((_, name, feature)) = VIEWS.iter().find(|view| (view.0..view.0 + 3).contains(&oid))
+    {
+        require(environment, *feature, name)
     } else if needs_version_5(oid) {
-        require(environment, "this function")
+        require(environment, Feature::DsqlFunctions, "this function")
     } else {
         Ok(())
     }
@@ -38,20 +46,23 @@ pub(super) fn require_all(
     for oid in functions.chain(relations).chain(properties.named_objects.iter().copied()) {
         require_object(environment, oid)?;
     }
-    let Some(jobs) = environment.catalog().relation(JOBS) else { return Ok(()) };
-    for column in jobs.live_columns().filter(|column| column.number > OLDER_JOB_COLUMNS) {
-        if tree.references.contains(&Reference::Column(JOBS, column.number))
-            || tree
-                .fields
-                .iter()
-                .any(|one| one.composite == jobs.type_oid && one.name == column.name)
-        {
-            require(environment, &format!("column \"{}\" of sys.jobs", column.name))?;
+    for (oid, older_columns, feature) in WIDENED {
+        let Some(view) = environment.catalog().relation(oid) else { continue };
+        for column in view.live_columns().filter(|column| column.number > older_columns) {
+            if tree.references.contains(&Reference::Column(oid, column.number))
+                || tree
+                    .fields
+                    .iter()
+                    .any(|one| one.composite == view.type_oid && one.name == column.name)
+            {
+                let object = format!("column \"{}\" of sys.{}", column.name, view.name);
+                require(environment, feature, &object)?;
+            }
         }
     }
     Ok(())
 }
 
-fn require(environment: &dyn DdlEnvironment, object: &str) -> SqlResult<()> {
-    environment.require_version(Feature::DsqlFunctions, &format!("{object} in a stored definition"))
+fn require(environment: &dyn DdlEnvironment, feature: Feature, object: &str) -> SqlResult<()> {
+    environment.require_version(feature, &format!("{object} in a stored definition"))
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Error;
 
 use crate::concurrency::Mode;
+use crate::connections::{SqlTarget, connect};
 use crate::scenarios::Availability;
-use crate::session::{SqlTarget, connect};
 
 pub(super) const SCHEMA: &str = "create table timed (id bigint primary key)";
 const GAP: Duration = Duration::from_millis(100);

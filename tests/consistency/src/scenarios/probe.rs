@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tests::wait::poll;
 
-use crate::session::{RequestError, SqlTarget, execute_once};
+use crate::connections::{RequestError, SqlTarget, execute_once};
 
 /// The nodes that survive a fault must commit within this time, which is five times the slowest
 /// allowed failover.

@@ -10,14 +10,14 @@ use tests::server::program;
 /// The timeout for one line of output. It is long enough for a failover.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
-struct Demo {
+pub struct Demo {
     process: Child,
     input: ChildStdin,
     lines: Receiver<String>,
 }
 
 impl Demo {
-    fn start(arguments: &[&str]) -> Demo {
+    pub fn start(arguments: &[&str]) -> Demo {
         let mut command = Command::new(program());
         command.arg("demo").args(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -36,7 +36,7 @@ impl Demo {
     }
 
     /// Reads output up to and including the first line that contains `wanted`.
-    fn until(&self, wanted: &str) -> Vec<String> {
+    pub fn until(&self, wanted: &str) -> Vec<String> {
         let mut read = Vec::new();
         loop {
             match self.lines.recv_timeout(ANSWER_LIMIT) {
@@ -50,6 +50,11 @@ impl Demo {
                 Err(error) => panic!("no \"{wanted}\" ({error}) in {read:#?}"),
             }
         }
+    }
+
+    pub fn quit(mut self) {
+        self.send_line("\\q");
+        assert!(self.process.wait().expect("it ends").success());
     }
 
     fn send_line(&mut self, line: &str) {
@@ -83,7 +88,7 @@ fn sql(url: &str, statement: &str) -> Output {
 }
 
 /// The quoted connection URL from each region's line of the demo's output.
-fn urls(lines: &[String]) -> Vec<String> {
+pub fn urls(lines: &[String]) -> Vec<String> {
     let url = |line: &String| line.split('\'').nth(1).map(str::to_owned);
     lines.iter().filter(|line| line.contains("psql 'postgresql://")).filter_map(url).collect()
 }
@@ -260,6 +265,5 @@ fn demo_shell_follows_switchover_and_failover() {
     demo.ask("\\demo kill 2", "node 2 killed");
     demo.ask("\\demo failover", "node 1 (eu-west) now accepts writes");
     demo.ask("insert into t select count(*) || ' rows' from t returning n;", "2 rows");
-    demo.send_line("\\q");
-    assert!(demo.process.wait().expect("it ends").success());
+    demo.quit();
 }

@@ -3,6 +3,7 @@
 mod advisory;
 mod availability;
 mod blue_green;
+mod consistency;
 mod counters;
 mod demo;
 mod events;

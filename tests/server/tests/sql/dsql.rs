@@ -60,6 +60,9 @@ async fn definitions_use_new_system_objects_only_after_finalization() {
         "create table h (m sys.iam_pg_role_mappings[])",
         "create table i (r regclass default 'sys.iam_pg_role_mappings')",
         "create table j (v int default sys.dsql_major_version())",
+        "create view k as select cause from sys.conflicts",
+        "create view l as select count(*) from sys.statements",
+        "create view m as select round_trip_ms from sys.nodes",
     ];
     for sql in newer {
         let error = client.batch_execute(sql).await.expect_err(sql);

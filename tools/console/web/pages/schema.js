@@ -45,7 +45,7 @@ export function schemaPage() {
   async function showDetails() {
     const relation = relations.rows.find((row) => row.oid === selected);
     if (!relation) return render(details);
-    const [columns, definitions] = await Promise.all(["columns", "definitions"].map((name) => api.view(name, target(), selected)));
+    const [columns, definitions] = await Promise.all(["columns", "definitions"].map((name) => api.view(name, target(), { relation: selected })));
     if (relation.oid === selected) render(details, relationCard(relation, columns.rows, definitions.rows));
   }
 

@@ -3,6 +3,7 @@
 
 mod catalog;
 mod credentials;
+mod diagnosis;
 mod logins;
 mod maintenance;
 mod open_transactions;
