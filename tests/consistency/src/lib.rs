@@ -27,7 +27,6 @@
 //! | [`cluster`] | the running nodes, and process faults |
 //! | `members` | maintenance, replacement and upgrade of serving nodes |
 //! | [`proxy`] | faults on client connections |
-//! | [`network`] | faults on the links between nodes, through proxies or a packet switch |
 //! | [`faults`] | clock and disk faults inside a node's process |
 //! | [`nemesis`], [`injection`] | the kinds of faults; the loop that injects them |
 //! | [`scenarios`] | lasting faults, each with a required reaction |
@@ -67,7 +66,6 @@ mod link_cuts;
 mod members;
 pub mod migrations;
 pub mod nemesis;
-pub mod network;
 pub mod progress;
 pub mod proxy;
 pub mod row_locks;
@@ -82,6 +80,7 @@ pub mod unique;
 pub mod verdict;
 pub mod workload;
 
+use ::tests::network;
 use consistency_check::{Isolation, concurrency, session, timeline};
 
 pub use cluster::Cluster;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use consistency::campaign::Campaign;
-use consistency::network::Network;
 use consistency::verdict::name;
 use consistency::{Concurrency, Layout, Nemesis, Wiring, Workload, scenarios};
+use tests::network::Network;
 
 #[derive(Parser)]
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]

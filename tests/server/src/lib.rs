@@ -16,6 +16,8 @@
 //! | [`bank`] | a transfer workload and its invariants |
 //! | [`disk`] | file systems that can be filled |
 //! | [`namespace`] | network namespaces whose packets a test forwards |
+//! | [`network`] | delay and faults on the links between nodes, through proxies or a packet switch |
+//! | [`regions`] | a cluster whose regions are apart |
 //! | [`writers`] | clients that write a table during DDL, and a model of its contents |
 //! | [`changes`] | online schema changes under those clients, with and without a crash |
 //! | [`oversized`] | a generator of oversized arguments for every function, type and setting |
@@ -50,9 +52,11 @@ pub mod forming;
 pub mod global;
 pub mod golden;
 pub mod namespace;
+pub mod network;
 pub mod oversized;
 pub mod pgbench;
 pub mod postgres;
+pub mod regions;
 pub mod rollback;
 pub mod script;
 mod seed;

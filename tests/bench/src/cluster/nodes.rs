@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use consistency::layout::NodeSpec;
-use consistency::network::Network;
+use tests::network::Network;
 use tests::server::program;
 use tests::wait::poll_async;
 use tests::{Options, Server, forming};

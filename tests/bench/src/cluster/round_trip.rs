@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use consistency::network::Network;
+use tests::network::Network;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 

@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use consistency::network::Network;
 use futures::future::try_join_all;
 use tests::connect::try_connect;
 use tests::endpoint::Endpoint;
+use tests::network::Network;
 use tests::wait::poll_async;
 use tests::{Server, command, forming};
 use tokio::time::{interval, sleep};

@@ -21,8 +21,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ::tests::namespace::Namespace;
-use ::tests::server::free_address;
+use crate::namespace::Namespace;
+use crate::server::free_address;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -38,7 +38,7 @@ use tokio::time::Instant;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The most chunks of data that a proxied connection buffers in each direction. Beyond that the
 /// sender waits, as with a full TCP window.
-const CHUNKS_IN_FLIGHT: usize = 64;
+const CHUNKS_IN_FLIGHT: usize = 512;
 const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
 /// Linux's minimum retransmission timeout.

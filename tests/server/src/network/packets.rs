@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use ::tests::namespace::Namespace;
+use crate::namespace::Namespace;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -216,7 +216,7 @@ mod needs_setup {
     /// The packet switch can block, drop and delay packets, and reset connections.
     #[test]
     fn each_injected_network_fault_takes_effect() {
-        ::tests::setup::as_root(|| {
+        crate::setup::as_root(|| {
             Network::try_namespaces().expect("network namespaces can be created");
             std::thread::spawn(exercise_each_fault).join().expect("the faults take effect");
         });
