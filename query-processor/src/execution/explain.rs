@@ -205,6 +205,8 @@ fn analyze(
     execution.finish()?;
     inner.execution_ms = inner.summary.then(|| milliseconds(begun));
     inner.rows_read = inner.summary.then(|| execution.rows_read() + constraint_reads.rows());
+    inner.cross_region_waits =
+        inner.summary.then(|| environment.session.trace.costs().cross_region_waits);
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
     Ok(planner::explain(plan, &inner, Some(&actuals)))
 }

@@ -67,6 +67,7 @@ impl Diagnosis {
     pub(crate) fn count_if_distant(&self, costs: &mut Costs, waited: Duration) {
         let one_way = self.region_round_trip() / 2;
         if !one_way.is_zero() && waited >= one_way {
+            metrics::counter!("quorate_cross_region_waits_total").increment(1);
             costs.cross_region_waits += 1;
             costs.cross_region_wait += waited;
         }

@@ -8,6 +8,7 @@ use types::SqlResult;
 
 use crate::errors::guarded;
 use crate::services::Services;
+use crate::session::distance::blocking;
 
 /// Wakes the node's job worker, and the sessions that wait for a job.
 #[derive(Default)]
@@ -103,6 +104,6 @@ impl Services {
     /// Blocks a statement's thread until `future` completes. If the thread is a tokio worker, tokio
     /// first moves its other tasks to another thread.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
-        tokio::task::block_in_place(|| self.tasks.runtime.block_on(future))
+        blocking(|| tokio::task::block_in_place(|| self.tasks.runtime.block_on(future)))
     }
 }

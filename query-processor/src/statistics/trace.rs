@@ -191,6 +191,11 @@ impl Trace {
         change(&mut self.state.lock().costs);
     }
 
+    /// The costs of the running statement so far.
+    pub fn costs(&self) -> Costs {
+        self.state.lock().costs
+    }
+
     pub fn time_lock_wait(&self) -> LockWait<'_> {
         LockWait(self, Instant::now())
     }

@@ -16,6 +16,7 @@ use types::Oid;
 
 use crate::services::Services;
 use crate::services::monitor::Monitor;
+use crate::session::distance::blocking;
 use crate::statistics::trace::Origin;
 
 /// Table-level conflict checks use two ids for each relation. The OID stands for writes to the
@@ -93,7 +94,7 @@ impl Host for Threads {
     }
 
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>) {
-        tokio::task::block_in_place(|| self.runtime.block_on(future));
+        blocking(|| tokio::task::block_in_place(|| self.runtime.block_on(future)));
     }
 
     fn commit_begins(&self, request: &CommitRequest) {

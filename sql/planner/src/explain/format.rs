@@ -5,6 +5,13 @@ use std::fmt::Write;
 use super::nodes::Node;
 use super::{Actuals, ExplainFormat, ExplainOptions};
 
+/// The counts of the whole statement that are not zero.
+fn totals(options: &ExplainOptions) -> impl Iterator<Item = (&'static str, u64)> {
+    [("Total Rows Read", options.rows_read), ("Cross-Region Waits", options.cross_region_waits)]
+        .into_iter()
+        .filter_map(|(name, count)| Some((name, count.filter(|count| *count > 0)?)))
+}
+
 pub fn write(
     root: &Node<'_>,
     options: &ExplainOptions,
@@ -14,9 +21,7 @@ pub fn write(
         ExplainFormat::Text => {
             let mut lines = Vec::new();
             text(root, 0, false, options, actuals, &mut lines);
-            if let Some(rows) = options.rows_read.filter(|rows| *rows > 0) {
-                lines.push(format!("Total Rows Read: {rows}"));
-            }
+            lines.extend(totals(options).map(|(name, count)| format!("{name}: {count}")));
             if let Some(ms) = options.planning_ms {
                 lines.push(format!("Planning Time: {ms:.3} ms"));
             }
@@ -28,8 +33,8 @@ pub fn write(
         format => {
             let value = structured(root, None, options, actuals);
             let mut fields = vec![("Plan".to_owned(), value)];
-            if let Some(rows) = options.rows_read.filter(|rows| *rows > 0) {
-                fields.push(("Total Rows Read".to_owned(), Value::Number(rows.to_string())));
+            for (name, count) in totals(options) {
+                fields.push((name.to_owned(), Value::Number(count.to_string())));
             }
             if let Some(ms) = options.planning_ms {
                 fields.push(("Planning Time".to_owned(), Value::Number(format!("{ms:.3}"))));

@@ -28,6 +28,8 @@ pub struct ExplainOptions {
     pub execution_ms: Option<f64>,
     /// Rows and index entries that the whole statement has read.
     pub rows_read: Option<u64>,
+    /// How often the statement has waited for another region.
+    pub cross_region_waits: Option<u64>,
     /// How many other nodes a scan of all slots asks; `None` if this node has all rows.
     pub remote_nodes: Option<usize>,
 }
@@ -44,6 +46,7 @@ impl Default for ExplainOptions {
             planning_ms: None,
             execution_ms: None,
             rows_read: None,
+            cross_region_waits: None,
             remote_nodes: None,
         }
     }
