@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::checks::Checks;
+use crate::checks::{Checks, FINAL_TIMEOUT};
 use crate::client::{Client, Connection, Run, SiteRun, lock};
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
@@ -68,7 +68,9 @@ pub(crate) async fn drive(
         _ => Vec::new(),
     };
     let outcomes = std::mem::take(&mut *lock(&run.outcomes));
-    let checked = checks.after(sites, &run.workload, run.number, &outcomes).await;
+    let checking = checks.after(sites, &run.workload, run.number, &outcomes);
+    let checked = tokio::time::timeout(FINAL_TIMEOUT, checking).await;
+    let checked = checked.unwrap_or(Err(BenchError::ChecksTimedOut(FINAL_TIMEOUT)));
     join_all(surveys.iter_mut().zip(&sites.active).map(|(survey, site)| survey.refine(site))).await;
     let stated = options.round_trip.map(|time| time.as_secs_f64() * 1e3);
     for (report, survey) in regions.iter_mut().zip(surveys) {

@@ -14,6 +14,8 @@ pub enum BenchError {
     Statement { doing: &'static str, source: tokio_postgres::Error },
     /// The workload's tables are missing or were loaded with other options.
     NotInitialized(String),
+    /// The checks after the run did not end in this time.
+    ChecksTimedOut(std::time::Duration),
     /// The report cannot be written.
     Output(#[source] std::io::Error),
     /// The file of `--report` or `--plot` cannot be written.
@@ -33,6 +35,9 @@ impl std::fmt::Display for BenchError {
                 }
                 None => write!(formatter, "{doing}: {source}"),
             },
+            Self::ChecksTimedOut(limit) => {
+                write!(formatter, "verifying: no result in {} minutes", limit.as_secs() / 60)
+            }
             Self::Output(source) => write!(formatter, "could not write the report: {source}"),
             Self::File { path, source } => {
                 write!(formatter, "could not write {}: {source}", path.display())
