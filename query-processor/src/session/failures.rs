@@ -1,13 +1,17 @@
 //! Counts failed statements, and records each serialization failure for `sys.conflicts`.
 //!
-//! An error is either sent to the client or hidden by a retry, and both pass through [`record`]. So no
-//! source of 40001 can be missed. A source that knows the key adds it with `Trace::explained`.
+//! An error is sent to the client, hidden by a retry or caught by a function, and all three pass through
+//! [`record_conflict`]. So no source of 40001 can be missed. A source that knows the key adds it with `Trace::explained`.
+
+use std::sync::Arc;
 
 use protocol::TableId;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::Refusal;
 use types::{SqlError, sqlstate};
 
+use crate::execution::session_cell::SessionCell;
+use crate::services::Services;
 use crate::services::commit::relation_of;
 use crate::session::Session;
 use crate::statistics::conflicts::{Cause, Conflict, Finding, Party, Search};
@@ -23,8 +27,17 @@ pub fn record_retry(session: &mut Session, error: &SqlError) {
 
 pub fn record(session: &mut Session, error: &SqlError, is_retried: bool) {
     session.log.plan(&session.services, Some(error));
-    let Session { services, cell, .. } = &*session;
-    cell.trace.fail(is_retried);
+    session.cell.trace.fail(is_retried);
+    record_conflict(&session.services, &session.cell, error, is_retried);
+}
+
+/// Records `error` if it is a serialization failure.
+pub fn record_conflict(
+    services: &Arc<Services>,
+    cell: &SessionCell,
+    error: &SqlError,
+    is_retried: bool,
+) {
     if error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
         return;
     }
@@ -41,7 +54,7 @@ pub fn record(session: &mut Session, error: &SqlError, is_retried: bool) {
         database: cell.database_oid(),
         detail: (!is_about_row).then(|| detail.to_owned()),
         is_retried,
-        loser: Party { process_id: session.process_id(), application, statement },
+        loser: Party { process_id: cell.mailbox().process_id(), application, statement },
         winner: None,
         search: finding.digest().zip(finding.snapshot).map(search),
         finding,

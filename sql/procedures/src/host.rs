@@ -245,8 +245,9 @@ pub trait Host: Send + Sync {
     /// Starts the subtransaction of a block with exception handlers.
     fn mark(&self) -> Mark;
 
-    /// Rolls back the changes made since the savepoint `mark`, after a block raised an error.
-    fn roll_back_to(&self, mark: Mark) -> SqlResult<()>;
+    /// Rolls back the changes made since the savepoint `mark`, after a block raised an error that
+    /// its handler has `caught`.
+    fn roll_back_to(&self, mark: Mark, caught: &SqlError) -> SqlResult<()>;
 
     /// Ends the innermost subtransaction, after its block completed or was rolled back.
     fn forget_mark(&self);

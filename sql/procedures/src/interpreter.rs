@@ -306,7 +306,7 @@ impl Interpreter {
         // Discard the errors that inner exception handlers left in `self.handled`. A handler leaves
         // its error there if it exceeds a resource limit, because that unwinds the stack.
         self.handled.truncate(handled);
-        self.host.roll_back_to(mark)?;
+        self.host.roll_back_to(mark, &failure)?;
         self.host.forget_mark();
         let failure = self.with_context(failure);
         for (name, value) in

@@ -33,6 +33,7 @@ use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests::{self, SessionMark};
 use crate::execution::routines::utility::planner_variable;
+use crate::session::failures::record_conflict;
 use crate::transaction::nesting::Suspension;
 
 /// A cache of assignment casts, by source and target type.
@@ -766,8 +767,9 @@ impl Host for Call {
         marks.len() - 1
     }
 
-    fn roll_back_to(&self, mark: procedures::Mark) -> SqlResult<()> {
+    fn roll_back_to(&self, mark: procedures::Mark, caught: &SqlError) -> SqlResult<()> {
         let environment = self.environment();
+        record_conflict(&environment.services, &environment.session, caught, false);
         let mut marks = self.marks.lock();
         marks.truncate(mark + 1);
         let Some(subtransaction) = marks.last() else { return Ok(()) };

@@ -89,6 +89,15 @@ async fn conflicts_name_their_cause_and_both_statements() {
         assert_eq!(failure(&loser, "commit").await, "40001");
         let schema = "select relation_name, other_query from sys.conflicts where cause = 'schema change' and not retried";
         wait_for(&winner, schema, "public.stock|alter table stock add note text").await;
+
+        run(&loser, "set quorate.concurrency = locking").await;
+        run(&loser, "begin isolation level repeatable read; table notes").await;
+        run(&winner, "update stock set n = 1 where id = 6").await;
+        let handled = "do $$ begin delete from stock where id = 6;
+            exception when serialization_failure then null; end $$; commit";
+        run(&loser, handled).await;
+        let caught = "select application_name from sys.conflicts where key = '(id)=(6)'";
+        wait_for(&winner, caught, "loser").await;
     }
 }
 
