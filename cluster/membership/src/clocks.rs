@@ -89,12 +89,13 @@ fn local() -> Local {
 
 impl ClockSync {
     /// Creates the clock synchronizer. `declared_error` is the value of `--max-clock-offset`,
-    /// `advertised` is this node's HOST:PORT, and `watermark` is the watermark of its storage.
+    /// `is_loopback` lets the node share a hardware counter with its peers, and `watermark` is the
+    /// watermark of its storage.
     pub fn new(
         membership: Arc<Membership>,
         network: Network,
         declared_error: Option<Duration>,
-        advertised: &str,
+        is_loopback: bool,
         watermark: Timestamp,
     ) -> Arc<ClockSync> {
         let sync = ClockSync {
@@ -103,7 +104,7 @@ impl ClockSync {
             network,
             journals: OnceLock::new(),
             declared_error,
-            is_loopback: is_loopback(advertised),
+            is_loopback,
             estimator: Mutex::new(None),
             wake: Notify::new(),
         };
@@ -391,7 +392,7 @@ impl Service for ClockSync {
     }
 }
 
-fn is_loopback(advertised: &str) -> bool {
+pub(crate) fn is_loopback(advertised: &str) -> bool {
     let host = advertised.rsplit_once(':').map_or(advertised, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())

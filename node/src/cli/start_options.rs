@@ -111,6 +111,10 @@ pub struct StartOptions {
     /// and reads may be stale if the clock is further off [default: nodes measure their offsets].
     #[arg(long, env = "QUORATE_MAX_CLOCK_OFFSET", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     pub max_clock_offset: Option<Duration>,
+    /// Measure the clock offset to nodes on this machine as to nodes on other machines, so that a
+    /// test cluster has the clock bound of a real one.
+    #[arg(long, env = "QUORATE_MEASURE_CLOCKS", help_heading = "Cluster")]
+    pub measure_clocks: bool,
     /// Minimum time without a message from a running leader before this node starts or joins an
     /// election, 300ms to 1min. Longer times tolerate longer stalls, but delay the failover from an
     /// unresponsive machine.

@@ -183,7 +183,10 @@ fn member_config(
         network,
         services: rpc.clone(),
         node_addr: description.node_addr.clone(),
-        clock: ClockSource::System { max_offset: options.max_clock_offset },
+        clock: ClockSource::System {
+            max_offset: options.max_clock_offset,
+            may_share: !options.measure_clocks,
+        },
         storage: storage_options(options),
         min_election_timeout: options.min_election_timeout,
         repair_after: options.repair_after,

@@ -6,6 +6,9 @@ use clap::ValueEnum;
 
 /// The one-way latency between regions.
 const BETWEEN_REGIONS: Duration = Duration::from_millis(15);
+/// The same for the regions of [`Layout::Distant`].
+const BETWEEN_DISTANT_REGIONS: Duration = Duration::from_millis(35);
+const DISTANT_REGIONS: [&str; 3] = ["europe", "america", "asia"];
 
 /// The cluster layouts on which the workloads can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -16,6 +19,9 @@ pub enum Layout {
     Three,
     /// Two regions with a full node each, and a witness in a third. The regions are 30 ms apart.
     Regions,
+    /// Three regions that are 70 ms apart, with clocks that are measured as between machines. One
+    /// region has a second node, which does not vote.
+    Distant,
     /// Five nodes in three zones. Two zones have a full node each. The third has a gateway node and
     /// two storage nodes, each of which stores half of the rows.
     Shares,
@@ -44,6 +50,12 @@ impl Layout {
             full("west", "a"),
             NodeSpec { role: "witness", ..full("north", "a") },
         ];
+        const DISTANT: [NodeSpec; 4] = [
+            full(DISTANT_REGIONS[0], "a"),
+            full(DISTANT_REGIONS[1], "a"),
+            full(DISTANT_REGIONS[2], "a"),
+            full(DISTANT_REGIONS[1], "b"),
+        ];
         const SHARES: [NodeSpec; 5] = [
             THREE[0],
             THREE[1],
@@ -55,6 +67,7 @@ impl Layout {
             Layout::One => &THREE[..1],
             Layout::Three => &THREE,
             Layout::Regions => &REGIONS,
+            Layout::Distant => &DISTANT,
             Layout::Shares => &SHARES,
         }
     }
@@ -67,7 +80,12 @@ impl NodeSpec {
 
     /// The one-way latency to `other` without faults.
     pub fn delay(self, other: NodeSpec) -> Duration {
-        if self.region == other.region { Duration::ZERO } else { BETWEEN_REGIONS }
+        let between = if self.is_distant() { BETWEEN_DISTANT_REGIONS } else { BETWEEN_REGIONS };
+        if self.region == other.region { Duration::ZERO } else { between }
+    }
+
+    fn is_distant(self) -> bool {
+        DISTANT_REGIONS.contains(&self.region)
     }
 
     /// Builds a region name that is unique to this node's zone. A test can use the name as a home
@@ -88,6 +106,7 @@ impl NodeSpec {
         ["--locality", &locality, "--role", self.role]
             .into_iter()
             .chain(share)
+            .chain(self.is_distant().then_some("--measure-clocks"))
             .map(str::to_owned)
             .collect()
     }

@@ -134,6 +134,11 @@ fn optimistic_and_locking_sessions_lose_no_update_when_nodes_are_killed() {
 }
 
 #[test]
+fn optimistic_and_locking_sessions_read_nothing_stale_in_distant_regions_with_measured_clocks() {
+    in_mixed_modes(Nemesis::Kill, 1, Cluster::start(Layout::Distant, Nemesis::Kill));
+}
+
+#[test]
 fn optimistic_and_locking_sessions_lose_no_update_when_the_leader_pauses_beyond_the_lock_lease() {
     let cluster = Cluster::for_scenarios(Layout::Three, Nemesis::LongPause, Wiring::Loopback);
     in_mixed_modes(Nemesis::LongPause, 1, cluster);

@@ -58,6 +58,9 @@ pub struct DemoOptions {
     /// Round-trip time between regions.
     #[arg(long, default_value = "30ms", value_parser = units::parse_duration, value_name = "TIME")]
     latency: Duration,
+    /// Measure the nodes' clock offsets as between separate machines. Otherwise they share one clock.
+    #[arg(long)]
+    measure_clocks: bool,
     /// Run a statement or backslash command and exit; can be repeated.
     #[arg(short = 'e', long = "execute", value_name = "SQL")]
     execute: Vec<String>,
@@ -123,8 +126,9 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
     let path = folder.path.clone();
     let (regions, per_region, standbys) =
         (options.regions, options.nodes_per_region, options.standbys);
-    let prepared =
+    let mut prepared =
         Nodes::prepare(path, Shape { regions, per_region, standbys }, options.latency).await?;
+    prepared.measures_clocks = options.measure_clocks;
     let nodes = Arc::new(Mutex::new(prepared));
     let ended = tokio::select! {
         code = run_session(&options, &nodes) => code,

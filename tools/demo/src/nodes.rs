@@ -59,6 +59,8 @@ pub struct Nodes {
     /// Whether the shell must reconnect to another node, because its node was killed or another
     /// cluster has become the primary.
     pub shell_must_move: bool,
+    /// Whether the nodes start with `--measure-clocks`.
+    pub measures_clocks: bool,
     links: HashMap<(u32, u32), Link>,
     region_delay: Duration,
     _reserved_ports: Vec<TcpSocket>,
@@ -130,6 +132,7 @@ impl Nodes {
             folder,
             shell_node: 1,
             shell_must_move: false,
+            measures_clocks: false,
             links: HashMap::new(),
             region_delay: latency / 2,
             _reserved_ports: reserved,
@@ -201,6 +204,7 @@ impl Nodes {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(|error| from_io(&log, "create", &error))?;
         let (home_regions, archive) = (self.home_regions(), self.archive());
+        let clocks = self.measures_clocks.then_some("--measure-clocks");
         let node = self.node_mut(number)?;
         let mut command = Command::new(program);
         command.arg("start").arg("--data-dir").arg(data).arg("--certs-dir").arg(certificates);
@@ -210,7 +214,7 @@ impl Nodes {
         command.args(["--node-addr", &node.peer.to_string()]);
         // Small caches, because the nodes share a machine.
         command.args(["--cache", "32MiB", "--row-cache", "32MiB", "--json", "--end-with-parent"]);
-        command.env_clear().envs(admin::rollout::environment_for_new_nodes());
+        command.args(clocks).env_clear().envs(admin::rollout::environment_for_new_nodes());
         if number == 1 {
             command.arg("--archive").arg(archive);
         }

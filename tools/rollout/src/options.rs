@@ -69,6 +69,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("max-memory", Class::Tuning),
     ("max-slot-age", Class::Tuning),
     ("max-slot-retention", Class::Tuning),
+    ("measure-clocks", Class::Tuning),
     ("min-election-timeout", Class::Tuning),
     ("qp-isolation", Class::Tuning),
     ("qp-max", Class::Tuning),

@@ -29,7 +29,7 @@ use transport::{CallError, Class, Network, Refusal, Route, Transport};
 use super::routing::{DeferredAdjudicators, ShardLeaders};
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::changes::MembershipChanges;
-use crate::clocks::ClockSync;
+use crate::clocks::{self, ClockSync};
 use crate::cluster_version::{VersionService, Versions};
 use crate::commit::CommitService;
 use crate::commit::deliveries::{AwaitedCommits, NotifyingSink};
@@ -162,12 +162,12 @@ impl Startup {
         let membership = open_membership(&config, stored);
         let (clock, clock_sync) = match &config.clock {
             ClockSource::External(clock) => (clock.clone(), None),
-            ClockSource::System { max_offset } => {
+            ClockSource::System { max_offset, may_share } => {
                 let sync = ClockSync::new(
                     membership.clone(),
                     network.clone(),
                     *max_offset,
-                    &config.node_addr,
+                    *may_share && clocks::is_loopback(&config.node_addr),
                     applied.watermark,
                 );
                 services.register(ServiceId::Clock, sync.clone());

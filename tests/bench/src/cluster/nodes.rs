@@ -35,6 +35,7 @@ pub const REGIONS: [NodeSpec; 3] =
 pub enum Connectivity {
     Direct,
     /// Traffic passes through a relay that adds the latency between zones and between regions.
+    /// The nodes measure their clock offsets, as separate machines do.
     Delayed,
 }
 
@@ -66,6 +67,7 @@ impl Cluster {
                 let place = network.places[index];
                 options.node = Some(place.node);
                 options = options.with(&["--advertise-host", &place.advertised.ip().to_string()]);
+                options = options.with(&["--measure-clocks"]);
             }
             if index == 0 { options.with(founding) } else { options }
         };
