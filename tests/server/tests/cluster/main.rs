@@ -17,6 +17,7 @@ mod moves;
 mod placement;
 mod readers;
 mod recovery;
+mod regions;
 mod rejoin;
 mod remote_sql;
 mod repair;

@@ -2,6 +2,7 @@
 //! it reads more rows in PostgreSQL too. See `tests/growth/README.md`.
 
 mod dimensions;
+mod distance;
 mod divided;
 mod needs_setup;
 mod session;

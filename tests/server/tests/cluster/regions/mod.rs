@@ -1,0 +1,3 @@
+//! What statements cost in regions that are apart, and that no region starves.
+
+mod needs_setup;
