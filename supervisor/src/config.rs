@@ -21,8 +21,8 @@ pub struct SupervisorConfig {
     pub maximum_crash_backoff: Duration,
 }
 
-/// The maximum number of draining query processors. While this many are draining, the next
-/// replacement is postponed.
+/// The maximum number of draining query processors. While this many are draining, only a query
+/// processor that has exited is replaced.
 pub const MAXIMUM_DRAINING: usize = 16;
 
 impl Default for SupervisorConfig {

@@ -1,8 +1,8 @@
 //! Runs several query processors at once, and scales their number with the number of sessions.
 //!
-//! Each query processor has its own [`Supervisor`]. A new session goes to the query processor with
-//! the fewest sessions. When a query processor is drained, each of its sessions moves to another
-//! one at a transaction boundary.
+//! Each query processor has its own [`Supervisor`]. A new session goes to the running query
+//! processor with the fewest sessions. When a query processor is drained, each of its sessions moves
+//! to another one at a transaction boundary.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
@@ -68,6 +68,11 @@ impl Fleet {
         all
     }
 
+    /// Whether a new session would find a running query processor.
+    pub fn can_serve(&self) -> bool {
+        self.members.load().iter().any(|member| member.can_serve())
+    }
+
     fn sessions(&self) -> usize {
         self.members.load().iter().map(|member| member.sessions()).sum()
     }
@@ -99,7 +104,8 @@ impl Route for Fleet {
         let emptiest = match &members[..] {
             [only] => only,
             several => {
-                several.iter().min_by_key(|member| member.sessions()).expect("at least one exists")
+                let load = |member: &&Arc<Supervisor>| (!member.can_serve(), member.sessions());
+                several.iter().min_by_key(load).expect("at least one exists")
             }
         };
         emptiest.current()

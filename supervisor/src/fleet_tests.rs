@@ -47,3 +47,26 @@ async fn supervisor_replaces_only_the_crashed_query_processor() {
         created.lock().iter().map(|one| one.drained.load(Ordering::SeqCst)).collect();
     assert_eq!(drained, [false, true, false]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sessions_avoid_a_query_processor_that_has_exited() {
+    let (factory, created) = factory();
+    let config = SupervisorConfig::default();
+    let fleet = Fleet::start(factory, config, 2..=2).await.expect("nothing fails here");
+    let fake = |number: usize| Arc::clone(&created.lock()[number]);
+    let exit = async |number| {
+        fake(number).exit.notify_one();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    fake(1).sessions.store(9, Ordering::SeqCst);
+    // The second exit in a row delays the restart.
+    exit(0).await;
+    exit(2).await;
+    assert!(fleet.can_serve());
+    assert!(std::ptr::addr_eq(Arc::as_ptr(&fleet.current()), Arc::as_ptr(&fake(1))));
+    exit(1).await;
+    exit(3).await;
+    assert!(!fleet.can_serve());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(fleet.can_serve());
+}

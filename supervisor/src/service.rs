@@ -1,6 +1,7 @@
 //! Drives the supervisor's state machine on tokio, and executes its outputs.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ pub struct Supervisor {
     /// The serving query processor. It is kept outside the mutex `shared`, because every new
     /// session reads it.
     current: arc_swap::ArcSwap<Arc<dyn ManagedProcessor>>,
+    /// A copy of [`Machine::can_serve`], which every new session reads too.
+    can_serve: AtomicBool,
     requests: mpsc::Sender<Message>,
     /// Holds a request of [`Supervisor::recycle`] until the event loop takes it. It is separate
     /// from the inbox, which may be full.
@@ -105,6 +108,7 @@ impl Supervisor {
         let supervisor = Arc::new(Supervisor {
             shared: Arc::new(Mutex::new(shared)),
             current: arc_swap::ArcSwap::from_pointee(first),
+            can_serve: AtomicBool::new(true),
             requests,
             recycle_request: Arc::default(),
             task: Mutex::new(None),
@@ -150,10 +154,16 @@ impl Supervisor {
         for output in shared.machine.step(now, rand::random(), input) {
             self.perform(&mut shared, output);
         }
+        self.can_serve.store(shared.machine.can_serve(), Ordering::Release);
         let draining = shared.machine.draining().count();
         let before = std::mem::replace(&mut shared.reported_draining, draining);
         let gauge = metrics::gauge!("quorate_query_processors", "state" => "draining");
         gauge.increment(draining as f64 - before as f64);
+    }
+
+    /// False from the exit of the serving query processor until its replacement is ready.
+    pub fn can_serve(&self) -> bool {
+        self.can_serve.load(Ordering::Acquire)
     }
 
     /// The number of sessions on the serving query processor.
@@ -317,7 +327,7 @@ async fn watch(
             ProcessorFault::OverMemoryLimit => Input::Recycle,
             ProcessorFault::Exited => {
                 metrics::counter!("quorate_query_processor_crashes_total").increment(1);
-                Input::Crashed(id)
+                Input::Exited(id)
             }
         };
         if requests.send(Message::Input(input)).await.is_err() || fault == ProcessorFault::Exited {

@@ -13,6 +13,8 @@ pub(crate) struct Fake {
     pub drained: AtomicBool,
     pub retired: AtomicBool,
     terminated: AtomicBool,
+    /// Ends the fake's process.
+    pub exit: Arc<Notify>,
 }
 
 impl QueryProcessor for Fake {
@@ -49,7 +51,11 @@ impl ManagedProcessor for Fake {
     }
 
     fn next_fault(&self) -> BoxFuture<session::ProcessorFault> {
-        Box::pin(std::future::pending())
+        let exit = Arc::clone(&self.exit);
+        Box::pin(async move {
+            exit.notified().await;
+            ProcessorFault::Exited
+        })
     }
 }
 

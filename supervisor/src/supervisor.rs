@@ -18,8 +18,10 @@ pub enum Input {
     Started(ProcessorId),
     /// The query processor could not be started.
     StartFailed(ProcessorId),
-    /// The query processor panicked or its process exited.
+    /// The query processor panicked. It still serves its other sessions.
     Crashed(ProcessorId),
+    /// The query processor's process exited.
+    Exited(ProcessorId),
     /// The number of sessions that the query processor is serving.
     Sessions(ProcessorId, usize),
     /// A request to replace the serving query processor now.
@@ -43,6 +45,7 @@ struct Serving {
     id: ProcessorId,
     /// The time at which the query processor reaches its maximum age.
     expires: Duration,
+    has_exited: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +91,11 @@ impl Machine {
         self.serving.map(|serving| serving.id)
     }
 
+    /// Whether the query processor that receives sessions is running.
+    pub fn can_serve(&self) -> bool {
+        self.serving.is_some_and(|serving| !serving.has_exited)
+    }
+
     /// Returns two time limits. The first is how long a query processor may drain before it is
     /// terminated. The second is how long a terminated query processor may take to end before it is
     /// retired.
@@ -102,17 +110,15 @@ impl Machine {
 
     /// When `step` must be called with [`Input::Tick`] if no other input arrives.
     pub fn next_deadline(&self) -> Option<Duration> {
-        let expiry = self.serving.map(|serving| serving.expires);
-        let replacement = self.replace_at.or(expiry);
-        // No replacement can start while another query processor is starting, or while too many are
-        // draining.
-        let replacement =
-            replacement.filter(|_| self.starting.is_none() && !self.too_many_draining());
-        self.draining.iter().map(|draining| draining.limit).chain(replacement).min()
+        self.draining.iter().map(|draining| draining.limit).chain(self.next_start()).min()
     }
 
-    fn too_many_draining(&self) -> bool {
-        self.draining.len() >= MAXIMUM_DRAINING
+    /// When the next query processor starts. `None` while another one is starting, or while too
+    /// many drain. One that has exited does not drain, so its replacement never waits for the others.
+    fn next_start(&self) -> Option<Duration> {
+        let has_room = self.draining.len() < MAXIMUM_DRAINING || !self.can_serve();
+        let expiry = self.serving.map(|serving| serving.expires);
+        self.replace_at.or(expiry).filter(|_| self.starting.is_none() && has_room)
     }
 
     /// Handles one input and returns the actions to execute. `random` is used only to add jitter to
@@ -128,12 +134,12 @@ impl Machine {
                     self.schedule_restart(now);
                 }
             }
-            Input::Crashed(id) => {
-                if self.serving() == Some(id)
-                    && self.replace_at.is_none()
-                    && self.starting.is_none()
-                {
-                    self.schedule_restart(now);
+            Input::Crashed(id) | Input::Exited(id) => {
+                if let Some(serving) = self.serving.as_mut().filter(|serving| serving.id == id) {
+                    serving.has_exited |= input == Input::Exited(id);
+                    if self.replace_at.is_none() && self.starting.is_none() {
+                        self.schedule_restart(now);
+                    }
                 }
             }
             Input::Sessions(id, 0) => {
@@ -174,13 +180,14 @@ impl Machine {
         self.starting = None;
         outputs.push(Output::Route(id));
         let expires = now + self.lifetime(random);
-        if let Some(old) = self.serving.replace(Serving { id, expires }) {
-            outputs.push(Output::Drain(old.id));
-            self.draining.push(Draining {
-                id: old.id,
-                limit: now + self.config.drain_limit,
-                terminated: false,
-            });
+        match self.serving.replace(Serving { id, expires, has_exited: false }) {
+            None => {}
+            Some(old) if old.has_exited => outputs.push(Output::Retire(old.id)),
+            Some(old) => {
+                outputs.push(Output::Drain(old.id));
+                let limit = now + self.config.drain_limit;
+                self.draining.push(Draining { id: old.id, limit, terminated: false });
+            }
         }
     }
 
@@ -206,9 +213,7 @@ impl Machine {
             draining.limit = now + terminate_limit;
             true
         });
-        let due = self.replace_at.is_some_and(|replace_at| now >= replace_at)
-            || self.serving.is_some_and(|serving| now >= serving.expires);
-        if due && self.starting.is_none() && !self.too_many_draining() {
+        if self.next_start().is_some_and(|start| now >= start) {
             let id = ProcessorId(self.next_id);
             self.next_id += 1;
             self.replace_at = None;

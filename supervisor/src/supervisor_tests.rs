@@ -123,6 +123,35 @@ fn recycle_waits_while_too_many_processors_drain() {
 }
 
 #[test]
+fn processor_that_has_exited_is_replaced_although_too_many_drain() {
+    let mut machine = serving_machine();
+    let last = 1 + MAXIMUM_DRAINING as u64;
+    for number in 2..=last {
+        machine.step(secs(2), 0, Input::Recycle);
+        machine.step(secs(2), 0, Input::Started(id(number)));
+    }
+    assert_eq!(machine.step(secs(3), 0, Input::Recycle), []);
+    assert_eq!(machine.step(secs(4), 0, Input::Exited(id(last))), [Output::Start(id(last + 1))]);
+    assert!(!machine.can_serve());
+    assert_eq!(
+        machine.step(secs(5), 0, Input::Started(id(last + 1))),
+        [Output::Route(id(last + 1)), Output::Retire(id(last))]
+    );
+    assert!(machine.can_serve());
+    assert_eq!(machine.draining().count(), MAXIMUM_DRAINING);
+}
+
+#[test]
+fn failed_starts_back_off_after_the_age_limit_too() {
+    let mut machine = serving_machine();
+    let now = machine.next_deadline().expect("an age limit");
+    assert_eq!(machine.step(now, 0, Input::Tick), [Output::Start(id(2))]);
+    assert_eq!(machine.step(now, 0, Input::StartFailed(id(2))), [Output::Start(id(3))]);
+    assert_eq!(machine.step(now, 0, Input::StartFailed(id(3))), []);
+    assert_eq!(machine.step(now + secs(1), 0, Input::Tick), [Output::Start(id(4))]);
+}
+
+#[test]
 fn random_inputs_never_leave_sessions_without_a_processor() {
     let mut random = StdRng::seed_from_u64(1);
     let mut next = move || random.random::<u64>();
@@ -132,12 +161,13 @@ fn random_inputs_never_leave_sessions_without_a_processor() {
     for _ in 0..100_000 {
         now += Duration::from_millis(next() % 200_000);
         let number = ProcessorId(newest.max(20) - next() % 20);
-        let input = match next() % 7 {
+        let input = match next() % 8 {
             0 => Input::Tick,
             1 | 2 => Input::Started(ProcessorId(newest)),
             3 => Input::StartFailed(ProcessorId(newest)),
             4 => Input::Crashed(number),
             5 => Input::Sessions(number, (next() % 3) as usize),
+            6 => Input::Exited(number),
             _ => Input::Recycle,
         };
         let before = machine.serving();
@@ -153,6 +183,9 @@ fn random_inputs_never_leave_sessions_without_a_processor() {
             }
         }
         assert!(machine.serving().is_some());
+        assert!(
+            machine.can_serve() || machine.starting.is_some() || machine.next_start().is_some()
+        );
     }
     assert!(newest > 100, "recycles happened");
 }
