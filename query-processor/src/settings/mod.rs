@@ -495,13 +495,9 @@ impl Settings {
         if role_limits::NAMES.contains(&name) && self.reset_value("is_superuser") != "on" {
             return self.values.get(name).cloned();
         }
-        // As in PostgreSQL, a custom setting that was once set stays defined, with an empty value.
-        let stays_defined = || {
-            self.values.contains_key(name)
-                && !self.reset.contains_key(name)
-                && name.contains('.')
-                && find(name).is_none()
-        };
+        // As in PostgreSQL, a custom setting that was once set or reset stays defined, with an empty value.
+        let stays_defined =
+            || name.contains('.') && !self.reset.contains_key(name) && find(name).is_none();
         let value = value.or_else(|| stays_defined().then(String::new));
         self.bytes += value_bytes(name, value.as_ref());
         let before = match value {

@@ -12,7 +12,7 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::session_cell::SavedSettings;
 use crate::execution::transaction_modes::change_transaction_mode;
-use crate::settings::{MODES, Settings};
+use crate::settings::{MODES, Settings, is_custom};
 use crate::transaction::state::TransactionState;
 
 /// The settings inside and outside one function.
@@ -54,11 +54,17 @@ impl<'a> SettingOverrides<'a> {
             session.swap_settings(&mut idle.other);
             return Ok(SettingOverrides { caller, settings: Some(idle), mark });
         }
+        // A custom setting stays defined after the call, so the caller's settings must have it.
+        for (name, _) in routine.settings.iter().filter(|(name, _)| is_custom(name)) {
+            if session.with_settings(|settings| settings.get(name).is_none()) {
+                session.put_setting(&name.to_ascii_lowercase(), None);
+            }
+        }
         let mut overrides = SettingOverrides { caller, settings: None, mark };
         let settings = overrides.settings.insert(Box::new(RoutineSettings {
             routine: routine.oid,
             other: session.save_settings(),
-            outer_epoch,
+            outer_epoch: session.epoch(),
             inner_epoch: None,
             before: Vec::new(),
             modes: None,
