@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use limits::{Account, Exceeded, Supervisor, ThreadKind};
 use protocol::pushdown::{EvaluatedPage, PageBounds, Pushdown};
 use protocol::storage::{ReadError, ScanCursor};
+use rustix::time::{ClockId, clock_gettime};
 
 /// After this long, a page ends with the current row. The reading node checks for cancellation
 /// between pages.
@@ -30,14 +31,21 @@ impl Supervisor for Deadline {
     fn unblock_thread(&self) {}
 }
 
+/// A monotonic time that advances every few milliseconds. It is read for each row, where a precise
+/// clock would cost as much as a simple filter.
+fn coarse_nanos() -> i64 {
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    now.tv_sec * 1_000_000_000 + now.tv_nsec
+}
+
 /// The [`protocol::pushdown::Evaluator`] of a node.
 pub fn evaluate(
     pushdown: &Pushdown,
     cursor: &mut dyn ScanCursor,
     bounds: PageBounds,
 ) -> Result<Option<EvaluatedPage>, ReadError> {
-    let begun = Instant::now();
-    let is_late = || begun.elapsed() >= PAGE_TIME;
+    let (begun, ends) = (Instant::now(), coarse_nanos() + PAGE_TIME.as_nanos() as i64);
+    let is_late = || coarse_nanos() >= ends;
     let page = || {
         Ok::<_, Exceeded>(executor::operators::pushdown::serve(pushdown, cursor, bounds, &is_late))
     };

@@ -21,6 +21,7 @@ use crate::environment::Environment;
 use crate::evaluate::direct::{self, Test};
 use crate::evaluate::{Caches, InSet, Scope, constant_sets, is_relabeled_column, is_true};
 use crate::inspect::{is_pushable, mark_columns};
+use crate::integer_columns::IntegerKind;
 use crate::keys::{FastMap, normalize};
 use crate::large_values::needs_loading;
 use crate::operators::integer_filter::IntegerComparison;
@@ -50,7 +51,10 @@ struct Step {
     columns: Vec<usize>,
 }
 
-enum Comparison {
+/// Gives the position in the table's row and the type of a scan's column, if it is stored there.
+pub(super) type Attributes<'a> = &'a dyn Fn(usize) -> Option<(usize, Oid)>;
+
+pub(super) enum Comparison {
     Pair {
         left: Operand,
         test: Test,
@@ -76,7 +80,7 @@ enum Comparison {
 
 /// The values that an array is searched for.
 #[derive(Clone, Copy)]
-enum Wanted {
+pub(super) enum Wanted {
     /// `= ANY (column)`: the operand itself.
     Value,
     /// `@>`: all elements of the operand.
@@ -92,7 +96,7 @@ const CONTAINED: Oid = 2749;
 const CARDINALITY: Oid = 3179;
 
 /// An operand of a comparison. Comparisons ignore the trailing blanks of a `char(n)` value.
-enum Operand {
+pub(super) enum Operand {
     Attribute {
         position: usize,
         type_oid: Oid,
@@ -130,19 +134,14 @@ fn constant_of(expression: &Expr) -> Option<Datum> {
 }
 
 /// The position in the table's row and the type of `expression`, if it is a column.
-fn attribute_of(
-    expression: &Expr,
-    columns: &[ScanColumn],
-    codec: &RowCodec,
-) -> Option<(usize, Oid)> {
+fn attribute_of(expression: &Expr, columns: Attributes<'_>) -> Option<(usize, Oid)> {
     let Expr::Column { index, .. } = expression else { return None };
-    let ScanColumn::Attribute(position) = *columns.get(*index)? else { return None };
-    Some((position, *codec.types().get(position)?))
+    columns(*index)
 }
 
 /// The position of `expression` in the table's row, if it is an array column whose elements are equal
 /// only if their stored forms are. A `varchar[]` may be cast to `text[]`.
-fn array_of(expression: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<usize> {
+fn array_of(expression: &Expr, columns: Attributes<'_>) -> Option<usize> {
     use oid::{INT2_ARRAY, INT4_ARRAY, INT8_ARRAY, TEXT_ARRAY, UUID_ARRAY, VARCHAR_ARRAY};
     let (column, types): (&Expr, &[Oid]) = match expression {
         Expr::Cast(cast)
@@ -154,20 +153,20 @@ fn array_of(expression: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Opti
             (other, &[INT2_ARRAY, INT4_ARRAY, INT8_ARRAY, UUID_ARRAY, TEXT_ARRAY, VARCHAR_ARRAY])
         }
     };
-    let (position, type_oid) = attribute_of(column, columns, codec)?;
+    let (position, type_oid) = attribute_of(column, columns)?;
     types.contains(&type_oid).then_some(position)
 }
 
 impl Operand {
-    fn of(expression: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<Operand> {
+    fn of(expression: &Expr, columns: Attributes<'_>) -> Option<Operand> {
         match expression {
             Expr::Column { .. } => {
-                let (position, type_oid) = attribute_of(expression, columns, codec)?;
+                let (position, type_oid) = attribute_of(expression, columns)?;
                 (is_sent(type_oid) || [oid::BOOL, oid::UUID].contains(&type_oid))
                     .then_some(Operand::Attribute { position, type_oid })
             }
             Expr::Cast(cast) if is_relabeled_column(cast) => {
-                let (position, type_oid) = attribute_of(&cast.operand, columns, codec)?;
+                let (position, type_oid) = attribute_of(&cast.operand, columns)?;
                 (type_oid == oid::VARCHAR)
                     .then_some(Operand::Attribute { position, type_oid: oid::TEXT })
             }
@@ -177,13 +176,13 @@ impl Operand {
                         value: Datum::Int4(subscript), ..
                     }),
                 ] => {
-                    let position = array_of(&element.operand, columns, codec)?;
+                    let position = array_of(&element.operand, columns)?;
                     Some(Operand::Element { position, subscript: *subscript })
                 }
                 _ => None,
             },
             Expr::Call(call) if call.function.oid == CARDINALITY => {
-                let position = array_of(call.arguments.first()?, columns, codec)?;
+                let position = array_of(call.arguments.first()?, columns)?;
                 Some(Operand::Cardinality { position })
             }
             other => Operand::fixed(other),
@@ -199,6 +198,47 @@ impl Operand {
             other => constant_of(other).map(Operand::Value),
         }
     }
+
+    /// Returns the operand's value; `None` for a column that was added after the row was written.
+    fn value<'a>(
+        &'a self,
+        view: &RowView<'a>,
+        parameters: &'a [Datum],
+    ) -> SqlResult<Option<OperandValue<'a>>> {
+        Ok(match self {
+            Operand::Value(value) => Some(OperandValue::Value(value)),
+            Operand::Parameter(number) => parameters.get(*number).map(OperandValue::Value),
+            Operand::Attribute { position, .. }
+            | Operand::Element { position, .. }
+            | Operand::Cardinality { position }
+                if !view.has(*position) =>
+            {
+                None
+            }
+            Operand::Element { position, subscript } => Some(OperandValue::Own(
+                view.array_element(*position, *subscript)?.unwrap_or_default(),
+            )),
+            Operand::Cardinality { position } => match view.array_length(*position)? {
+                Some(length) => i32::try_from(length).ok().map(Datum::Int4).map(OperandValue::Own),
+                None => Some(OperandValue::Own(Datum::Null)),
+            },
+            Operand::Attribute { position, type_oid } if is_text(*type_oid) => {
+                let Some(mut text) = view.raw(*position)? else {
+                    return Ok(Some(OperandValue::Own(Datum::Null)));
+                };
+                if *type_oid == oid::BPCHAR {
+                    let end = text.iter().rposition(|byte| *byte != b' ');
+                    text = &text[..end.map_or(0, |last| last + 1)];
+                }
+                Some(OperandValue::Text(text))
+            }
+            Operand::Attribute { position, type_oid } => {
+                let mut value = Datum::Null;
+                view.get_into(*position, *type_oid, &mut value)?;
+                Some(OperandValue::Own(value))
+            }
+        })
+    }
 }
 
 /// Whether remote storage can compare a column of this type with constants.
@@ -211,9 +251,9 @@ fn is_text(type_oid: Oid) -> bool {
 }
 
 impl Comparison {
-    fn of(condition: &Expr, columns: &[ScanColumn], codec: &RowCodec) -> Option<Comparison> {
+    pub(super) fn of(condition: &Expr, columns: Attributes<'_>) -> Option<Comparison> {
         let elements = |column: &Expr, operand: &Expr, wanted: Wanted| {
-            let position = array_of(column, columns, codec)?;
+            let position = array_of(column, columns)?;
             Some(Comparison::Elements { position, operand: Operand::fixed(operand)?, wanted })
         };
         match condition {
@@ -232,20 +272,19 @@ impl Comparison {
                 elements(array, operand, Wanted::Value)
             }
             Expr::IsNull { operand, negated } => {
-                let (position, type_oid) = attribute_of(operand, columns, codec)?;
+                let (position, type_oid) = attribute_of(operand, columns)?;
                 (is_sent(type_oid)
                     || [oid::BOOL, oid::BYTEA, oid::JSON, oid::JSONB].contains(&type_oid)
-                    || codec.integer_column(ScanColumn::Attribute(position)).is_some())
+                    || IntegerKind::of_type(type_oid).is_some())
                 .then_some(Comparison::IsNull { position, negated: *negated })
             }
             Expr::Column { ty, .. } if ty.oid == oid::BOOL => {
                 let (left, right) =
-                    (Operand::of(condition, columns, codec)?, Operand::Value(Datum::Bool(true)));
+                    (Operand::of(condition, columns)?, Operand::Value(Datum::Bool(true)));
                 Some(Comparison::Pair { left, test: Test::Equal, right })
             }
             Expr::Not(operand) if matches!(**operand, Expr::Column { .. } | Expr::Call(_)) => {
-                let Comparison::Pair { left, test, right } =
-                    Comparison::of(operand, columns, codec)?
+                let Comparison::Pair { left, test, right } = Comparison::of(operand, columns)?
                 else {
                     return None;
                 };
@@ -257,18 +296,82 @@ impl Comparison {
                 else {
                     return None;
                 };
-                let left = Operand::of(left, columns, codec)?;
-                Some(Comparison::Pair { left, test, right: Operand::of(right, columns, codec)? })
+                let left = Operand::of(left, columns)?;
+                Some(Comparison::Pair { left, test, right: Operand::of(right, columns)? })
             }
             Expr::InList { operand, list, equal, negated: false }
                 if test_of(equal.oid) == Some(Test::Equal) && list.len() <= LIST_MAX =>
             {
-                let operand = Operand::of(operand, columns, codec)?;
-                let values = list.iter().map(|item| Operand::of(item, columns, codec));
+                let operand = Operand::of(operand, columns)?;
+                let values = list.iter().map(|item| Operand::of(item, columns));
                 let values = values.collect::<Option<_>>()?;
                 Some(Comparison::InList { operand, values })
             }
             _ => None,
+        }
+    }
+
+    /// Evaluates a comparison on the encoded row, without decoding the row. Returns `None` if the
+    /// comparison needs the general expression evaluator.
+    pub(super) fn holds(
+        &self,
+        view: &RowView<'_>,
+        parameters: &[Datum],
+    ) -> SqlResult<Option<bool>> {
+        match self {
+            Comparison::Pair { left, test, right } => {
+                let (Some(left), Some(right)) =
+                    (left.value(view, parameters)?, right.value(view, parameters)?)
+                else {
+                    return Ok(None);
+                };
+                Ok(match left.order(&right) {
+                    Order::Known(order) => Some(test.accepts(order)),
+                    Order::Unknown => Some(false),
+                    Order::Unsupported => None,
+                })
+            }
+            Comparison::InList { operand, values } => {
+                let Some(found) = operand.value(view, parameters)? else {
+                    return Ok(None);
+                };
+                for value in values {
+                    let Some(value) = value.value(view, parameters)? else { return Ok(None) };
+                    match found.order(&value) {
+                        Order::Known(Ordering::Equal) => return Ok(Some(true)),
+                        Order::Known(_) | Order::Unknown => {}
+                        Order::Unsupported => return Ok(None),
+                    }
+                }
+                Ok(Some(false))
+            }
+            Comparison::IsNull { position, .. } | Comparison::Elements { position, .. }
+                if !view.has(*position) =>
+            {
+                Ok(None)
+            }
+            Comparison::IsNull { position, negated } => {
+                Ok(Some(view.is_null(*position) != *negated))
+            }
+            Comparison::Elements { position, .. } if view.is_null(*position) => Ok(Some(false)),
+            Comparison::Elements { position, operand, wanted } => {
+                let Some(OperandValue::Value(operand)) = operand.value(view, parameters)? else {
+                    return Ok(None);
+                };
+                let values = match (operand, wanted) {
+                    (_, Wanted::Value) => std::slice::from_ref(operand),
+                    (Datum::Array(array), Wanted::All | Wanted::Any) => array.elements.as_slice(),
+                    (_, Wanted::All | Wanted::Any) => return Ok(None),
+                };
+                let needs_all = matches!(wanted, Wanted::All);
+                for value in values {
+                    limits::check();
+                    if (view.array_contains(*position, value)? == Some(true)) != needs_all {
+                        return Ok(Some(!needs_all));
+                    }
+                }
+                Ok(Some(needs_all))
+            }
         }
     }
 }
@@ -284,8 +387,12 @@ impl PushedProgram {
         };
         let mut seen = vec![false; scan.columns.len()];
         let mut steps = Vec::with_capacity(conditions.len());
+        let attribute = |index: usize| {
+            let ScanColumn::Attribute(position) = *scan.columns.get(index)? else { return None };
+            Some((position, *codec.types().get(position)?))
+        };
         for condition in conditions.iter().cloned() {
-            let comparison = Comparison::of(&condition, &scan.columns, codec);
+            let comparison = Comparison::of(&condition, &attribute);
             let integers = IntegerComparison::of(&condition, &scan.columns, codec);
             let mut columns = Vec::new();
             if comparison.is_none() && integers.is_none() {
@@ -347,7 +454,7 @@ impl PushedFilter {
                 None => None,
             };
             if let (None, Some(comparison)) = (known, &step.comparison) {
-                known = self.compare(comparison, &view)?;
+                known = comparison.holds(&view, &self.parameters)?;
             }
             let holds = match known {
                 Some(holds) => holds,
@@ -395,106 +502,6 @@ impl PushedFilter {
         let values: Vec<Vec<u8>> = values.iter().map(encode).collect();
         let is_small = values.iter().all(|value| value.len() <= SENT_VALUE_BYTES);
         is_small.then_some(ColumnTest { column: position, type_oid, accepted, values })
-    }
-
-    /// Evaluates a comparison on the encoded row, without decoding the row. Returns `None` if the
-    /// comparison needs the general expression evaluator.
-    fn compare(&self, comparison: &Comparison, view: &RowView<'_>) -> SqlResult<Option<bool>> {
-        match comparison {
-            Comparison::Pair { left, test, right } => {
-                let (Some(left), Some(right)) = (self.found(left, view)?, self.found(right, view)?)
-                else {
-                    return Ok(None);
-                };
-                Ok(match left.order(&right) {
-                    Order::Known(order) => Some(test.accepts(order)),
-                    Order::Unknown => Some(false),
-                    Order::Unsupported => None,
-                })
-            }
-            Comparison::InList { operand, values } => {
-                let Some(found) = self.found(operand, view)? else {
-                    return Ok(None);
-                };
-                for value in values {
-                    let Some(value) = self.found(value, view)? else { return Ok(None) };
-                    match found.order(&value) {
-                        Order::Known(Ordering::Equal) => return Ok(Some(true)),
-                        Order::Known(_) | Order::Unknown => {}
-                        Order::Unsupported => return Ok(None),
-                    }
-                }
-                Ok(Some(false))
-            }
-            Comparison::IsNull { position, .. } | Comparison::Elements { position, .. }
-                if !view.has(*position) =>
-            {
-                Ok(None)
-            }
-            Comparison::IsNull { position, negated } => {
-                Ok(Some(view.is_null(*position) != *negated))
-            }
-            Comparison::Elements { position, .. } if view.is_null(*position) => Ok(Some(false)),
-            Comparison::Elements { position, operand, wanted } => {
-                let Some(OperandValue::Value(operand)) = self.found(operand, view)? else {
-                    return Ok(None);
-                };
-                let values = match (operand, wanted) {
-                    (_, Wanted::Value) => std::slice::from_ref(operand),
-                    (Datum::Array(array), Wanted::All | Wanted::Any) => array.elements.as_slice(),
-                    (_, Wanted::All | Wanted::Any) => return Ok(None),
-                };
-                let needs_all = matches!(wanted, Wanted::All);
-                for value in values {
-                    limits::check();
-                    if (view.array_contains(*position, value)? == Some(true)) != needs_all {
-                        return Ok(Some(!needs_all));
-                    }
-                }
-                Ok(Some(needs_all))
-            }
-        }
-    }
-
-    /// Returns an operand's value; `None` for a column that was added after the row was written.
-    fn found<'a>(
-        &'a self,
-        operand: &'a Operand,
-        view: &RowView<'a>,
-    ) -> SqlResult<Option<OperandValue<'a>>> {
-        Ok(match operand {
-            Operand::Value(value) => Some(OperandValue::Value(value)),
-            Operand::Parameter(number) => self.parameters.get(*number).map(OperandValue::Value),
-            Operand::Attribute { position, .. }
-            | Operand::Element { position, .. }
-            | Operand::Cardinality { position }
-                if !view.has(*position) =>
-            {
-                None
-            }
-            Operand::Element { position, subscript } => Some(OperandValue::Own(
-                view.array_element(*position, *subscript)?.unwrap_or_default(),
-            )),
-            Operand::Cardinality { position } => match view.array_length(*position)? {
-                Some(length) => i32::try_from(length).ok().map(Datum::Int4).map(OperandValue::Own),
-                None => Some(OperandValue::Own(Datum::Null)),
-            },
-            Operand::Attribute { position, type_oid } if is_text(*type_oid) => {
-                let Some(mut text) = view.raw(*position)? else {
-                    return Ok(Some(OperandValue::Own(Datum::Null)));
-                };
-                if *type_oid == oid::BPCHAR {
-                    let end = text.iter().rposition(|byte| *byte != b' ');
-                    text = &text[..end.map_or(0, |last| last + 1)];
-                }
-                Some(OperandValue::Text(text))
-            }
-            Operand::Attribute { position, type_oid } => {
-                let mut value = Datum::Null;
-                view.get_into(*position, *type_oid, &mut value)?;
-                Some(OperandValue::Own(value))
-            }
-        })
     }
 
     fn evaluate(

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use bytes::{Bytes, BytesMut};
-use encoding::{KeyColumn, RowView, encode_row, read_datum};
+use encoding::{KeyColumn, RowView, read_datum};
 use planner::expression::Expr;
 use protocol::key::PREFIX_BYTES;
 use protocol::paging::{PAGE_BYTES, Page};
@@ -22,6 +22,7 @@ use crate::context::internal;
 use crate::evaluate::{Caches, Scope, constant_sets, evaluate, is_true};
 use crate::inspect::{expression_type, mark_columns};
 use crate::keys::normalize;
+use crate::operators::pushed::Comparison;
 use crate::rows::{nth_column, split_entry};
 
 /// A page ends when its groups or selected rows take this much memory.
@@ -36,8 +37,24 @@ struct Columns {
     sources: Vec<Source>,
     missing: Row,
     keys: [Vec<KeyColumn>; 2],
-    /// If rows are trimmed, the types of a returned row's columns.
-    trimmed: Option<Vec<Oid>>,
+    /// The positions of the columns that come from a stored row, in ascending order.
+    positions: Vec<usize>,
+    trims: bool,
+}
+
+/// A stored row or an index entry. `view` is set if the scan reads a column of the row.
+struct Stored<'a> {
+    key: &'a [u8],
+    value: &'a [u8],
+    view: Option<RowView<'a>>,
+}
+
+struct Condition {
+    expression: Expr,
+    /// Set if the condition can usually be tested without decoding.
+    comparison: Option<Comparison>,
+    /// The columns of `expression` that an earlier condition has not certainly decoded.
+    columns: Vec<usize>,
 }
 
 enum Step {
@@ -48,9 +65,9 @@ enum Step {
 /// A [`Program`] whose functions have been looked up.
 struct Resolved {
     columns: Columns,
-    conditions: Vec<Expr>,
-    /// Whether the conditions read each column.
-    is_tested: Vec<bool>,
+    conditions: Vec<Condition>,
+    /// The further columns that the reduction needs.
+    reduced_columns: Vec<usize>,
     steps: Vec<Step>,
     values: Vec<Expr>,
     /// The types of the first `values`, which are compared.
@@ -74,59 +91,93 @@ struct Buffers {
 }
 
 impl Columns {
-    fn read(&self, column: usize, key: &[u8], value: &[u8]) -> SqlResult<Datum> {
-        match self.sources[column] {
-            Source::Attribute { position, type_oid, .. } => match RowView::new(value)? {
-                view if view.has(position) => Ok(view.get(position, type_oid)?),
-                _ => Ok(self.missing[column].clone()),
-            },
-            Source::RowKey => Ok(Datum::Bytea(key.into())),
-            Source::IndexKey(position) => nth_column(
-                key.get(PREFIX_BYTES..).unwrap_or_default(),
-                self.keys[0].iter().copied(),
-                position,
-            ),
-            Source::PrimaryKey(position) => {
-                nth_column(split_entry(value)?.0, self.keys[1].iter().copied(), position)
-            }
-            Source::Included { position, type_oid } => {
-                Ok(RowView::new(split_entry(value)?.1)?.get(position, type_oid)?)
-            }
-            Source::Unavailable => Err(internal("only the reading node has this column")),
+    fn decode(&self, columns: &[usize], stored: &Stored<'_>, row: &mut Row) -> SqlResult<()> {
+        let Stored { key, value, view } = stored;
+        for &column in columns {
+            row[column] = match (&self.sources[column], view) {
+                (&Source::Attribute { position, type_oid, .. }, Some(view))
+                    if view.has(position) =>
+                {
+                    view.get_into(position, type_oid, &mut row[column])?;
+                    continue;
+                }
+                (Source::Attribute { .. }, _) => self.missing[column].clone(),
+                (Source::RowKey, _) => Datum::Bytea((*key).into()),
+                (&Source::IndexKey(position), _) => nth_column(
+                    key.get(PREFIX_BYTES..).unwrap_or_default(),
+                    self.keys[0].iter().copied(),
+                    position,
+                )?,
+                (&Source::PrimaryKey(position), _) => {
+                    nth_column(split_entry(value)?.0, self.keys[1].iter().copied(), position)?
+                }
+                (&Source::Included { position, type_oid }, _) => {
+                    RowView::new(split_entry(value)?.1)?.get(position, type_oid)?
+                }
+                (Source::Unavailable, _) => {
+                    return Err(internal("only the reading node has this column"));
+                }
+            };
         }
+        Ok(())
     }
 
-    /// Encodes the scan's `row` as a stored row whose other columns are NULL. Returns `None` if the
-    /// stored row is to be returned.
-    fn trim(&self, row: &[Datum]) -> Option<Vec<u8>> {
-        let types = self.trimmed.as_ref()?;
-        let (mut values, mut bytes) = (vec![Datum::Null; types.len()], Vec::new());
-        for (source, value) in self.sources.iter().zip(row) {
-            if let Source::Attribute { position, .. } = source {
-                values[*position] = value.clone();
-            }
-        }
-        encode_row(&values, types, &mut bytes).ok().map(|()| bytes)
+    /// The stored row with NULL in the columns that the scan does not read. Returns `None` if the
+    /// whole row is to be returned.
+    fn trim(&self, value: &[u8]) -> Option<Vec<u8>> {
+        self.trims.then(|| RowView::new(value).ok()?.with_only(&self.positions).ok())?
     }
+}
+
+impl Step {
+    fn expressions(&self) -> &[Expr] {
+        match self {
+            Step::Filter(condition) => std::slice::from_ref(condition),
+            Step::Project(values) => values,
+        }
+    }
+}
+
+/// The columns that `expressions` read, apart from those that are decoded already.
+fn undecoded<'a>(
+    expressions: impl IntoIterator<Item = &'a Expr>,
+    is_decoded: &[bool],
+) -> Vec<usize> {
+    let mut is_read = vec![false; is_decoded.len()];
+    expressions.into_iter().for_each(|expression| mark_columns(expression, &mut is_read));
+    (0..is_read.len()).filter(|&column| is_read[column] && !is_decoded[column]).collect()
 }
 
 impl Resolved {
     fn new(program: Program) -> Option<(Resolved, Option<Reducer>)> {
-        let (mut missing, mut types) = (vec![Datum::Null; program.columns.len()], Vec::new());
+        let (mut missing, mut positions) = (vec![Datum::Null; program.columns.len()], Vec::new());
         for (source, value) in program.columns.iter().zip(&mut missing) {
-            if let Source::Attribute { position, type_oid, missing } = source {
+            if let Source::Attribute { position, missing, .. } = source {
                 *value = read_datum(&mut missing.as_slice()).ok()?;
-                types.resize(types.len().max(position + 1), 0);
-                types[*position] = *type_oid;
+                positions.push(*position);
             }
         }
-        let conditions = Portable::resolve_all(&program.conditions)?;
-        let mut is_tested = vec![false; program.columns.len()];
-        conditions.iter().for_each(|condition| mark_columns(condition, &mut is_tested));
-        let (keys, trimmed) = (program.key_columns(), program.trims.then_some(types));
-        let columns = Columns { sources: program.columns, missing, keys, trimmed };
-        let (steps, values, key_types) = Default::default();
-        let mut resolved = Resolved { columns, conditions, is_tested, steps, values, key_types };
+        positions.sort_unstable();
+        let attribute = |column: usize| match *program.columns.get(column)? {
+            Source::Attribute { position, type_oid, .. } => Some((position, type_oid)),
+            Source::RowKey
+            | Source::IndexKey(_)
+            | Source::PrimaryKey(_)
+            | Source::Included { .. }
+            | Source::Unavailable => None,
+        };
+        let (mut conditions, mut is_decoded) = (Vec::new(), vec![false; program.columns.len()]);
+        for expression in Portable::resolve_all(&program.conditions)? {
+            let comparison = Comparison::of(&expression, &attribute);
+            let columns = undecoded([&expression], &is_decoded);
+            columns.iter().for_each(|&column| is_decoded[column] = comparison.is_none());
+            conditions.push(Condition { expression, comparison, columns });
+        }
+        let (keys, trims) = (program.key_columns(), program.trims);
+        let columns = Columns { sources: program.columns, missing, keys, positions, trims };
+        let (reduced_columns, steps, values, key_types) = Default::default();
+        let mut resolved =
+            Resolved { columns, conditions, reduced_columns, steps, values, key_types };
         let Some(reduction) = program.reduction else { return Some((resolved, None)) };
         for stage in &reduction.stages {
             resolved.steps.push(match stage {
@@ -137,15 +188,20 @@ impl Resolved {
         resolved.values = Portable::resolve_all(&reduction.values)?;
         let keys = resolved.values.iter().take(reduction.keys);
         resolved.key_types = keys.map(|key| expression_type(key).oid).collect();
+        // The expressions after a projection read its results.
+        let projection = resolved.steps.iter().position(|step| matches!(step, Step::Project(_)));
+        let (steps, values) = match projection {
+            Some(last) => (&resolved.steps[..=last], &[][..]),
+            None => (&resolved.steps[..], &resolved.values[..]),
+        };
+        let on_scanned_row = steps.iter().flat_map(Step::expressions).chain(values);
+        resolved.reduced_columns = undecoded(on_scanned_row, &is_decoded);
         Some((resolved, Some(Reducer::new(reduction)?)))
     }
 
     fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        let steps = self.steps.iter().flat_map(|step| match step {
-            Step::Filter(condition) => std::slice::from_ref(condition),
-            Step::Project(values) => values.as_slice(),
-        });
-        self.conditions.iter().chain(steps).chain(&self.values)
+        let steps = self.steps.iter().flat_map(Step::expressions);
+        self.conditions.iter().map(|one| &one.expression).chain(steps).chain(&self.values)
     }
 
     fn evaluate(
@@ -154,21 +210,27 @@ impl Resolved {
         Buffers { row, values }: &mut Buffers,
         scope: &Scope<'_>,
     ) -> SqlResult<Verdict> {
-        row.resize(self.is_tested.len(), Datum::Null);
-        for column in (0..row.len()).filter(|column| self.is_tested[*column]) {
-            row[column] = self.columns.read(column, key, value)?;
-        }
-        for condition in &self.conditions {
-            if !is_true(condition, row, scope)? {
+        row.resize(self.columns.sources.len(), Datum::Null);
+        let has_view = !self.columns.positions.is_empty();
+        let stored =
+            Stored { key, value, view: if has_view { Some(RowView::new(value)?) } else { None } };
+        for Condition { expression, comparison, columns } in &self.conditions {
+            let known = match (comparison, &stored.view) {
+                (Some(comparison), Some(view)) => comparison.holds(view, &[])?,
+                _ => None,
+            };
+            let holds = match known {
+                Some(holds) => holds,
+                None => {
+                    self.columns.decode(columns, &stored, row)?;
+                    is_true(expression, row, scope)?
+                }
+            };
+            if !holds {
                 return Ok(Verdict::Removed);
             }
         }
-        if self.columns.trimmed.is_none() && self.steps.is_empty() && self.values.is_empty() {
-            return Ok(Verdict::Passed);
-        }
-        for column in (0..row.len()).filter(|column| !self.is_tested[*column]) {
-            row[column] = self.columns.read(column, key, value)?;
-        }
+        self.columns.decode(&self.reduced_columns, &stored, row)?;
         let mut projected: Option<Row> = None;
         for (number, step) in self.steps.iter().enumerate() {
             let input = projected.as_deref().unwrap_or(row);
@@ -209,7 +271,7 @@ impl Builder<'_> {
     fn add(&mut self, number: usize, key: &[u8], value: &[u8]) -> Option<()> {
         let verdict = self.program.evaluate((key, value), &mut self.buffers, &self.scope);
         let place = || Place { number, key: key.to_vec() };
-        let trimmed = || self.program.columns.trim(&self.buffers.row);
+        let trimmed = || self.program.columns.trim(value);
         match (verdict, &mut self.reducer) {
             (Ok(Verdict::Removed), _) => self.removed += 1,
             (Ok(Verdict::Dropped(stage)), Some(reducer)) => reducer.absorb(stage, place),
