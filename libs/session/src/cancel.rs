@@ -255,6 +255,11 @@ impl CancelRegistry {
             .is_some_and(|session| session.signals.has_seen_demotion.load(Ordering::SeqCst))
     }
 
+    /// Makes every waiting session check whether it should move.
+    pub fn wake_all(&self) {
+        self.sessions.iter().for_each(|entry| entry.value().wake());
+    }
+
     pub fn stop_all(&self, reason: StopReason) {
         let handles: HashMap<i32, SessionHandle> =
             self.sessions.iter().map(|entry| (*entry.key(), entry.value().clone())).collect();

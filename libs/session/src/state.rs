@@ -54,6 +54,9 @@ pub struct SessionState {
     /// The state of `random()`; `None` in a new session.
     pub random: Option<u64>,
     pub last_statement: Option<LastStatement>,
+    /// Since when the session has waited for its client, in microseconds since 2000-01-01 UTC.
+    /// `idle_session_timeout` counts from then.
+    pub idle_since: Option<i64>,
     /// Properties of the gateway that admitted the session; `None` in an internal session.
     pub server: Option<ServerInfo>,
     /// The client connected with `replication=database`, and may send replication commands.
@@ -124,8 +127,8 @@ pub struct TemporaryState {
     pub statistics: BTreeMap<Oid, Bytes>,
 }
 
-/// A prepared statement from PREPARE or a Parse message. It has no plan; each query processor plans
-/// it again.
+/// A prepared statement from PREPARE or a Parse message. It has no plan; each query processor finds
+/// one in its plan cache, or plans it again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedStatement {
     pub text: String,
@@ -144,6 +147,14 @@ pub struct PreparedStatement {
     /// The settings under which the statement's literals were interpreted; `None` if the statement
     /// has not been analyzed.
     pub literal_settings: Option<LiteralSettings>,
+    pub executions: Executions,
+}
+
+/// How often a prepared statement has used each kind of plan, for `pg_prepared_statements`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Executions {
+    pub generic: i64,
+    pub custom: i64,
 }
 
 /// The settings with which a statement's literals were evaluated when it was prepared.
@@ -192,6 +203,7 @@ impl SessionState {
             unnamed_cursors: 0,
             random: None,
             last_statement: None,
+            idle_since: None,
             server: None,
             is_replication: false,
         }

@@ -1,5 +1,7 @@
 //! Prepared statements, and the choice of a plan for each of their executions.
 
+pub mod parsing;
+
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -9,6 +11,7 @@ use parking_lot::Mutex;
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
 use session::LiteralSettings;
+use session::state::Executions;
 use syntax::ast::Statement;
 use syntax::parameterize::Pattern;
 use types::oid::TEXT;
@@ -205,8 +208,12 @@ impl Prepared {
 
     /// As [`Prepared::keep`], for a statement that cannot be refused.
     pub fn keep_regardless(&self, memory: &Arc<SessionMemory>, kept: Kept) {
-        self.share_text(memory, kept).charge.lock().set(self.text.len());
-        self.charge.lock().insert(memory.charge(kept)).set(self.bytes());
+        let mut charge = memory.charge(kept);
+        if kept == Kept::Lasting || self.bytes() >= UNCOUNTED_BYTES {
+            self.share_text(memory, kept).charge.lock().set(self.text.len());
+            charge.set(self.bytes());
+        }
+        *self.charge.lock() = Some(charge);
     }
 
     /// Counts a plan in place of the one that was kept. Returns whether it may be kept.
@@ -226,14 +233,15 @@ impl Prepared {
         self
     }
 
-    /// Executions that used the generic plan.
-    pub fn generic_plans(&self) -> i64 {
-        self.generic_plans.load(Ordering::Relaxed)
+    pub fn executions(&self) -> Executions {
+        Executions {
+            generic: self.generic_plans.load(Ordering::Relaxed),
+            custom: self.custom_plans.load(Ordering::Relaxed),
+        }
     }
 
-    /// Executions that used a custom plan.
-    pub fn custom_plans(&self) -> i64 {
-        self.custom_plans.load(Ordering::Relaxed)
+    pub fn set_executions(&mut self, Executions { generic, custom }: Executions) {
+        (self.generic_plans, self.custom_plans) = (generic.into(), custom.into());
     }
 
     /// The generic plan of a statement that is not an instance of a template.

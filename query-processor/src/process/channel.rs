@@ -12,7 +12,8 @@
 //! *Node progress* is the node's watermark, clock and role when it sent the frame.
 //!
 //! The node *releases* an idle session when it moves or ends the session itself. Any other end of
-//! the input means that the client has disconnected.
+//! the input means that the client has disconnected. A session that leaves a draining process marks its
+//! state update as the last, is released, and returns its unread input in OUTPUT frames.
 //!
 //! The node forwards the messages of a STATE frame only when it has the whole frame. So the node
 //! has the session's new state before the client learns that its statement has finished.

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -44,6 +44,7 @@ struct Process {
     /// The gateway runs its connections in the same way.
     threads: Vec<Runtime>,
     next_thread: AtomicUsize,
+    draining: Arc<AtomicBool>,
 }
 
 /// Makes this process exit when the node does, forbids it to gain privileges or write core files,
@@ -96,6 +97,7 @@ pub fn run(runtime: &Handle) -> io::Result<()> {
         registry,
         threads: threads()?,
         next_thread: AtomicUsize::new(0),
+        draining: Arc::default(),
     });
     control.send(&Report::Ready, None, true)?;
     runtime.spawn(report_memory(Arc::clone(&control)));
@@ -210,6 +212,10 @@ impl Process {
                 answer(socket, &shown);
             }
             Call::RoleUsage => answer(socket, &self.services.admission.usage()),
+            Call::Drain => {
+                self.draining.store(true, Ordering::SeqCst);
+                self.registry.wake_all();
+            }
         }
     }
 
@@ -221,9 +227,7 @@ impl Process {
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let session_start =
             if opening.is_new { SessionStart::NewSession } else { SessionStart::Resumed };
-        // The `draining` flag is never set in a child process, because the node drains such a
-        // process by moving its sessions to another one.
-        let draining = Arc::default();
+        let draining = Arc::clone(&self.draining);
         let services = Arc::clone(&self.services);
         let reporter = Some(StateReporter::new(slot));
         let state = opening.state;

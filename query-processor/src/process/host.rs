@@ -232,7 +232,15 @@ impl QueryProcessor for IsolatedProcessor {
 
 impl ManagedProcessor for IsolatedProcessor {
     fn drain(&self) {
+        // The relays take the idle sessions, also from a process that does not answer. Only the
+        // process knows when one of the others is between transactions.
         self.child.draining.send_replace(true);
+        let child = Arc::clone(&self.child);
+        runtime::spawn(async move {
+            if let Err(error) = relay::send_control(&child, &Call::Drain, None).await {
+                tracing::debug!(%error, "could not ask a query processor to drain");
+            }
+        });
     }
 
     fn sessions(&self) -> usize {
@@ -387,6 +395,8 @@ impl Launcher {
             .args(&self.launch.arguments)
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
+            // Ctrl-C signals the node's process group, and the node then needs its children to drain.
+            .process_group(0)
             .spawn()?;
         Ok((process, control))
     }
@@ -480,7 +490,8 @@ impl Launcher {
             Report::BlockingSocket => {
                 let runtime = self.runtime.clone();
                 let answering = std::thread::Builder::new().name("answers".to_owned());
-                let spawned = answering.spawn(move || {
+                // On a smaller stack, each program of a scan would first map a new one.
+                let spawned = answering.stack_size(limits::STACK_BYTES).spawn(move || {
                     // Enter the tokio runtime on this thread, because serving some requests spawns
                     // tasks.
                     let _entered = runtime.enter();

@@ -23,6 +23,7 @@ use session::{
 };
 use types::{Oid, SqlError};
 
+use crate::process::local_reads::PageRequest;
 use crate::services::Services;
 use crate::services::advisory::Quota;
 use crate::services::node::ProcessorConfig;
@@ -36,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 16;
+const NUMBER: u32 = 17;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -213,6 +214,8 @@ pub enum Call {
     Activity,
     /// Asks what the sessions of each role use. Answered like `Activity`.
     RoleUsage,
+    /// Asks each session to leave at its next transaction boundary.
+    Drain,
 }
 
 /// A message from the query processor on the control socket.
@@ -275,10 +278,9 @@ pub enum Request {
     /// Finds which of `keys` changed between the two timestamps. Response: `Result<Vec<Changed>,
     /// RemoteReadError>`.
     ChangedKeys { keys: Vec<Bytes>, before: Timestamp, after: Timestamp },
-    /// Reads the first `rows` rows of the key range, or fewer, in the direction of the scan.
-    /// Response: `Result<Page, RemoteReadError>`.
-    Scan { start: Bytes, end: Bytes, tau: Timestamp, is_descending: bool, rows: u32 },
-    /// Opens a scan with a program, which the node keeps until its last page or `CloseScan`.
+    /// Reads one page of a scan. Response: `Result<WithRows<ScannedPage>, RemoteReadError>`.
+    Scan(PageRequest),
+    /// Opens a scan with a program for other nodes. It stays open until its last page or `CloseScan`.
     /// Response: `Result<PushedPage, RemoteReadError>`.
     OpenScan {
         number: u64,
@@ -293,9 +295,9 @@ pub enum Request {
     NextPage { number: u64, rows: u32 },
     /// Response: `()`.
     CloseScan { number: u64 },
-    /// Reads short ranges. Response: `Result<Vec<Option<Page>>, RemoteReadError>`.
+    /// Reads short ranges. Response: `Result<WithRows<Vec<Option<Page>>>, RemoteReadError>`.
     Ranges { reads: RangeReads, then_reads: Option<Columns>, tau: Timestamp },
-    /// Like `MultiGet`, for a reader that decodes only `columns`.
+    /// Like `MultiGet`, for a reader that decodes only `columns`. The values come in a `WithRows`.
     Columns { keys: Vec<Bytes>, columns: Columns, tau: Timestamp },
     /// Reads keys until their values have `bytes_max`. Response: `Result<SomeValues, RemoteReadError>`.
     ReadAhead { keys: Vec<Bytes>, tau: Timestamp, bytes_max: usize },
@@ -406,6 +408,11 @@ impl Request {
                 | NextPage { .. }
                 | Ranges { .. }
         )
+    }
+
+    /// Whether the node runs a scan's program for the request, which may take long.
+    pub fn runs_program(&self) -> bool {
+        matches!(self, Request::Scan(PageRequest { program: Some(_), .. }))
     }
 
     /// Whether the request has no effects, so that it can be retried after a lost connection.

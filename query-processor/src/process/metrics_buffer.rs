@@ -94,6 +94,7 @@ impl MetricsBuffer {
     pub async fn send(self, rpc: Arc<RpcClient>, usage: Arc<Usage>) {
         loop {
             tokio::time::sleep(PERIOD).await;
+            count_allocations();
             let (entries, counted) = (self.take(), usage.take());
             if !entries.is_empty()
                 && rpc.call_async::<()>(&AsyncRequest::Metrics { entries }).await.is_err()
@@ -107,6 +108,14 @@ impl MetricsBuffer {
             }
         }
     }
+}
+
+/// Adds this process's allocations since the last call to the counter of the node and its children.
+pub fn count_allocations() {
+    static COUNTED: AtomicU64 = AtomicU64::new(0);
+    let total = limits::allocations();
+    let new = total.saturating_sub(COUNTED.fetch_max(total, Ordering::Relaxed));
+    metrics::counter!("quorate_allocations_total").increment(new);
 }
 
 /// Adds a process's metrics to the node's recorder.

@@ -20,6 +20,7 @@
 //!   response and the changes of the session state travel in one frame, so the node can resume an
 //!   idle session in another process even if the previous process is gone.
 //! - The node keeps an incomplete client message and replays it to the next process.
+//! - A session that is never idle, because its client pipelines, leaves a draining process by itself.
 //! - Only the node commits, so it knows whether a crashed child's transaction may have committed.
 //!
 //! Example: a process with three sessions is killed. The idle one resumes elsewhere. The one in a
@@ -28,11 +29,13 @@
 //!
 //! Upholds: S1, S2, A1.
 
+mod attached_rows;
 mod channel;
 pub mod child;
 mod control_socket;
 pub mod host;
 mod interrupts;
+mod local_reads;
 mod messages;
 mod metrics_buffer;
 mod pushed_scans;
@@ -46,3 +49,4 @@ mod rpc;
 mod rpc_server;
 
 pub use host::Host;
+pub use metrics_buffer::count_allocations;

@@ -1,4 +1,4 @@
-//! The cursors that the node keeps for a query processor's scans with a program.
+//! The cursors that the node keeps for a query processor's scans with a program for other nodes.
 //!
 //! A partial aggregate stands for rows after its key, so such a scan cannot be opened again for each
 //! page.

@@ -209,7 +209,7 @@ async fn open(
 
 /// Sends a call on the control socket. Retries while the socket's buffer is full, which can happen
 /// when many sessions start at once.
-async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
+pub async fn send_control(child: &Child, call: &Call, socket: Option<OwnedFd>) -> io::Result<()> {
     let sending = async {
         loop {
             match child.control.send(call, socket.as_ref().map(AsFd::as_fd), false) {
@@ -245,7 +245,13 @@ impl Relay {
             while let Some(frame) = self.frames.next()? {
                 match frame {
                     Frame::Output(bytes) => self.connection.output.unsplit(bytes),
-                    Frame::StateUpdate(update, bytes) => self.update(*update, &bytes)?,
+                    Frame::StateUpdate(update, bytes) => {
+                        let is_last = update.is_last;
+                        self.update(*update, &bytes)?;
+                        if is_last && !self.is_terminated {
+                            return self.take_back().await;
+                        }
+                    }
                     Frame::Closed => return Ok(End::Closed),
                 }
             }
@@ -273,8 +279,11 @@ impl Relay {
                 true => self.child.services.shared.notifications.listener(self.handle.process_id),
                 false => None,
             };
-            let may_read = self.writer.is_some() && self.outgoing.len() < WAITING_BYTES;
             let has_room = self.connection.output.len() < WAITING_BYTES.max(2 * FLUSH_BYTES);
+            // A session that has left collects all input until the relay has read its last report.
+            let may_read = self.writer.is_some()
+                && self.outgoing.len() < WAITING_BYTES
+                && (has_room || !*draining.borrow());
             self.frames.incoming.reserve(READ_BYTES / 4);
             let (handle, stop) = (self.handle.clone(), self.stop);
             let mut signalled = pin!(handle.signalled());
@@ -335,6 +344,32 @@ impl Relay {
     fn release(&mut self, reason: StopReason) {
         put_release(&mut self.outgoing, reason);
         self.try_write();
+    }
+
+    /// Releases a session that has sent its last report. If the relay has not kept all the input that
+    /// the session has left unread, it waits for the process to return it.
+    async fn take_back(&mut self) -> io::Result<End> {
+        self.release(StopReason::None);
+        if !self.unanswered.is_truncated {
+            return Ok(End::Moves);
+        }
+        let writer = self.writer.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        writer.write_all_buf(&mut self.outgoing).await?;
+        let mut unread = BytesMut::new();
+        while (unread.len() as u64) < self.unanswered.sent - self.unanswered.from {
+            match self.frames.next()? {
+                Some(Frame::Output(bytes)) => unread.unsplit(bytes),
+                Some(Frame::StateUpdate(..) | Frame::Closed) => return Ok(End::Lost),
+                None => {
+                    self.frames.incoming.reserve(READ_BYTES);
+                    if self.reader.read_buf(&mut self.frames.incoming).await? == 0 {
+                        return Ok(End::Lost);
+                    }
+                }
+            }
+        }
+        self.unanswered.kept = unread;
+        Ok(End::Moves)
     }
 
     /// Writes to the process without waiting for the next iteration of the relay's loop. The socket

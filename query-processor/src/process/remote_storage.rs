@@ -7,11 +7,13 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::paging::{Page, PageSource, PagedCursor, RemoteReadError, Rows};
-use protocol::pushdown::{Columns, Pushdown, RangeReads, RangeRows};
+use protocol::pushdown::{Columns, EvaluatedPage, Pushdown, RangeReads, RangeRows};
 use protocol::storage::{
     Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin, SomeValues,
 };
 
+use crate::process::attached_rows::{self, WithRows};
+use crate::process::local_reads::{PageRequest, ScannedPage};
 use crate::process::messages::{AsyncRequest, Request};
 use crate::process::pushed_scans::PushedPage;
 use crate::process::rpc::RpcClient;
@@ -67,12 +69,17 @@ impl ReadStorage for RemoteStorage {
         columns: &Columns,
         tau: Timestamp,
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
+        let mut values = attached_rows::take(keys, columns, tau);
+        let missing = keys.iter().zip(&values).filter(|(_, value)| value.is_none());
+        let keys: Vec<Bytes> = missing.map(|(key, _)| key.clone()).collect();
+        if !keys.is_empty() {
+            let request = Request::Columns { keys, columns: columns.clone(), tau };
+            let answer: Result<WithRows<Vec<Option<Bytes>>>, RemoteReadError> =
+                self.rpc.call(&request)?;
+            let missing = values.iter_mut().filter(|value| value.is_none());
+            missing.zip(answer?.detach(Some(columns), tau)).for_each(|(to, value)| *to = value);
         }
-        let request = Request::Columns { keys: keys.to_vec(), columns: columns.clone(), tau };
-        let answer: Result<Vec<Option<Bytes>>, RemoteReadError> = self.rpc.call(&request)?;
-        Ok(answer?)
+        Ok(values)
     }
 
     fn read_ahead(
@@ -81,13 +88,20 @@ impl ReadStorage for RemoteStorage {
         tau: Timestamp,
         bytes_max: usize,
     ) -> Result<SomeValues, ReadError> {
-        let request = Request::ReadAhead { keys: keys.to_vec(), tau, bytes_max };
-        let answer: Result<SomeValues, RemoteReadError> = self.rpc.call(&request)?;
-        Ok(answer?)
+        let attached = attached_rows::take(keys, &Columns::All, tau).into_iter().enumerate();
+        let (mut values, missing): (SomeValues, SomeValues) =
+            attached.partition(|(_, row)| row.is_some());
+        if !missing.is_empty() {
+            let keys = missing.iter().map(|(position, _)| keys[*position].clone()).collect();
+            let answer: Result<SomeValues, RemoteReadError> =
+                self.rpc.call(&Request::ReadAhead { keys, tau, bytes_max })?;
+            values.extend(answer?.into_iter().map(|(at, value)| (missing[at].0, value)));
+        }
+        Ok(values)
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {
-        Ok(Box::new(PagedCursor::new(RemoteScan::new(&self.rpc, None), request)))
+        Ok(Box::new(PagedCursor::new(RemoteScan::new(&self.rpc), request)))
     }
 
     fn catalog_changed_at(&self) -> Timestamp {
@@ -123,9 +137,11 @@ impl ReadStorage for RemoteStorage {
     fn read_ranges(&self, reads: &RangeReads, tau: Timestamp) -> Result<RangeRows, ReadError> {
         let then_reads = reads.then_reads.clone();
         let request = Request::Ranges { reads: reads.clone(), then_reads, tau };
-        let pages: Result<Vec<Option<Page>>, RemoteReadError> = self.rpc.call(&request)?;
+        let pages: Result<WithRows<Vec<Option<Page>>>, RemoteReadError> =
+            self.rpc.call(&request)?;
+        let pages = pages?.detach(reads.then_reads.as_ref(), tau);
         let rows = |page: Page| page.unpack().map(|page| Vec::from(page.rows));
-        pages?.into_iter().map(|page| page.map(rows).transpose()).collect()
+        pages.into_iter().map(|page| page.map(rows).transpose()).collect()
     }
 
     /// Does nothing, because the parent node process already pins a snapshot for each session that
@@ -163,17 +179,64 @@ impl ReadStorage for RemoteStorage {
     }
 }
 
-/// The pages of one scan. The node keeps a cursor only if the scan has a program.
+/// The pages of one scan. The node keeps a cursor only if it passes a program on to other nodes.
 struct RemoteScan {
     rpc: Arc<RpcClient>,
     pushdown: Option<Pushdown>,
+    /// Whether the program is for other nodes.
+    is_passed_on: bool,
     /// The number of the node's cursor, while it has one.
     open: Option<u64>,
+    /// The last key on which the node has run the program. It may lie beyond the last returned row.
+    examined: Option<Bytes>,
 }
 
 impl RemoteScan {
-    fn new(rpc: &Arc<RpcClient>, pushdown: Option<Pushdown>) -> RemoteScan {
-        RemoteScan { rpc: Arc::clone(rpc), pushdown, open: None }
+    fn new(rpc: &Arc<RpcClient>) -> RemoteScan {
+        let rpc = Arc::clone(rpc);
+        RemoteScan { rpc, pushdown: None, is_passed_on: false, open: None, examined: None }
+    }
+
+    fn next_from_node(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
+        let ScanRequest { mut start, mut end, tau, direction, .. } = rest.clone();
+        match (&self.examined, direction) {
+            (None, _) => {}
+            (Some(last), Direction::Ascending) => {
+                start = start.max([&last[..], &[0]].concat().into());
+            }
+            (Some(last), Direction::Descending) => end = end.min(last.clone()),
+        }
+        if start >= end {
+            return Ok(Rows { more: false, rows: Default::default() });
+        }
+        let then_reads = self.pushdown.as_ref().and_then(|pushdown| pushdown.then_reads.as_ref());
+        let program = self.pushdown.clone().filter(|_| then_reads.is_none());
+        let request = PageRequest {
+            start,
+            end,
+            tau,
+            direction,
+            rows,
+            program,
+            then_reads: then_reads.cloned(),
+        };
+        let page: Result<WithRows<ScannedPage>, RemoteReadError> =
+            self.rpc.call(&Request::Scan(request))?;
+        match page?.detach(then_reads, tau) {
+            ScannedPage::Stored(page) => {
+                // A program that the node has declined is not sent again.
+                self.pushdown.take_if(|pushdown| pushdown.then_reads.is_none());
+                page.unpack()
+            }
+            ScannedPage::Evaluated(EvaluatedPage { rows, last, removed }) => {
+                if let Some(pushdown) = &self.pushdown {
+                    pushdown.removed.fetch_add(removed, Ordering::Relaxed);
+                }
+                self.examined = last;
+                let rows = Page { more: false, rows }.unpack()?.rows;
+                Ok(Rows { more: self.examined.is_some(), rows })
+            }
+        }
     }
 }
 
@@ -188,14 +251,16 @@ impl Drop for RemoteScan {
 
 impl PageSource for RemoteScan {
     fn push_down(&mut self, pushdown: Pushdown) -> bool {
-        self.pushdown = self.rpc.known.is_scattered().then_some(pushdown);
-        self.pushdown.is_some()
+        (self.pushdown, self.is_passed_on) = (Some(pushdown), self.rpc.known.is_scattered());
+        true
     }
 
     fn next(&mut self, rest: &ScanRequest, rows: u32) -> Result<Rows, ReadError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        if let Some(pushdown) = &self.pushdown {
+        if self.pushdown.is_some() {
             limits::check();
+        }
+        if let Some(pushdown) = self.pushdown.as_ref().filter(|_| self.is_passed_on) {
             let request = match self.open {
                 Some(number) => Request::NextPage { number, rows },
                 None => Request::OpenScan {
@@ -214,15 +279,7 @@ impl PageSource for RemoteScan {
             self.open.take_if(|_| !more);
             return Ok(Rows { more, rows: Page { more: false, rows }.unpack()?.rows });
         }
-        let request = Request::Scan {
-            start: rest.start.clone(),
-            end: rest.end.clone(),
-            tau: rest.tau,
-            is_descending: rest.direction == Direction::Descending,
-            rows,
-        };
-        let page: Result<Page, RemoteReadError> = self.rpc.call(&request)?;
-        page?.unpack()
+        self.next_from_node(rest, rows)
     }
 
     fn cut(&self, rest: &ScanRequest, parts: u32) -> Result<Vec<Bytes>, ReadError> {
@@ -236,6 +293,12 @@ impl PageSource for RemoteScan {
     }
 
     fn duplicate(&self) -> RemoteScan {
-        RemoteScan::new(&self.rpc, self.pushdown.clone())
+        RemoteScan {
+            rpc: Arc::clone(&self.rpc),
+            pushdown: self.pushdown.clone(),
+            is_passed_on: self.is_passed_on,
+            open: None,
+            examined: self.examined.clone(),
+        }
     }
 }

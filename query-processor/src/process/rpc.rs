@@ -345,7 +345,8 @@ impl RpcClient {
     ) -> io::Result<T> {
         socket.send(&[], request)?;
         // A read of rows may wait for other nodes. An interrupt unwinds, and closes the socket.
-        let is_interruptible = request.reads_rows() && self.known.is_scattered();
+        let is_interruptible =
+            request.runs_program() || request.reads_rows() && self.known.is_scattered();
         let mut stream = Retrying { stream: &socket.stream, is_interruptible };
         let answer = receive_from(&mut stream, &mut socket.buffer)?;
         let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;

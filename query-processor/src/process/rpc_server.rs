@@ -11,7 +11,7 @@ use encoding::write_datum;
 use limits::ThreadKind;
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
-use protocol::paging::{Page, RemoteReadError};
+use protocol::paging::RemoteReadError;
 use protocol::pushdown::{Pushdown, RangeReads};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, Outcome};
@@ -20,7 +20,7 @@ use types::SqlResult;
 use crate::process::host::{Attempt, Child};
 use crate::process::messages::{AsyncRequest, NodeProgress, Request, WireError, WireLockRow};
 use crate::process::rpc::{RpcSocket, encode, receive};
-use crate::process::{interrupts, metrics_buffer, pushed_scans};
+use crate::process::{interrupts, local_reads, metrics_buffer};
 use crate::services::advisory::Waiter;
 use crate::services::peers::SessionSource;
 use crate::services::{Services, diagnosis};
@@ -32,6 +32,8 @@ pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
         Ok(account) => account,
         Err(error) => return tracing::warn!(%error, "could not serve a query processor's socket"),
     };
+    let (reads, others) = (calls("read"), calls("other"));
+    let read_bytes = metrics::counter!("quorate_query_processor_read_bytes_total");
     loop {
         let request = match socket.receive() {
             Ok(Some(request)) => request,
@@ -42,17 +44,29 @@ pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
         };
         let answered = postcard::from_bytes(&request)
             .map_err(io::Error::other)
-            .and_then(|request| {
-                account.enter(ThreadKind::Dedicated, || {
+            .and_then(|request: Request| {
+                let reads_rows = request.reads_rows();
+                let answer = account.enter(ThreadKind::Dedicated, || {
                     account.reset();
                     answer(child, &socket, request)
-                })
+                })?;
+                if reads_rows {
+                    reads.increment(1);
+                    read_bytes.increment(answer.len() as u64);
+                } else {
+                    others.increment(1);
+                }
+                Ok(answer)
             })
             .and_then(|answer| io::Write::write_all(&mut socket.stream(), &answer));
         if let Err(error) = answered {
             return tracing::debug!(%error, "could not serve a query processor's request");
         }
     }
+}
+
+fn calls(kind: &'static str) -> metrics::Counter {
+    metrics::counter!("quorate_query_processor_calls_total", "kind" => kind)
 }
 
 fn respond(services: &Services, answer: &impl serde::Serialize) -> io::Result<Vec<u8>> {
@@ -76,7 +90,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &to_wire(storage.multi_get(&keys, tau)))
         }
         Request::Columns { keys, columns, tau } => {
-            respond(services, &to_wire(storage.multi_get_columns(&keys, &columns, tau)))
+            respond(services, &to_wire(local_reads::values(&**storage, &keys, &columns, tau)))
         }
         Request::ReadAhead { keys, tau, bytes_max } => {
             respond(services, &to_wire(storage.read_ahead(&keys, tau, bytes_max)))
@@ -84,14 +98,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::ChangedKeys { keys, before, after } => {
             respond(services, &to_wire(storage.changed_keys(&keys, before, after)))
         }
-        Request::Scan { start, end, tau, is_descending, rows } => {
-            let direction =
-                if is_descending { Direction::Descending } else { Direction::Ascending };
-            // The limit keeps other nodes from sending more rows. It must not end the scan.
-            let limit = storage.is_remote().then_some(u64::from(rows) + 1);
-            let request = ScanRequest { start, end, tau, direction, filter: None, limit };
-            respond(services, &to_wire(Page::read(&**storage, request, rows as usize)))
-        }
+        Request::Scan(page) => respond(services, &to_wire(local_reads::page(&**storage, page))),
         Request::OpenScan { number, range, tau, direction, pushdown, then_reads, rows } => {
             let ((start, end), pushdown) = (range, Pushdown { then_reads, ..pushdown });
             let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
@@ -106,7 +113,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::WatermarkOfHolders => respond(services, &storage.watermark_of_holders()),
         Request::Ranges { reads, then_reads, tau } => {
             let reads = RangeReads { then_reads, ..reads };
-            respond(services, &to_wire(storage.read_ranges(&reads, tau).map(pushed_scans::pages)))
+            respond(services, &to_wire(local_reads::ranges(&**storage, &reads, tau)))
         }
         Request::Split { start, end, tau, parts } => {
             respond(services, &to_wire(split_points(&**storage, (start, end), tau, parts as usize)))
@@ -255,10 +262,19 @@ fn split_points(
 
 /// Serves the async requests of one socket until it closes.
 pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) {
+    let (commits, others) = (calls("commit"), calls("other"));
     loop {
         let served = async {
             let Some(request) = receive(&mut stream).await? else { return Ok(false) };
             let request = postcard::from_bytes(&request).map_err(io::Error::other)?;
+            match request {
+                AsyncRequest::Commit { .. } => commits.increment(1),
+                // A timer sends these, and no statement waits for them.
+                AsyncRequest::Metrics { .. }
+                | AsyncRequest::Usage { .. }
+                | AsyncRequest::RegionRoundTrip => {}
+                _ => others.increment(1),
+            }
             let answer = answer_async(&child, request).await?;
             tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await?;
             io::Result::Ok(true)

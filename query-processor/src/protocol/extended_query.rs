@@ -45,7 +45,7 @@ pub async fn bind_message(session: &mut Session, mut body: Body) -> SqlResult<()
     let statement_name = body.string()?;
     let (formats, values, results) = (body.formats()?, body.values()?, body.formats()?);
     body.end()?;
-    let prepared = session.prepared.require(&statement_name)?;
+    let prepared = session.prepared.for_execution(&statement_name)?;
     let text = Arc::clone(&prepared.text);
     let result =
         bind_portal(session, portal_name, statement_name, prepared, formats, values, results).await;

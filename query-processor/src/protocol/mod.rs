@@ -7,6 +7,7 @@
 mod body;
 mod extended_query;
 mod function_call;
+mod moving;
 mod parse;
 mod replication;
 mod simple_query;
@@ -28,12 +29,13 @@ use crate::protocol::extended_query::{
     bind_message, close_message, describe_message, execute_message, retry_at_sync,
 };
 use crate::protocol::function_call::function_call_message;
+use crate::protocol::moving::{Pipeline, hand_over, may_move};
 use crate::protocol::parse::parse_message;
 use crate::protocol::simple_query::query_message;
 use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::commit::{finish_implicit, roll_back};
-use crate::session::handover::{is_at_boundary, take_state};
+use crate::session::handover::{is_at_boundary, restored_idle_since};
 use crate::session::locking::settle_locks;
 use crate::session::output::{send_error, send_notifications, send_reports};
 use crate::session::state_sync::{release_reason, report_state};
@@ -49,13 +51,14 @@ pub enum Next {
 
 /// Serves messages until the client leaves, the session is ended, or the query processor drains.
 pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served {
-    let mut skip_to_sync = false;
-    // Extended query messages have arrived since the last Sync.
-    let mut awaits_sync = false;
+    let (mut pipeline, mut idle_since) = (Pipeline::Empty, restored_idle_since(&session));
     let mut last_transaction = None;
     loop {
         if session.client.is_terminated() || session.client.is_disconnected() {
             return close_session(session).await;
+        }
+        if draining.load(Ordering::SeqCst) && may_move(&session, pipeline) {
+            return Box::pin(hand_over(session, idle_since)).await;
         }
         let frame = match session.client.buffered_frame() {
             Ok(Some(frame)) => frame,
@@ -64,15 +67,7 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
                     send_error(&mut session, &error, "");
                     return close_session(session).await;
                 }
-                let is_movable = is_at_boundary(&session) && !skip_to_sync && !awaits_sync;
-                if is_movable && draining.load(Ordering::SeqCst) {
-                    if session.client.flush().await.is_err() {
-                        return close_session(session).await;
-                    }
-                    let (connection, state) = detach_session(session);
-                    return Served::Detached(connection, state);
-                }
-                match wait_for_input(&mut session, draining, is_movable).await {
+                match wait_for_input(&mut session, draining, pipeline, &mut idle_since).await {
                     Next::Continue => continue,
                     Next::End => return close_session(session).await,
                 }
@@ -84,7 +79,8 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
             }
             Err(FrameError::Io(_)) => return close_session(session).await,
         };
-        if skip_to_sync && !matches!(frame.kind, b'S' | b'X') {
+        idle_since = None;
+        if pipeline == Pipeline::Failed && !matches!(frame.kind, b'S' | b'X') {
             continue;
         }
         if matches!(frame.kind, b'Q' | b'P' | b'B' | b'E' | b'F')
@@ -93,20 +89,18 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
             send_error(&mut session, &errors::stopped(StopReason::Expiry), "");
             return close_session(session).await;
         }
-        awaits_sync = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C')
-            || (awaits_sync && !matches!(frame.kind, b'S' | b'Q' | b'F'));
         let kind = frame.kind;
         // A panic while a message is handled ends only this session.
         let result = AssertUnwindSafe(handle_message(&mut session, frame)).catch_unwind().await;
         match result.unwrap_or_else(|_| Err(panicked())) {
-            Ok(Next::Continue) => skip_to_sync = false,
+            Ok(Next::Continue) => pipeline = pipeline.after(kind),
             Ok(Next::End) => return close_session(session).await,
             Err(error) => {
                 // The error of a Parse or Bind message is not that of the statement before it.
                 if kind != b'E' {
                     session.cell.trace.end_statement();
                 }
-                skip_to_sync = true;
+                pipeline = Pipeline::Failed;
                 session.statement_failed();
                 session.client.send_notices(&session.cell);
                 let text = session.extended_query.take_error_text();
@@ -145,26 +139,23 @@ async fn close_session(mut session: Session) -> Served {
     Served::Closed
 }
 
-fn detach_session(
-    mut session: Session,
-) -> (Box<session::ClientConnection>, Box<session::SessionState>) {
-    session.client.mark_detached();
-    session.live.ended(session.services.now());
-    session.services.activity.remove(session.process_id());
-    let connection = session.client.take_connection();
-    let state = take_state(&mut session);
-    (connection, state)
-}
-
-/// Flushes the output, then waits for input, a signal or an idle timeout. `is_movable` means
-/// that the session could move to another query processor now.
-async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable: bool) -> Next {
+/// Flushes the output, then waits for input, a signal or an idle timeout. The timeout counts from
+/// `idle_since`, which only the client's input clears.
+async fn wait_for_input(
+    session: &mut Session,
+    draining: &AtomicBool,
+    pipeline: Pipeline,
+    idle_since: &mut Option<i64>,
+) -> Next {
     send_notifications(session);
     if session.client.is_terminated() {
         return Next::End;
     }
-    if is_movable {
-        report_state(session);
+    let now = session.services.now();
+    let idle_millis = u64::try_from((now - *idle_since.get_or_insert(now)) / 1_000).unwrap_or(0);
+    let boundary = is_at_boundary(session);
+    if boundary && pipeline == Pipeline::Empty {
+        report_state(session, *idle_since, false);
     }
     // Update `pg_stat_activity` before flushing the reply. A client that has received the reply
     // must not see the session as still active.
@@ -173,16 +164,15 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
         wire::TransactionStatus::Transaction => "idle in transaction",
         wire::TransactionStatus::Error => "idle in transaction (aborted)",
     };
-    session.live.became(state, session.services.now());
+    session.live.became(state, now);
     settle_locks(&session.cell).await;
     if session.client.flush().await.is_err() {
         return Next::End;
     }
     session.client.handle().clear_cancel();
     let in_transaction = session.block.is_open();
-    let limit = idle_limit(&session.cell, &session.block);
+    let limit = idle_limit(&session.cell, &session.block, idle_millis);
     let timeout = limit.as_ref().map(|(millis, _)| *millis);
-    let boundary = is_at_boundary(session);
     let handle = session.client.handle().clone();
     // Subscribe to signals before checking for a stop request. The check then sees any earlier
     // signal, and a later signal ends the wait.
@@ -190,7 +180,7 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     if stop_if_requested(session, boundary) {
         return Next::End;
     }
-    if is_movable && draining.load(Ordering::SeqCst) {
+    if draining.load(Ordering::SeqCst) && may_move(session, pipeline) {
         return Next::Continue;
     }
     let mailbox = Arc::clone(session.cell.mailbox());
@@ -203,6 +193,7 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
         // timeouts are checked before the next wait.
         read = session.client.read_more() => match read {
             Ok(true) => {
+                *idle_since = None;
                 // A cancel request that arrived while no statement was running is ignored.
                 session.client.handle().clear_cancel();
                 if stop_if_requested(session, boundary) { Next::End } else { Next::Continue }
@@ -229,9 +220,9 @@ async fn wait_for_input(session: &mut Session, draining: &AtomicBool, is_movable
     }
 }
 
-/// Returns how many more milliseconds the session may stay idle, and the error to send when that
-/// time is up.
-fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)> {
+/// Returns how many more milliseconds the session may stay idle after `idle_millis`, and the error to
+/// send when that time is up.
+fn idle_limit(cell: &SessionCell, block: &BlockState, idle_millis: u64) -> Option<(u64, SqlError)> {
     let limits = cell.with_settings(|settings| settings.idle_limits());
     let (millis, code, message) = match block.get() {
         Some(_) => (
@@ -245,7 +236,8 @@ fn idle_limit(cell: &SessionCell, block: &BlockState) -> Option<(u64, SqlError)>
             "terminating connection due to idle-session timeout",
         ),
     };
-    let idle = (millis > 0).then(|| (millis, SqlError::new(code, message)));
+    let idle =
+        (millis > 0).then(|| (millis.saturating_sub(idle_millis), SqlError::new(code, message)));
     let ends = block.get().and_then(|block| block.state().timeout());
     let Some(ends) = ends else { return idle };
     let left = ends.saturating_duration_since(std::time::Instant::now()).as_millis();

@@ -6,14 +6,12 @@
 use std::sync::Arc;
 
 use pgwire::messages::extendedquery::ParseComplete;
-use syntax::ast::Statement;
-use syntax::parameterize::{parameterize, without_comments};
+use syntax::parameterize::parameterize;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::admission::memory::Kept;
-use crate::errors::{self, guarded};
-use crate::execution::plan_cache::Parsed;
-use crate::execution::prepared::{Prepared, is_planned};
+use crate::errors::guarded;
+use crate::execution::prepared::Prepared;
 use crate::protocol::body::Body;
 use crate::session::Session;
 use crate::session::snapshot::statement_environment;
@@ -91,18 +89,10 @@ async fn from_shared_text(
     text: &Arc<str>,
     types: &[Oid],
 ) -> SqlResult<Option<Prepared>> {
-    let Some(key) = without_comments(text) else { return Ok(None) };
-    let parse = || {
-        let is_shared = |one: &Statement| is_planned(one) && one.as_of().is_none();
-        Ok(parse_single(text)?.filter(is_shared))
-    };
-    let Some(parsed) = session.services.plans.statement(&key, types, parse)? else {
+    let Some(mut prepared) = Prepared::from_shared_text(&session.services, text, types)? else {
         return Ok(None);
     };
     session.block.check_not_failed()?;
-    let now = session.services.now();
-    let mut prepared = Prepared::cached(Arc::clone(text), parsed, types.to_vec(), now);
-    prepared.is_shared = true;
     match Box::pin(analyze(session, &mut prepared)).await {
         Err(error) if error.fields().location.is_some() => Ok(None),
         analyzed => analyzed.map(|()| Some(prepared)),
@@ -115,34 +105,13 @@ async fn from_own_text(
     text: &Arc<str>,
     types: Vec<Oid>,
 ) -> SqlResult<Prepared> {
-    let (statement, bytes) = limits::measure(|| parse_single(text).map(|one| one.map(Arc::new)));
-    let statement = statement?;
-    if statement.as_ref().is_some_and(|statement| !allowed_when_failed(statement)) {
+    let mut prepared = Prepared::from_own_text(&session.services, text, types)?;
+    if prepared.statement.as_ref().is_some_and(|statement| !allowed_when_failed(statement)) {
         session.block.check_not_failed()?;
     }
     if name.is_empty() {
         session.prepared.remove("");
     }
-    let (text, now) = (Arc::clone(text), session.services.now());
-    let mut prepared = match statement {
-        Some(statement) => {
-            let parsed = Arc::new(Parsed::private(statement, types.clone(), bytes));
-            Prepared::cached(text, parsed, types, now)
-        }
-        None => Prepared::new(text, None, types, false, now),
-    };
     analyze(session, &mut prepared).await?;
     Ok(prepared)
-}
-
-/// Parses a text of at most one statement.
-pub(super) fn parse_single(text: &str) -> SqlResult<Option<Statement>> {
-    let parsed = guarded(|| syntax::parse(text).map_err(|e| errors::from_syntax(e, text)))?;
-    if parsed.len() > 1 {
-        return Err(SqlError::new(
-            sqlstate::SYNTAX_ERROR,
-            "cannot insert multiple commands into a prepared statement",
-        ));
-    }
-    Ok(parsed.into_iter().next().map(|one| one.statement))
 }

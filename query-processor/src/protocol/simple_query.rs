@@ -10,8 +10,8 @@ use types::SqlResult;
 
 use crate::errors::{self, guarded};
 use crate::execution::plan_cache::templates::Template;
+use crate::execution::prepared::parsing::parse_single;
 use crate::execution::prepared::{self, Prepared};
-use crate::protocol::parse::parse_single;
 use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;

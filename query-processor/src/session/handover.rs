@@ -2,7 +2,8 @@
 //! another query processor.
 //!
 //! Restoring them reads no catalog and needs no quorum, because the saved state includes the
-//! parameter and result types that were described to the client.
+//! parameter and result types that were described to the client. A statement is parsed as it was by
+//! Parse or PREPARE, so it shares its plans with other sessions as before.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use encoding::{read_datum, write_datum};
 use planner::plan::OutputColumn;
 use session::{HeldCursor, PreparedStatement, ResultColumn, SessionState};
 use syntax::ast::Statement;
-use types::{Datum, Oid, Row, SqlType, oid, sqlstate};
+use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::admission::memory::Kept;
-use crate::errors::warning;
+use crate::errors::{self, guarded, warning};
 use crate::execution::current_of::CursorPosition;
-use crate::execution::plan_cache::Parsed;
 use crate::execution::prepared::{Prepared, type_oids};
+use crate::services::Services;
 use crate::session::Session;
 use crate::session::admission::count_channels;
 use crate::session::portal::{CursorRows, Portal, PortalState};
@@ -26,6 +27,10 @@ use crate::session::state_sync::assume_state_reported;
 /// A session whose WITH HOLD cursors exceed this size cannot move between query processor
 /// processes, because its state is sent as one message.
 pub const MAXIMUM_MOVED_CURSOR_BYTES: usize = 192 << 20;
+
+/// A session that has received more input than this, as in the middle of a large message, moves
+/// between processes only after it has used that input.
+const MAXIMUM_MOVED_INPUT_BYTES: usize = 8 << 20;
 
 /// Each saved statement has its own copy of its query string. Of a string longer than this, only the
 /// statement's own part is saved.
@@ -57,23 +62,27 @@ impl Prepared {
             parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
             columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
             literal_settings: self.literal_settings.as_deref().cloned(),
+            executions: self.executions(),
         }
     }
 
-    fn restored(
-        saved: PreparedStatement,
-        statement: Option<Statement>,
-        texts: &mut Texts,
-    ) -> Prepared {
+    /// The statement of a held cursor, which never runs again.
+    fn without_tree(text: Arc<str>, saved: &PreparedStatement) -> Prepared {
+        Prepared::new(text, None, saved.given_types.clone(), saved.from_sql, saved.prepared_at)
+    }
+
+    /// Adds what the analysis and the executions of the statement had recorded.
+    fn restored(mut self, saved: PreparedStatement) -> Prepared {
         let PreparedStatement {
-            text,
-            given_types,
-            from_sql,
+            text: _,
+            given_types: _,
+            from_sql: _,
             position,
             prepared_at,
             parameters,
             columns,
             literal_settings,
+            executions,
         } = saved;
         let column = |ResultColumn { name, type_oid, modifier, table, attribute }| OutputColumn {
             name,
@@ -82,30 +91,43 @@ impl Prepared {
             attribute,
         };
         let parameter = |(oid, modifier)| SqlType::with_modifier(oid, modifier);
-        let statement = statement.map(Arc::new);
-        let text = texts.get(text.as_str()).cloned().unwrap_or_else(|| text.into());
-        texts.insert(Arc::clone(&text));
-        let mut prepared = Prepared::new(text, statement, given_types, from_sql, prepared_at);
-        prepared.position = position;
-        prepared.literal_settings = literal_settings.map(Arc::new);
-        prepared.parameters = parameters.into_iter().map(parameter).collect();
-        let types = type_oids(&prepared.parameters);
-        let parsed = |syntax| Arc::new(Parsed::private(syntax, types.clone(), 0));
-        prepared.parsed = prepared.statement.clone().map(parsed);
-        prepared.described = Some(types);
-        prepared.columns = columns.map(|columns| columns.into_iter().map(column).collect());
-        prepared
+        (self.position, self.prepared_at) = (position, prepared_at);
+        self.literal_settings = literal_settings.map(Arc::new);
+        self.parameters = parameters.into_iter().map(parameter).collect();
+        self.described = Some(type_oids(&self.parameters));
+        self.columns = columns.map(|columns| columns.into_iter().map(column).collect());
+        self.set_executions(executions);
+        self
     }
 }
 
-/// Parses a saved prepared statement again. Its text may hold several statements, of which
-/// `saved.position` selects one. If that is the PREPARE that created it, returns the statement
-/// inside the PREPARE.
-fn parse_prepared(saved: &PreparedStatement) -> Option<Statement> {
-    match syntax::parse(&saved.text).ok()?.into_iter().nth(saved.position)?.statement {
-        Statement::Prepare(prepare) if saved.from_sql => Some(prepare.statement),
-        statement => Some(statement),
+fn shared_text(saved: &PreparedStatement, texts: &mut Texts) -> Arc<str> {
+    let text = texts.get(saved.text.as_str()).cloned().unwrap_or_else(|| saved.text[..].into());
+    texts.insert(Arc::clone(&text));
+    text
+}
+
+/// Parses a saved statement again. The text of a PREPARE may hold several statements, of which
+/// `saved.position` selects one.
+fn parse_prepared(
+    services: &Services,
+    text: &Arc<str>,
+    saved: &PreparedStatement,
+) -> SqlResult<Prepared> {
+    let types = saved.given_types.clone();
+    if !saved.from_sql {
+        return match Prepared::from_shared_text(services, text, &types)? {
+            Some(shared) => Ok(shared),
+            None => Prepared::from_own_text(services, text, types),
+        };
     }
+    let all = guarded(|| syntax::parse(text).map_err(|error| errors::from_syntax(error, text)))?;
+    let own = all.get(saved.position).map(|own| (&own.statement, own.text_range.clone()));
+    let Some((Statement::Prepare(prepare), range)) = own else {
+        return Err(SqlError::new(sqlstate::INTERNAL_ERROR, "its text is not a PREPARE"));
+    };
+    let range = (all.len() > 1).then_some(range);
+    Prepared::from_prepare(services, (text, range), &prepare.statement, types)
 }
 
 pub fn saved_cursor(portal: &Portal, buffer: &CursorRows, has_named_records: bool) -> HeldCursor {
@@ -133,8 +155,11 @@ fn restored_cursor(
     let row = |_| (0..saved.row_width).map(|_| read_datum(&mut values)).collect::<Result<Row, _>>();
     let rows: Vec<Row> = (0..saved.row_count).map(row).collect::<Result<_, _>>()?;
     let bytes = rows.iter().map(|row| executor::memory::row_bytes(row)).sum();
+    let text = shared_text(&saved.statement, texts);
     Ok(Portal {
-        prepared: Arc::new(Prepared::restored(saved.statement, None, texts)),
+        prepared: Arc::new(
+            Prepared::without_tree(text, &saved.statement).restored(saved.statement),
+        ),
         parameters: Vec::new(),
         formats: saved.formats,
         state: PortalState::Finished,
@@ -191,16 +216,36 @@ fn forget_shapes(value: &mut Datum) {
     }
 }
 
-/// Whether the session could move to another query processor now.
+/// Whether the session is between transactions, with a state that can be saved.
 pub fn is_at_boundary(session: &Session) -> bool {
+    !session.block.is_open() && can_save_cursors(session)
+}
+
+fn can_save_cursors(session: &Session) -> bool {
     let held_bytes = || session.portals.held().map(|(_, _, buffer)| buffer.bytes).sum::<usize>();
-    !session.block.is_open()
-        && (session.reporter.is_none() || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES)
+    !is_isolated(session) || held_bytes() <= MAXIMUM_MOVED_CURSOR_BYTES
+}
+
+/// Whether the session's cursors and unread input are small enough to move with it.
+pub fn is_small_enough(session: &Session) -> bool {
+    can_save_cursors(session)
+        && (!is_isolated(session) || session.client.unread() <= MAXIMUM_MOVED_INPUT_BYTES)
+}
+
+/// Whether the session runs in a child process.
+pub fn is_isolated(session: &Session) -> bool {
+    session.reporter.is_some()
+}
+
+/// Since when a session that has moved here has waited for its client.
+pub fn restored_idle_since(session: &Session) -> Option<i64> {
+    session.initial_state.idle_since
 }
 
 /// Serializes the session for the next query processor. Requires [`is_at_boundary`].
-pub fn take_state(session: &mut Session) -> Box<SessionState> {
+pub fn take_state(session: &mut Session, idle_since: Option<i64>) -> Box<SessionState> {
     let mut state = session.initial_state.clone();
+    state.idle_since = idle_since;
     session.cell.save(&mut state);
     state.last_commit = session.block.last_commit();
     let prepared = session.prepared.iter();
@@ -219,9 +264,19 @@ pub fn take_state(session: &mut Session) -> Box<SessionState> {
 pub fn restore_state(session: &mut Session) {
     let mut texts = Texts::new();
     for (name, saved) in std::mem::take(&mut session.initial_state.prepared) {
-        let (statement, syntax_bytes) = limits::measure(|| parse_prepared(&saved));
-        let mut prepared = Prepared::restored(saved, statement, &mut texts);
-        prepared.syntax_bytes = syntax_bytes;
+        let text = shared_text(&saved, &mut texts);
+        let mut prepared = match parse_prepared(&session.services, &text, &saved) {
+            Ok(prepared) => prepared.restored(saved),
+            Err(error) => {
+                let message =
+                    format!("prepared statement \"{name}\" could not be restored: {error}");
+                session.cell.notice(warning(sqlstate::WARNING, &message));
+                continue;
+            }
+        };
+        if !prepared.from_sql {
+            prepared.syntax_bytes += name.len();
+        }
         let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
         prepared.keep_regardless(&session.cell.resources.memory, kept);
         session.prepared.insert(name, Arc::new(prepared));

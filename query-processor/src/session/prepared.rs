@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use session::PreparedStatement;
+use session::state::Executions;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::prepared::Prepared;
@@ -18,6 +19,8 @@ pub struct PreparedStatements {
     /// The names of the statements that have changed since the session state was last reported to
     /// the node. Tracked only in a query processor child process.
     changed: Option<BTreeSet<String>>,
+    /// The names of those that have been executed since then.
+    executed: BTreeSet<String>,
 }
 
 impl Deref for PreparedStatements {
@@ -43,6 +46,15 @@ impl PreparedStatements {
             SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message)
                 .routine("FetchPreparedStatement")
         })
+    }
+
+    /// As [`PreparedStatements::require`], for a statement that is about to be executed.
+    pub fn for_execution(&mut self, name: &str) -> SqlResult<Arc<Prepared>> {
+        let prepared = self.require(name)?;
+        if self.changed.is_some() && !name.is_empty() && !self.executed.contains(name) {
+            self.executed.insert(name.to_owned());
+        }
+        Ok(prepared)
     }
 
     fn mark_changed(&mut self, name: &str) {
@@ -91,6 +103,13 @@ impl PreparedStatements {
         };
         changed.into_iter().map(entry).collect()
     }
+
+    /// Takes the counts of the statements that have been executed since the last report.
+    pub(super) fn take_executed(&mut self) -> Vec<(String, Executions)> {
+        let executed = std::mem::take(&mut self.executed).into_iter();
+        let entry = |name: String| self.by_name.get(&name).map(|one| (name, one.executions()));
+        executed.filter_map(entry).collect()
+    }
 }
 
 /// Copies the rows of `pg_prepared_statements` and `pg_cursors` to the `SessionCell`, where a
@@ -107,8 +126,8 @@ pub fn publish_system_views(cell: &SessionCell, prepared: &PreparedStatements, p
             .columns
             .as_ref()
             .map(|columns| columns.iter().map(|column| column.ty.oid).collect()),
-        generic_plans: prepared.generic_plans(),
-        custom_plans: prepared.custom_plans(),
+        generic_plans: prepared.executions().generic,
+        custom_plans: prepared.executions().custom,
     });
     cell.set_prepared_rows(rows.collect());
     let cursors = portals.iter().map(|(name, portal)| catalog::CursorRow {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
+use session::state::Executions;
 use session::{
     HeldCursor, LastStatement, PreparedStatement, SessionState, StopReason, TemporaryState,
 };
@@ -91,11 +92,11 @@ pub fn node_tracks_temporary_tables(session: &Session) -> bool {
 }
 
 /// Queues an update of the session state, which is sent to the node with the next output. Called
-/// when the session is idle between transactions.
-pub fn report_state(session: &mut Session) {
+/// when the session is between transactions. See [`StateUpdate`] for the arguments.
+pub fn report_state(session: &mut Session, idle_since: Option<i64>, is_last: bool) {
     let Some(reporter) = &mut session.reporter else { return };
     let taken = reporter.slot.received() - session.client.unread() as u64;
-    if reporter.taken.replace(taken) == Some(taken) {
+    if reporter.taken.replace(taken) == Some(taken) && !is_last {
         return;
     }
     let user = session.cell.current_user();
@@ -122,12 +123,15 @@ pub fn report_state(session: &mut Session) {
         commits: 0,
         settings,
         prepared: session.prepared.take_changed(),
+        executed: session.prepared.take_executed(),
         sequences,
         temporary,
         cursors,
         unnamed_cursors: session.portals.generated_names(),
         random: session.cell.random_state(),
         last_statement: session.live.last_statement(session.services.now()),
+        idle_since,
+        is_last,
     });
 }
 
@@ -144,6 +148,7 @@ pub struct StateUpdate {
     pub settings: Option<ChangedSettings>,
     /// The changed prepared statements. `None` marks a removed one.
     pub prepared: Vec<(String, Option<PreparedStatement>)>,
+    pub executed: Vec<(String, Executions)>,
     pub sequences: Option<(BTreeMap<Oid, i64>, Option<Oid>)>,
     pub temporary: Option<TemporaryState>,
     /// All WITH HOLD cursors. A cursor that is missing from this list has been closed.
@@ -151,6 +156,10 @@ pub struct StateUpdate {
     pub unnamed_cursors: u64,
     pub random: u64,
     pub last_statement: Option<LastStatement>,
+    /// See [`SessionState::idle_since`].
+    pub idle_since: Option<i64>,
+    /// Whether the session leaves its draining query processor, and ignores all input after `taken`.
+    pub is_last: bool,
 }
 
 /// How a WITH HOLD cursor has changed, as part of a session state report to the node. The first
@@ -185,6 +194,11 @@ impl StateUpdate {
                 None => drop(state.prepared.remove(&name)),
             }
         }
+        for (name, executions) in self.executed {
+            if let Some(prepared) = state.prepared.get_mut(&name) {
+                prepared.executions = executions;
+            }
+        }
         if let Some((values, last)) = self.sequences {
             (state.sequence_values, state.last_sequence) = (values, last);
         }
@@ -204,6 +218,7 @@ impl StateUpdate {
         state.unnamed_cursors = self.unnamed_cursors;
         state.random = Some(self.random);
         state.last_statement = self.last_statement;
+        state.idle_since = self.idle_since;
     }
 }
 

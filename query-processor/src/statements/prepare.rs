@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use syntax::ast;
-use syntax::parameterize::MAXIMUM_BYTES;
 use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::admission::memory::Kept;
 use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::literals::literal_settings;
-use crate::execution::plan_cache::Parsed;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
 use crate::session::prepared::PreparedStatements;
@@ -85,20 +83,8 @@ pub(super) async fn prepare_statement(
                 .map(|ty| if ty.oid == oid::UNKNOWN { 0 } else { ty.oid })
         })
         .collect::<SqlResult<Vec<_>>>()?;
-    let range = session.simple_query.range_in(text).unwrap_or(0..text.len());
-    let shared = match text.get(range).filter(|own| own.len() <= MAXIMUM_BYTES) {
-        Some(own) => {
-            session.services.plans.statement(own, &given, || Ok(Some(prepare.statement.clone())))?
-        }
-        None => None,
-    };
-    // The trees differ in their positions if the statement stands elsewhere in a query string.
-    let parsed = shared.filter(|shared| *shared.syntax == prepare.statement).unwrap_or_else(|| {
-        let (statement, bytes) = limits::measure(|| Arc::new(prepare.statement.clone()));
-        Arc::new(Parsed::private(statement, given.clone(), bytes))
-    });
-    let mut prepared = Prepared::cached(Arc::clone(text), parsed, given, session.services.now());
-    prepared.from_sql = true;
+    let own = (text, session.simple_query.range_in(text));
+    let mut prepared = Prepared::from_prepare(&session.services, own, &prepare.statement, given)?;
     analyze(session, &mut prepared).await?;
     // A function passes the text of this statement alone.
     if !session.functions.is_active() {
@@ -115,7 +101,7 @@ pub(super) async fn bind_execute(
     session: &mut Session,
     execute: &ast::Execute,
 ) -> SqlResult<(Arc<Prepared>, Vec<Datum>)> {
-    let prepared = session.prepared.require(&execute.name)?;
+    let prepared = session.prepared.for_execution(&execute.name)?;
     if execute.arguments.len() != prepared.parameters.len() {
         return Err(SqlError::new(
             sqlstate::SYNTAX_ERROR,
