@@ -254,7 +254,7 @@ async fn start_with(
         unpin_catalog(&session.functions, &environment);
     }
     let may_wait = || {
-        session.services.storage.is_remote()
+        session.services.storage.is_scattered()
             || !(plan.is_self_contained || fires_self_contained_triggers(&environment, &plan))
     };
     // A statement on the connection's thread needs no permit. So if the role has a limit, even a

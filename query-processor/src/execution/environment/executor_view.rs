@@ -93,7 +93,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn reads_other_nodes(&self) -> bool {
-        self.services.storage.is_scattered()
+        self.services.storage.is_remote()
     }
 
     fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<Vec<StoredRow>>> {
