@@ -129,6 +129,9 @@ impl NodeStatus {
             Phase::Draining => Some("draining".to_owned()),
             Phase::Drained => Some("drained".to_owned()),
             Phase::Serving if self.is_too_damaged() => Some(CORRUPT.to_owned()),
+            Phase::Serving if self.processors.get().is_some_and(|all| !all.fleet.can_serve()) => {
+                Some("without a query processor".to_owned())
+            }
             Phase::Serving => match self.member.disk_health() {
                 health if is_unusable(health) && self.has_working_peer() => {
                     Some(format!("on a {} disk", health.name()))
@@ -495,7 +498,7 @@ async fn status_document(State(status): State<Arc<NodeStatus>>) -> Response {
 
 async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     status.process.collect();
-    metrics::counter!("quorate_allocations_total").absolute(limits::allocations());
+    query_processor::process::count_allocations();
     metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     let document = status.document();
     health_metrics::update(&status, &document);
