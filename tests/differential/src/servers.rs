@@ -41,6 +41,9 @@ pub struct Layout {
     /// Connect to one of four nodes that each hold half of the rows.
     #[arg(long)]
     divided: bool,
+    /// Run the statements in a child process of the node.
+    #[arg(long)]
+    process_isolation: bool,
 }
 
 impl Layout {
@@ -49,13 +52,15 @@ impl Layout {
         match (self.gateway, self.divided) {
             (true, _) => " --gateway",
             (_, true) => " --divided",
+            _ if self.process_isolation => " --process-isolation",
             _ => "",
         }
     }
 
-    /// Further arguments of `quorate start`, so that a stall of the machine causes no election.
+    /// Further arguments of `quorate start`. In a cluster, a stall of the machine must cause no election.
     pub fn server_arguments(self) -> Option<String> {
-        self.divided.then(|| "--min-election-timeout=1min".to_owned())
+        let isolation = self.process_isolation.then(|| "--qp-isolation=process".to_owned());
+        self.divided.then(|| "--min-election-timeout=1min".to_owned()).or(isolation)
     }
 
     /// Adds the other nodes to `first`, and returns the node to connect to.
