@@ -19,6 +19,7 @@
 //! has the session's new state before the client learns that its statement has finished.
 
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -26,10 +27,10 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BufMut, BytesMut};
 use session::StopReason;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
-use tokio::net::UnixStream;
 
 use crate::process::messages::{NodeProgress, Opening, PROGRESS_BYTES};
 use crate::process::rpc::{RpcClient, receive};
+use crate::process::stream::{self, Reader, Writer};
 use crate::session::state_sync::{Slot, StateUpdate};
 
 pub const OUTPUT: u8 = 0;
@@ -44,7 +45,8 @@ const READ_BYTES: usize = 16 << 10;
 
 /// The query processor's end of the socket that carries one session's bytes to and from the node.
 pub struct Channel {
-    stream: UnixStream,
+    reader: Reader,
+    writer: Writer,
     rpc: Arc<RpcClient>,
     slot: Arc<Slot>,
     incoming: BytesMut,
@@ -57,14 +59,16 @@ pub struct Channel {
 impl Channel {
     /// Reads the first message, which holds the session's state.
     pub async fn open(
-        mut stream: UnixStream,
+        socket: UnixStream,
         rpc: Arc<RpcClient>,
     ) -> io::Result<(Channel, Opening, Arc<Slot>)> {
-        let first = receive(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (mut reader, writer) = stream::split(socket)?;
+        let first = receive(&mut reader).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         let opening = rpc.read(&first)?;
         let slot = Arc::new(Slot::default());
         let channel = Channel {
-            stream,
+            reader,
+            writer,
             rpc,
             slot: Arc::clone(&slot),
             incoming: BytesMut::new(),
@@ -77,7 +81,7 @@ impl Channel {
 
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.outgoing.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.outgoing))? {
+            match ready!(Pin::new(&mut self.writer).poll_write(context, &self.outgoing))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 sent => self.outgoing.advance(sent),
             }
@@ -146,7 +150,7 @@ impl AsyncRead for Channel {
                 continue;
             }
             this.incoming.reserve(READ_BYTES);
-            let read = pin!(this.stream.read_buf(&mut this.incoming)).poll(context);
+            let read = pin!(this.reader.read_buf(&mut this.incoming)).poll(context);
             if ready!(read)? == 0 {
                 return Poll::Ready(Ok(()));
             }
@@ -185,7 +189,7 @@ impl AsyncWrite for Channel {
             put(&mut this.outgoing, CLOSED, &[]);
         }
         ready!(this.poll_drain(context))?;
-        Pin::new(&mut this.stream).poll_shutdown(context)
+        Pin::new(&mut this.writer).poll_shutdown(context)
     }
 }
 

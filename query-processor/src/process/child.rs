@@ -221,8 +221,6 @@ impl Process {
 
     async fn serve(&self, socket: OwnedFd, handle: SessionHandle) -> io::Result<()> {
         let stream = std::os::unix::net::UnixStream::from(socket);
-        stream.set_nonblocking(true)?;
-        let stream = tokio::net::UnixStream::from_std(stream)?;
         let (channel, opening, slot) = Channel::open(stream, Arc::clone(&self.rpc)).await?;
         let connection = Box::new(ClientConnection::new(Box::new(channel), BytesMut::new()));
         let session_start =

@@ -81,7 +81,11 @@ impl ControlSocket {
 
     /// The next message; `None` when the peer has closed the socket.
     pub fn receive_bytes(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
-        let mut bytes = vec![0; MESSAGE_BYTES];
+        self.receive_at_most(MESSAGE_BYTES)
+    }
+
+    pub fn receive_at_most(&self, count: usize) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
+        let mut bytes = vec![0; count];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let received = loop {

@@ -495,7 +495,7 @@ impl Launcher {
                     // Enter the tokio runtime on this thread, because serving some requests spawns
                     // tasks.
                     let _entered = runtime.enter();
-                    serve_blocking(&serving, RpcSocket::new(stream));
+                    serve_blocking(&serving, stream);
                     drop(rpc_guard);
                 });
                 if let Err(error) = spawned {
@@ -504,10 +504,7 @@ impl Launcher {
             }
             Report::AsyncSocket => {
                 let _entered = self.runtime.enter();
-                let stream = stream
-                    .set_nonblocking(true)
-                    .and_then(|()| tokio::net::UnixStream::from_std(stream));
-                match stream {
+                match crate::process::stream::split(stream) {
                     Ok(stream) => drop(self.runtime.spawn(async move {
                         serve_async(serving, stream).await;
                         drop(rpc_guard);

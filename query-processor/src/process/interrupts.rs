@@ -48,7 +48,7 @@ impl InterruptibleRequests {
             Some(socket) => socket,
             None => {
                 let socket = rpc.socket()?;
-                socket.stream().set_read_timeout(Some(POLL_INTERVAL))?;
+                socket.incoming().set_read_timeout(Some(POLL_INTERVAL))?;
                 socket
             }
         };
@@ -63,7 +63,7 @@ impl InterruptibleRequests {
                 && let Err(error) = check_thread()
             {
                 interrupt = Some(error);
-                socket.stream().shutdown(Shutdown::Write)?;
+                socket.outgoing().shutdown(Shutdown::Write)?;
             }
         };
         let mut idle = self.idle.lock();
@@ -89,11 +89,11 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
 /// Creates the resource account (`limits::Account`) for the node thread that serves the RPCs on
 /// `socket`. On a thread that uses this account, [`check_thread`] calls [`check_requester`] to find
 /// out whether the query processor has cancelled its request.
-pub fn account_of(socket: &UnixStream) -> io::Result<Arc<Account>> {
-    Ok(Account::new(Arc::new(Requester(socket.try_clone()?))))
+pub fn account_of(socket: Arc<UnixStream>) -> Arc<Account> {
+    Account::new(Arc::new(Requester(socket)))
 }
 
-struct Requester(UnixStream);
+struct Requester(Arc<UnixStream>);
 
 impl Supervisor for Requester {
     fn poll(&self) -> Result<(), Box<dyn Error + Send + Sync>> {

@@ -47,6 +47,7 @@ mod remote_services;
 mod remote_storage;
 mod rpc;
 mod rpc_server;
+mod stream;
 
 pub use host::Host;
 pub use metrics_buffer::count_allocations;

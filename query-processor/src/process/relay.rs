@@ -3,6 +3,7 @@
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +14,6 @@ use protocol::storage::SnapshotPin;
 use session::connection::{Exchanged, FLUSH_BYTES, has_complete_message};
 use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use types::charset::Charset;
 use types::{Severity, SqlError, sqlstate};
 
@@ -24,6 +23,7 @@ use crate::process::channel::{Frame, Frames, put_input, put_release};
 use crate::process::host::{Attempt, Child};
 use crate::process::messages::{Call, NodeProgress, Opening};
 use crate::process::rpc::encode;
+use crate::process::stream::{self, Reader, Writer};
 use crate::services::notifications::Mailbox;
 use crate::session::state_sync::StateUpdate;
 use crate::settings::Settings;
@@ -105,8 +105,8 @@ struct Relay {
     connection: Box<ClientConnection>,
     state: Box<SessionState>,
     handle: SessionHandle,
-    reader: OwnedReadHalf,
-    writer: Option<OwnedWriteHalf>,
+    reader: Reader,
+    writer: Option<Writer>,
     frames: Frames,
     outgoing: BytesMut,
     unanswered: Unanswered,
@@ -155,7 +155,7 @@ pub async fn serve(
         return Served::Refused(connection, state);
     }
     let opening = Opening { state, is_new };
-    let (stream, outgoing) = match open(&child, &handle, &opening).await {
+    let (reader, writer, outgoing) = match open(&child, &handle, &opening).await {
         Ok(opened) => opened,
         Err(error) => {
             // Hand the connection back, so that the caller can try another query processor process.
@@ -163,7 +163,6 @@ pub async fn serve(
             return Served::Refused(connection, opening.state);
         }
     };
-    let (reader, writer) = stream.into_split();
     let mut relay = Relay {
         child,
         connection,
@@ -197,14 +196,14 @@ async fn open(
     child: &Child,
     handle: &SessionHandle,
     opening: &Opening,
-) -> io::Result<(UnixStream, BytesMut)> {
+) -> io::Result<(Reader, Writer, BytesMut)> {
     let (ours, theirs) = UnixStream::pair()?;
-    let theirs = OwnedFd::from(theirs.into_std()?);
+    let ((reader, writer), theirs) = (stream::split(ours)?, OwnedFd::from(theirs));
     let cancel_key = handle.key().0.clone();
     let call = Call::Session { process_id: handle.process_id, cancel_key };
     send_control(child, &call, Some(theirs)).await?;
     let first = encode(&NodeProgress::now(&child.services).to_bytes(), opening)?;
-    Ok((ours, BytesMut::from(&first[..])))
+    Ok((reader, writer, BytesMut::from(&first[..])))
 }
 
 /// Sends a call on the control socket. Retries while the socket's buffer is full, which can happen
@@ -375,7 +374,7 @@ impl Relay {
     /// Writes to the process without waiting for the next iteration of the relay's loop. The socket
     /// nearly always has room.
     fn try_write(&mut self) {
-        if let Some(writer) = &self.writer
+        if let Some(writer) = &mut self.writer
             && let Ok(count) = writer.try_write(&self.outgoing)
         {
             self.outgoing.advance(count);
@@ -516,7 +515,7 @@ async fn lost_process_error(child: &Child, process_id: i32) -> SqlError {
     }
 }
 
-async fn write(writer: &mut Option<OwnedWriteHalf>, outgoing: &mut BytesMut) -> io::Result<()> {
+async fn write(writer: &mut Option<Writer>, outgoing: &mut BytesMut) -> io::Result<()> {
     match writer {
         Some(writer) => writer.write_buf(outgoing).await.map(drop),
         None => std::future::pending().await,

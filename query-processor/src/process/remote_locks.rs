@@ -182,7 +182,7 @@ type Answer = (Result<bool, WireError>, Option<SqlError>);
 fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<Answer> {
     let mut socket = rpc.socket()?;
     socket.send(&[], request)?;
-    socket.stream().set_read_timeout(Some(WAITING_TICK))?;
+    socket.incoming().set_read_timeout(Some(WAITING_TICK))?;
     let mut interrupted = None;
     loop {
         match socket.receive() {
@@ -195,7 +195,7 @@ fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<A
             && let Err(error) = (waiter.interrupted)()
         {
             interrupted = Some(error);
-            socket.stream().write_all(&[0])?;
+            socket.outgoing().write_all(&[0])?;
         }
     }
 }

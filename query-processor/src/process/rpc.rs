@@ -23,12 +23,14 @@ use runtime::SystemClock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Handle;
 use types::{SqlError, sqlstate};
 
 use crate::process::control_socket::ControlSocket;
 use crate::process::messages::{
     AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeFlags, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
+use crate::process::stream::{self, Reader, Writer};
 use crate::services::interruptible::POLL_INTERVAL;
 use crate::statistics::trace::Origin;
 
@@ -54,30 +56,52 @@ impl From<NodeUnreachable> for SqlError {
     }
 }
 
-/// One end of a blocking RPC socket.
+/// One end of a blocking RPC connection. It has a socket for each direction, because a thread that
+/// waits for input on a socket is also woken whenever the peer reads from it.
 pub struct RpcSocket {
-    stream: UnixStream,
+    incoming: Arc<UnixStream>,
+    outgoing: Arc<UnixStream>,
     buffer: Box<[u8]>,
 }
 
 impl RpcSocket {
+    /// Uses one socket for both directions.
     pub fn new(stream: UnixStream) -> RpcSocket {
-        RpcSocket { stream, buffer: vec![0; READ_BYTES].into() }
+        let incoming = Arc::new(stream);
+        RpcSocket { outgoing: Arc::clone(&incoming), incoming, buffer: vec![0; READ_BYTES].into() }
     }
 
-    pub fn stream(&self) -> &UnixStream {
-        &self.stream
+    /// The child's end. Sends the node the socket for its answers, before the first request.
+    fn connect(requests: UnixStream) -> io::Result<RpcSocket> {
+        let (answers, theirs) = UnixStream::pair()?;
+        ControlSocket::new(requests.try_clone()?.into()).send(&0_u8, Some(theirs.as_fd()), true)?;
+        Ok(RpcSocket { outgoing: Arc::new(requests), ..RpcSocket::new(answers) })
+    }
+
+    /// The node's end.
+    pub fn accept(requests: UnixStream) -> io::Result<RpcSocket> {
+        let first = ControlSocket::new(requests.try_clone()?.into()).receive_at_most(1)?;
+        let answers = first.and_then(|(_, socket)| socket).ok_or(io::ErrorKind::UnexpectedEof)?;
+        Ok(RpcSocket { outgoing: Arc::new(answers.into()), ..RpcSocket::new(requests) })
+    }
+
+    pub fn incoming(&self) -> &Arc<UnixStream> {
+        &self.incoming
+    }
+
+    pub fn outgoing(&self) -> &UnixStream {
+        &self.outgoing
     }
 
     /// Sends one frame that holds the raw bytes `head`, followed by the serialized `message`.
     pub fn send(&mut self, head: &[u8], message: &impl Serialize) -> io::Result<()> {
-        self.stream.write_all(&encode(head, message)?)
+        self.outgoing().write_all(&encode(head, message)?)
     }
 
     /// Receives the next message, including the `head` bytes that were passed to `send`. Returns
     /// `None` at end of file.
     pub fn receive(&mut self) -> io::Result<Option<Vec<u8>>> {
-        receive_from(&mut &self.stream, &mut self.buffer)
+        receive_from(&mut &*self.incoming, &mut self.buffer)
     }
 }
 
@@ -148,7 +172,7 @@ pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
 }
 
 /// The async form of [`RpcSocket::receive`].
-pub async fn receive(stream: &mut tokio::net::UnixStream) -> io::Result<Option<Vec<u8>>> {
+pub async fn receive(stream: &mut Reader) -> io::Result<Option<Vec<u8>>> {
     let mut head = [0; 4];
     match stream.read_exact(&mut head).await {
         Ok(_) => {}
@@ -265,7 +289,7 @@ pub struct RpcClient {
     pub origins: Mutex<HashMap<u128, Origin>>,
     control: Arc<ControlSocket>,
     blocking_sockets: Mutex<Vec<RpcSocket>>,
-    async_sockets: Mutex<Vec<tokio::net::UnixStream>>,
+    async_sockets: Mutex<Vec<(tokio::runtime::Id, (Reader, Writer))>>,
     commits: AtomicU64,
 }
 
@@ -321,7 +345,7 @@ impl RpcClient {
             Some(socket) => socket,
             None => {
                 let socket = self.socket()?;
-                socket.stream.set_read_timeout(Some(POLL_INTERVAL))?;
+                socket.incoming.set_read_timeout(Some(POLL_INTERVAL))?;
                 socket
             }
         };
@@ -335,7 +359,7 @@ impl RpcClient {
 
     /// Opens a new blocking socket to the node, instead of taking one from the pool.
     pub fn socket(&self) -> io::Result<RpcSocket> {
-        self.open(&Report::BlockingSocket).map(RpcSocket::new)
+        self.open(&Report::BlockingSocket).and_then(RpcSocket::connect)
     }
 
     fn call_on<T: DeserializeOwned>(
@@ -347,7 +371,7 @@ impl RpcClient {
         // A read of rows may wait for other nodes. An interrupt unwinds, and closes the socket.
         let is_interruptible =
             request.runs_program() || request.reads_rows() && self.known.is_scattered();
-        let mut stream = Retrying { stream: &socket.stream, is_interruptible };
+        let mut stream = Retrying { stream: &socket.incoming, is_interruptible };
         let answer = receive_from(&mut stream, &mut socket.buffer)?;
         let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
         self.read(&answer)
@@ -380,22 +404,24 @@ impl RpcClient {
     }
 
     async fn try_call_async<T: DeserializeOwned>(&self, request: &AsyncRequest) -> io::Result<T> {
-        let free = self.async_sockets.lock().pop();
-        let mut stream = match free {
-            Some(stream) => stream,
-            None => {
-                let stream = self.open(&Report::AsyncSocket)?;
-                stream.set_nonblocking(true)?;
-                tokio::net::UnixStream::from_std(stream)?
-            }
+        // Another runtime's socket would wake that runtime's thread first.
+        let runtime = Handle::current().id();
+        let free = {
+            let mut free = self.async_sockets.lock();
+            free.iter().rposition(|(owner, _)| *owner == runtime).map(|found| free.remove(found).1)
         };
-        stream.write_all(&encode(&[], request)?).await?;
-        let answer = receive(&mut stream).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let (mut reader, mut writer) = match free {
+            Some(socket) => socket,
+            None => stream::split(self.open(&Report::AsyncSocket)?)?,
+        };
+        writer.write_all(&encode(&[], request)?).await?;
+        let answer = receive(&mut reader).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         let answer = self.read(&answer)?;
         let mut free = self.async_sockets.lock();
-        if free.len() < IDLE_SOCKETS_MAX {
-            free.push(stream);
+        if free.len() == IDLE_SOCKETS_MAX {
+            free.remove(0);
         }
+        free.push((runtime, (reader, writer)));
         Ok(answer)
     }
 }

@@ -2,6 +2,7 @@
 //! child processes.
 
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use types::SqlResult;
 use crate::process::host::{Attempt, Child};
 use crate::process::messages::{AsyncRequest, NodeProgress, Request, WireError, WireLockRow};
 use crate::process::rpc::{RpcSocket, encode, receive};
+use crate::process::stream::{Reader, Writer};
 use crate::process::{interrupts, local_reads, metrics_buffer};
 use crate::services::advisory::Waiter;
 use crate::services::peers::SessionSource;
@@ -27,11 +29,12 @@ use crate::services::{Services, diagnosis};
 use crate::statistics::trace::Origin;
 
 /// Serves the blocking requests of one socket until it closes.
-pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
-    let account = match interrupts::account_of(socket.stream()) {
-        Ok(account) => account,
+pub fn serve_blocking(child: &Arc<Child>, requests: UnixStream) {
+    let mut socket = match RpcSocket::accept(requests) {
+        Ok(socket) => socket,
         Err(error) => return tracing::warn!(%error, "could not serve a query processor's socket"),
     };
+    let account = interrupts::account_of(Arc::clone(socket.incoming()));
     let (reads, others) = (calls("read"), calls("other"));
     let read_bytes = metrics::counter!("quorate_query_processor_read_bytes_total");
     loop {
@@ -58,7 +61,7 @@ pub fn serve_blocking(child: &Arc<Child>, mut socket: RpcSocket) {
                 }
                 Ok(answer)
             })
-            .and_then(|answer| io::Write::write_all(&mut socket.stream(), &answer));
+            .and_then(|answer| io::Write::write_all(&mut socket.outgoing(), &answer));
         if let Err(error) = answered {
             return tracing::debug!(%error, "could not serve a query processor's request");
         }
@@ -175,7 +178,7 @@ fn answer_shared(
     let notifications = &services.shared.notifications;
     match request {
         Request::Lock { lock, waits, timeout_millis, now } => {
-            let interrupted = || interrupts::check_requester(socket.stream());
+            let interrupted = || interrupts::check_requester(socket.incoming());
             let waiter = waits.then_some(Waiter {
                 timeout: timeout_millis.map(Duration::from_millis),
                 interrupted: &interrupted,
@@ -261,11 +264,11 @@ fn split_points(
 }
 
 /// Serves the async requests of one socket until it closes.
-pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) {
+pub async fn serve_async(child: Arc<Child>, (mut reader, mut writer): (Reader, Writer)) {
     let (commits, others) = (calls("commit"), calls("other"));
     loop {
         let served = async {
-            let Some(request) = receive(&mut stream).await? else { return Ok(false) };
+            let Some(request) = receive(&mut reader).await? else { return Ok(false) };
             let request = postcard::from_bytes(&request).map_err(io::Error::other)?;
             match request {
                 AsyncRequest::Commit { .. } => commits.increment(1),
@@ -276,7 +279,7 @@ pub async fn serve_async(child: Arc<Child>, mut stream: tokio::net::UnixStream) 
                 _ => others.increment(1),
             }
             let answer = answer_async(&child, request).await?;
-            tokio::io::AsyncWriteExt::write_all(&mut stream, &answer).await?;
+            tokio::io::AsyncWriteExt::write_all(&mut writer, &answer).await?;
             io::Result::Ok(true)
         };
         match served.await {
