@@ -38,6 +38,9 @@ struct Setup {
     /// Directory for all data; must be on a real disk.
     #[arg(long)]
     folder: Option<PathBuf>,
+    /// Run Quorate's query processors in child processes.
+    #[arg(long)]
+    process_isolation: bool,
 }
 
 #[derive(Args)]
@@ -157,6 +160,7 @@ impl Servers {
         let mut command = node::command(&program, &path("quorate"));
         let half = format!("{}MiB", setup.cache_mib / 2);
         command.args(addresses.options()).args(["--cache", &half, "--row-cache", &half]);
+        command.args(setup.process_isolation.then_some("--qp-isolation=process"));
         command.arg("--admin-password-file").arg(path("password"));
         let quorate = node::start(&mut command, &addresses, &path("quorate.log"))?;
         Ok(Servers { quorate, addresses, postgres, binaries, folder })

@@ -6,6 +6,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`server`] | a node: start, kill, restart, stop, its log, its memory |
+//! | [`recycling`] | nodes of both isolations whose query processors a test replaces |
 //! | [`forming`] | several nodes that form one cluster |
 //! | [`global`] | standby clusters, switchover and failover |
 //! | [`copies`] | comparison of a database with a standby or a restore |
@@ -56,6 +57,7 @@ pub mod network;
 pub mod oversized;
 pub mod pgbench;
 pub mod postgres;
+pub mod recycling;
 pub mod regions;
 pub mod rollback;
 pub mod script;

@@ -1,6 +1,7 @@
 //! The plan cache: which statements share a plan, and what makes a plan stale.
 
 use tests::connect::{connect, rows};
+use tests::recycling::{recycle, servers, wait_for_metrics};
 use tests::server::metric;
 use tests::wire::{Wire, errors, frontend, values};
 use tests::{Options, Server};
@@ -25,6 +26,7 @@ fn unnamed(sql: &str, parameters: &[&str]) -> Vec<u8> {
 
 /// The numbers of plans and of function compilations so far.
 fn counts(server: &Server) -> [u64; 2] {
+    wait_for_metrics(server);
     ["quorate_plans_total", "quorate_function_compilations_total"]
         .map(|name| metric(server, name).unwrap_or(0.0) as u64)
 }
@@ -52,20 +54,39 @@ async fn check_repeatedly(options: Options, cases: &[Case]) {
 
 #[test]
 fn statements_are_not_planned_again_for_other_literals_sessions_or_unrelated_changes() {
-    let server = start();
-    let mut admin = Wire::start(&server);
+    servers(&[]).for_each(check_plans_are_reused);
+}
+
+fn check_plans_are_reused(server: Server) {
+    let (mut admin, mut app) = (Wire::start(&server), Wire::start(&server));
     admin.run(TABLES);
     let join = "select name from item join owner on owner.id = item.owner where item.id =";
+    app.run(&format!("prepare find (int) as {join} $1"));
+    // Each of these sessions runs its statements only once, so a private plan would be counted.
+    let mut pool: Vec<Wire> = (0..12).map(|_| Wire::start(&server)).collect();
+    for wire in &mut pool {
+        wire.exchange(&[frontend::parse("parsed", &format!("{join} $1"), &[]), frontend::sync()]);
+        wire.run(&format!("prepare alone (int) as {join} $1"));
+        wire.run(&format!("select 1; prepare second as {join} $1; select 2"));
+    }
+    recycle(&server);
+    assert_settles(&server, "prepared statements of a pool", |n| {
+        let (wire, expected) = (&mut pool[n as usize - 1], [format!("owner {n}")]);
+        let bind = frontend::bind("", "parsed", &[&n.to_string()]);
+        let answer = wire.exchange(&[bind, frontend::execute("", 0), frontend::sync()]);
+        assert_eq!(values(&answer), expected);
+        for name in ["alone", "second"] {
+            assert_eq!(values(&wire.run(&format!("execute {name} ({n})"))), expected);
+        }
+    });
     assert_settles(&server, "simple query", |n| {
         let answer = Wire::start(&server).run(&format!("/* request {n} */ {join} {n}"));
         assert_eq!(values(&answer), [format!("owner {n}")]);
     });
-    let mut app = Wire::start(&server);
     assert_settles(&server, "unnamed statement", |n| {
         let answer = app.exchange(&[unnamed(&format!("{join} $1"), &[&n.to_string()])]);
         assert_eq!(values(&answer), [format!("owner {n}")]);
     });
-    app.run(&format!("prepare find (int) as {join} $1"));
     assert_settles(&server, "settings and DDL", |n| {
         admin.run(&format!("create table other_{n} (id int primary key)"));
         app.run("begin read only; set local role reader; set local statement_timeout = 50000");

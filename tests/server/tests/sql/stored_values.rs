@@ -1,6 +1,7 @@
 //! Arrays and `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
 
 use tests::connect::{connect, rows};
+use tests::recycling::{recycle, servers, wait_for_metrics};
 use tests::server::metric;
 use tests::{Options, Server};
 
@@ -47,17 +48,27 @@ const SCANS: &[(Case, f64)] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scans_of_stored_values_allocate_little_for_each_row() {
-    let server = Server::start(Options::default());
-    let client = connect(&server).await;
+    for server in servers(&[]) {
+        check_allocations(&server).await;
+    }
+}
+
+async fn check_allocations(server: &Server) {
+    let client = connect(server).await;
     client.batch_execute(SETUP).await.expect("setup");
-    let allocations = || metric(&server, "quorate_allocations_total").expect("the counter");
+    recycle(server);
+    let allocations = || {
+        wait_for_metrics(server);
+        metric(server, "quorate_allocations_total").expect("the counter")
+    };
+    let mut before = allocations();
     for &(case, allowed) in SCANS {
         // The margin covers planning and the metrics page. Background work can spoil a measurement.
         let (limit, mut for_each_row) = (allowed + 0.9, f64::INFINITY);
         for _ in 0..5 {
-            let before = allocations();
             check_cases(&client, &[case; 20]).await;
-            for_each_row = (allocations() - before) / 20_000.0;
+            let after = allocations();
+            for_each_row = (after - std::mem::replace(&mut before, after)) / 20_000.0;
             if for_each_row < limit {
                 break;
             }

@@ -1,0 +1,56 @@
+//! Nodes of both isolations whose query processors a test replaces, and their metrics.
+
+use std::time::Duration;
+
+use crate::server::{metric, processors, program, wait_for_increase};
+use crate::wait::poll;
+use crate::wire::Wire;
+use crate::{Options, Server, command};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A node of each isolation, one after the other. No command replaces query processors that are
+/// threads, so those are recycled all the time.
+pub fn servers(arguments: &[&str]) -> impl Iterator<Item = Server> {
+    let modes: [&[&str]; 2] =
+        [&["--qp-isolation=thread", "--qp-max-age=200ms"], &["--qp-isolation=process"]];
+    modes.into_iter().map(|mode| Server::start(Options::default().with(mode).with(arguments)))
+}
+
+fn is_isolated(server: &Server) -> bool {
+    processors(server)[0] != server.process_id()
+}
+
+/// Replaces the serving query processor, without waiting for its sessions.
+pub fn replace(server: &Server) {
+    if !is_isolated(server) {
+        return wait_for_increase(server, "quorate_query_processor_starts_total", 1);
+    }
+    let binary = program().to_str().expect("a UTF-8 path");
+    let finished = command::run(&server.data_directory(), &["upgrade", "--binary", binary]);
+    assert!(finished.stdout.contains("now run"), "{}{}", finished.stdout, finished.stderr);
+}
+
+/// Moves every session to a new query processor three times.
+pub fn recycle(server: &Server) {
+    for _ in 0..3 {
+        replace(server);
+        let drained = poll(LIMIT, || (processors(server).len() == 1).then_some(()));
+        assert!(drained.is_some(), "a session stays on an old query processor");
+    }
+}
+
+/// Waits until the node's metrics include all that its child processes have counted so far.
+pub fn wait_for_metrics(server: &Server) {
+    if !is_isolated(server) {
+        return;
+    }
+    // A report may have been collected, or may be applied, while the first rollback is counted.
+    let rollbacks = || metric(server, r#"quorate_txn_total{type="any",outcome="rolled back"}"#);
+    let mut marker = Wire::start(server);
+    for _ in 0..2 {
+        let before = rollbacks();
+        marker.run("begin; rollback");
+        assert!(poll(LIMIT, || (rollbacks() > before).then_some(())).is_some());
+    }
+}
