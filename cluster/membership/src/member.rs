@@ -161,6 +161,7 @@ pub struct Member {
     crossbar: Arc<Crossbar>,
     pusher: Arc<ClosedTimestampPusher>,
     commits: Arc<dyn Commit>,
+    awaited_commits: Arc<crate::commit::deliveries::AwaitedCommits>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
     placer: Arc<Placer>,
@@ -208,6 +209,11 @@ impl Member {
 
     pub fn commits(&self) -> &Arc<dyn Commit> {
         &self.commits
+    }
+
+    /// Sets the one observer of the commits that this node's journals deliver.
+    pub fn observe_commits(&self, observer: crate::commit::deliveries::CommitObserver) {
+        assert!(self.awaited_commits.observer.set(observer).is_ok(), "commits have one observer");
     }
 
     pub fn changes(&self) -> &Arc<MembershipChanges> {

@@ -11,14 +11,19 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::join_all;
+use futures::future::{Shared, join_all};
 use parking_lot::Mutex;
-use protocol::Timestamp;
-use tokio::task::JoinHandle;
+use protocol::journal::BoxFuture;
+use protocol::{Timestamp, TransactionId};
+use smallvec::SmallVec;
 
-use crate::message::{Acquire, Entry, Grant, Owner, Request, Response};
-use crate::router::{Router, Target};
+use crate::message::{Acquire, Choice, Chosen, Entry, Grant, Owner, Request, Response, RowLock};
+use crate::router::{Routed, Router, Target};
 use crate::server::TICK;
+
+/// The most background requests of one session that are in flight. Further ones wait for their turn,
+/// and the session's next reply waits for them.
+const MAXIMUM_IN_FLIGHT: usize = 256;
 
 /// The lock service's client. It creates a handle for each session and renews the leases of the
 /// sessions' locks. Each process that runs sessions has one.
@@ -79,12 +84,9 @@ impl Client {
     /// granted table locks.
     pub async fn list(&self, with_tables: bool) -> Vec<Entry> {
         let request = Request::List { with_tables };
-        match Arc::clone(&self.router).call(Target::Cluster, request).await.response {
-            Response::Entries(entries) => entries,
-            Response::Grant(_) | Response::Done | Response::Moved | Response::Announced(..) => {
-                Vec::new()
-            }
-        }
+        let routed = Arc::clone(&self.router).call(Target::Cluster, request).await;
+        let Response::Entries(entries) = routed.response else { return Vec::new() };
+        entries
     }
 }
 
@@ -96,9 +98,34 @@ pub struct Handle {
     /// The nodes at which this session may have locks, each with the sequence number of the last
     /// lock request sent there.
     targets: Mutex<Vec<(Target, u64)>>,
-    /// The task of this session's most recent background lock request. Each such task waits for the
-    /// previous one, which keeps the requests in order.
-    background: Mutex<Option<JoinHandle<()>>>,
+    /// The requests that were started in the background, oldest first.
+    background: Mutex<Vec<Background>>,
+}
+
+/// Whether the session's next reply to its client waits for a background request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    Always,
+    /// Only if the request stays in the session's region.
+    IfNear,
+}
+
+#[derive(Clone)]
+struct Background {
+    done: Shared<BoxFuture<()>>,
+    takes_locks: bool,
+    /// `None` once a reply has been sent after the request.
+    awaited: Option<Awaited>,
+    destination: Destination,
+}
+
+/// A request's target, and one of its keys if the router chooses the node.
+type Destination = (Target, Option<Bytes>);
+
+impl Background {
+    fn is_running(&self) -> bool {
+        self.done.peek().is_none()
+    }
 }
 
 /// Tracks a lock request in flight. If the request is dropped before its response arrives, any node
@@ -142,84 +169,169 @@ impl Handle {
     /// Sends a lock request, and does not retry it. The response may grant only the first few of
     /// the requested keys.
     pub async fn acquire(&self, request: Acquire) -> Grant {
-        self.request(request.sequence, Request::Acquire(request)).await.0
+        grant_of(self.request(request.sequence, Request::Acquire(request)).await)
+    }
+
+    /// Sends [`Request::AcquireAll`]. The sequence numbers of `locks` must ascend. Unless the locks
+    /// are granted, the caller must release them.
+    pub async fn acquire_all(&self, locks: Vec<RowLock>) -> Grant {
+        let last = locks.last().map_or(0, |last| last.sequence);
+        grant_of(self.request(last, Request::AcquireAll { owner: self.owner, locks }).await)
+    }
+
+    /// The sequence numbers of the candidates must ascend. Returns `None` if a leader did not answer.
+    /// The caller must then release all candidates.
+    pub async fn choose(&self, choice: Choice) -> Option<Chosen> {
+        let last = choice.candidates.last()?.sequence;
+        let response = self.request(last, Request::Choose(choice)).await;
+        let Response::Chosen(chosen) = response else { return None };
+        Some(chosen)
     }
 
     /// Locks the key of an [announcement](crate::announcement). Also returns the nearest
     /// announcements of other sessions in its group.
     pub async fn announce(&self, request: Acquire) -> (Grant, Vec<Bytes>) {
-        self.request(request.sequence, Request::Announce(request)).await
-    }
-
-    async fn request(&self, sequence: u64, request: Request) -> (Grant, Vec<Bytes>) {
-        let mut in_flight = InFlight(Some((self, sequence)));
-        let routed = Arc::clone(&self.client.router).call(Target::Cluster, request).await;
-        in_flight.0 = None;
-        routed.targets.iter().for_each(|target| self.note_target(*target, sequence));
-        match routed.response {
-            Response::Grant(grant) => (grant, Vec::new()),
+        match self.request(request.sequence, Request::Announce(request)).await {
             Response::Announced(grant, others) => (grant, others),
-            Response::Done | Response::Entries(_) | Response::Moved => {
-                (Grant::UNAVAILABLE, Vec::new())
-            }
+            other => (grant_of(other), Vec::new()),
         }
     }
 
+    async fn request(&self, sequence: u64, request: Request) -> Response {
+        let mut in_flight = InFlight(Some((self, sequence)));
+        let routed = self.call(Target::Cluster, request).await;
+        in_flight.0 = None;
+        routed.targets.iter().for_each(|target| self.note_target(*target, sequence));
+        routed.response
+    }
+
+    fn call(&self, target: Target, request: Request) -> BoxFuture<Routed> {
+        Arc::clone(&self.client.router).call(target, request)
+    }
+
     /// Sends a lock request in the background and ignores its response.
-    pub fn acquire_in_background(self: &Arc<Self>, request: Acquire) {
+    pub fn acquire_in_background(self: &Arc<Self>, request: Acquire, awaited: Awaited) {
+        let key = request.keys.first().filter(|_| awaited == Awaited::IfNear).cloned();
         let handle = Arc::clone(self);
-        self.run_in_background(async move {
-            handle.acquire(request).await;
-        });
+        let work = Box::pin(async move { handle.acquire(request).await });
+        self.run_in_background(work, true, awaited, (Target::Cluster, key));
     }
 
     /// Releases, in the background, the locks that were requested with the sequence numbers in
     /// `sequences`. If `sequences` starts at zero, the transaction has ended. `horizon` is an upper
     /// bound on the timestamp of any commit made under these locks.
-    pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp) {
+    pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp, awaited: Awaited) {
+        // List the running requests first. One that ends in between has noted its targets by the
+        // time they are read.
+        let is_acquiring = |one: &&Background| one.takes_locks && one.is_running();
+        let acquiring: Vec<_> =
+            self.background.lock().iter().filter(is_acquiring).cloned().collect();
+        for (target, call) in self.release_calls(&sequences, horizon) {
+            // A commit does not release the table locks on other nodes.
+            let awaited = if matches!(target, Target::Node(_)) { Awaited::Always } else { awaited };
+            self.run_in_background(call, false, awaited, (target, None));
+        }
+        let Some(destination) = acquiring.last().map(|last| last.destination.clone()) else {
+            return;
+        };
+        // A running request could arrive after the release, so release again when it has ended.
         let handle = Arc::clone(self);
-        self.run_in_background(async move {
-            let mut calls = Vec::new();
-            handle.targets.lock().retain(|(target, last)| {
-                if *last >= sequences.start {
-                    let (owner, sequences) = (handle.owner, sequences.clone());
-                    let request = Request::Release { owner, sequences, horizon };
-                    calls.push(Arc::clone(&handle.client.router).call(*target, request));
-                }
-                sequences.start > 0 || *last >= sequences.end
-            });
+        let again = Box::pin(async move {
+            for request in acquiring {
+                request.done.await;
+            }
+            let (_, calls): (Vec<_>, Vec<_>) =
+                handle.release_calls(&sequences, horizon).into_iter().unzip();
             join_all(calls).await;
         });
+        self.run_in_background(again, false, awaited, destination);
     }
 
-    /// Runs `work` in the background, after this session's earlier background requests. Work that
-    /// needs no RPC and no wait completes before this function returns.
-    fn run_in_background(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let mut background = self.background.lock();
-        let previous = background.take();
-        let mut work = Box::pin(async move {
-            if let Some(previous) = previous {
-                // Waiting for the previous task fails only while the runtime shuts down, so the
-                // error is ignored.
-                let _ = previous.await;
+    /// One release request for each target that may have locks in `sequences`.
+    fn release_calls(
+        &self,
+        sequences: &Range<u64>,
+        horizon: Timestamp,
+    ) -> SmallVec<[(Target, BoxFuture<Routed>); 2]> {
+        let mut calls = SmallVec::new();
+        self.targets.lock().retain(|(target, last)| {
+            if *last >= sequences.start {
+                let (owner, sequences) = (self.owner, sequences.clone());
+                let request = Request::Release { owner, sequences, horizon };
+                calls.push((*target, self.call(*target, request)));
             }
-            work.await;
+            sequences.start > 0 || *last >= sequences.end
         });
-        let _context = self.client.runtime.enter();
-        if work.as_mut().now_or_never().is_none() {
-            *background = Some(self.client.runtime.spawn(work));
+        calls
+    }
+
+    /// Asks the leaders of the session's row locks, in the background, to release its locks when the
+    /// transaction `id` commits. The caller must still release them after the commit has ended.
+    pub fn release_with_commit(&self, id: TransactionId) {
+        let (owner, before) = (self.owner, self.next_sequence());
+        let targets = self.targets.lock().clone();
+        for (target, _) in targets {
+            if matches!(target, Target::Leader { .. }) {
+                let call = self.call(target, Request::ReleaseWithCommit { owner, before, id });
+                self.run_in_background(call, false, Awaited::Always, (target, None));
+            }
         }
     }
 
-    pub fn is_settled(&self) -> bool {
-        self.background.lock().as_ref().is_none_or(JoinHandle::is_finished)
+    /// Work that needs no RPC and no wait completes before this function returns.
+    fn run_in_background<T: 'static>(
+        &self,
+        mut work: BoxFuture<T>,
+        takes_locks: bool,
+        awaited: Awaited,
+        destination: Destination,
+    ) {
+        let mut background = self.background.lock();
+        background.retain(Background::is_running);
+        let turn = background.len().checked_sub(MAXIMUM_IN_FLIGHT);
+        let turn = turn.map(|position| background[position].done.clone());
+        let _context = self.client.runtime.enter();
+        if turn.is_none() && work.as_mut().now_or_never().is_some() {
+            return;
+        }
+        let done: BoxFuture<()> = Box::pin(async move {
+            if let Some(turn) = turn {
+                turn.await;
+            }
+            work.await;
+        });
+        let done = done.shared();
+        self.client.runtime.spawn(done.clone());
+        background.push(Background { done, takes_locks, awaited: Some(awaited), destination });
     }
 
-    /// Resolves when all requests started in the background so far have been answered or have timed
-    /// out.
-    pub fn settled(&self) -> impl Future<Output = ()> + use<> {
-        let (done, settled) = tokio::sync::oneshot::channel::<()>();
-        self.run_in_background(async move { drop(done) });
-        settled.map(drop)
+    /// Whether [`Handle::settled`] has nothing to wait for.
+    pub fn is_settled(&self) -> bool {
+        !self.background.lock().iter().any(|one| one.awaited.is_some() && one.is_running())
     }
+
+    /// Resolves when the background requests that a reply must wait for have been answered or have
+    /// timed out.
+    pub async fn settled(&self) {
+        let mut due = Vec::new();
+        for (position, one) in self.background.lock().iter_mut().enumerate() {
+            if let Some(awaited) = one.awaited.take().filter(|_| one.is_running()) {
+                let may_skip = awaited == Awaited::IfNear && position < MAXIMUM_IN_FLIGHT;
+                due.push((one.done.clone(), may_skip.then(|| one.destination.clone())));
+            }
+        }
+        for (done, destination) in due {
+            if let Some((target, key)) = destination
+                && let Response::Distant = self.call(target, Request::Locate(key)).await.response
+            {
+                continue;
+            }
+            done.await;
+        }
+    }
+}
+
+fn grant_of(response: Response) -> Grant {
+    let Response::Grant(grant) = response else { return Grant::UNAVAILABLE };
+    grant
 }

@@ -36,8 +36,11 @@ mod router;
 mod server;
 mod table;
 
-pub use client::{Client, Handle};
-pub use message::{Acquire, Entry, Grant, Owner, Request, Response, Status, Wait, Waiting};
+pub use client::{Awaited, Client, Handle};
+pub use message::{
+    Acquire, Choice, Chosen, Entry, Grant, Owner, Request, Response, RowLock, Status, Verdict,
+    Wait, Waiting,
+};
 pub use mode::{Mode, ModeSet};
 pub use router::{CopiedLocks, Departing, Network, NodeRouter, Routed, Router, Target};
 pub use server::{POLL, Server, TICK};

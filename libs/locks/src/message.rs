@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use protocol::{ShardId, Timestamp};
+use protocol::{ShardId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use crate::mode::Mode;
@@ -80,6 +80,48 @@ impl Grant {
         Grant { granted: 0, horizon: Timestamp::ZERO, status: Status::Unavailable };
 }
 
+/// One row lock of a request that never waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowLock {
+    pub key: Bytes,
+    pub mode: Mode,
+    /// Each lock has its own number, so that it can be released alone. See [`Acquire::sequence`].
+    pub sequence: u64,
+    /// If this is `false`, the lock must be free, but is not taken.
+    pub is_kept: bool,
+}
+
+/// A request for the first `count` of the `candidates` that are free, and that no transaction has
+/// released with a commit after `since`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Choice {
+    pub owner: Owner,
+    pub candidates: Vec<RowLock>,
+    pub count: usize,
+    pub since: Timestamp,
+    /// Whether the reply may be delayed if all candidates are busy and one of their holders is
+    /// committing. That holder's client may already have been told that its commit has succeeded.
+    pub awaits_commits: bool,
+}
+
+/// What has become of one candidate of a [`Choice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    Granted,
+    Busy,
+    /// The lock is free, but was not taken, because an earlier holder may have changed the row.
+    MayHaveChanged,
+    NotExamined,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chosen {
+    /// One for each candidate.
+    pub verdicts: Vec<Verdict>,
+    /// As [`Grant::horizon`], for the candidates that were examined and free.
+    pub horizon: Timestamp,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     Acquire(Acquire),
@@ -111,6 +153,24 @@ pub enum Request {
     },
     /// Locks the key of an [announcement](crate::announcement). Needs cluster version 4.
     Announce(Acquire),
+    /// Takes row locks without waiting. Each lock table takes all of its part, or none. If a lock is
+    /// busy, [`Grant::granted`] is its position. Needs `Feature::StatementLocks`.
+    AcquireAll {
+        owner: Owner,
+        locks: Vec<RowLock>,
+    },
+    /// Needs `Feature::StatementLocks`.
+    Choose(Choice),
+    /// Releases the locks with sequence numbers below `before` as soon as the receiver learns that
+    /// the transaction `id` has committed. Needs `Feature::ReleaseWithCommit`.
+    ReleaseWithCommit {
+        owner: Owner,
+        before: u64,
+        id: TransactionId,
+    },
+    /// Asks the session's own node whether the leader of this key, or else the request's target, is
+    /// in another region. It is never sent to another node.
+    Locate(Option<Bytes>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,6 +184,9 @@ pub enum Response {
     Moved,
     /// The grant of an announcement, and the nearest announcements of other sessions in its group.
     Announced(Grant, Vec<Bytes>),
+    Chosen(Chosen),
+    /// The answer to [`Request::Locate`] for another region.
+    Distant,
 }
 
 /// A lock that is held or waited for.

@@ -5,6 +5,7 @@
 //! serve SQL, in the order of their ids. Nodes that do not answer are skipped.
 
 mod handover;
+mod statements;
 #[cfg(test)]
 mod tests;
 
@@ -43,6 +44,9 @@ pub trait Network: Send + Sync {
     /// The ids of all nodes that may answer lock requests, in ascending order. With `sql_only`,
     /// nodes that serve no SQL sessions are left out.
     fn nodes(&self, sql_only: bool) -> Vec<u32>;
+
+    /// Whether `node` is in another region than this one.
+    fn is_distant(&self, node: u32) -> bool;
 
     /// Runs [`NodeRouter::serve`] on another node. Resolves within a bounded time.
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>>;
@@ -108,6 +112,7 @@ impl Router for NodeRouter {
         Box::pin(async move {
             let mut targets = Vec::new();
             let response = match (target, request) {
+                (target, Request::Locate(key)) => self.locate(target, key.as_ref()),
                 (Target::Node(node), request) => {
                     self.send(node, request).await.unwrap_or(Response::Done)
                 }
@@ -120,6 +125,12 @@ impl Router for NodeRouter {
                 }
                 (Target::Cluster, Request::Announce(request)) => {
                     Box::pin(self.announce(request, &mut targets)).await
+                }
+                (Target::Cluster, Request::AcquireAll { owner, locks }) => {
+                    Response::Grant(Box::pin(self.acquire_all(owner, locks, &mut targets)).await)
+                }
+                (Target::Cluster, Request::Choose(choice)) => {
+                    Box::pin(self.choose(choice, &mut targets)).await
                 }
                 (Target::Cluster, request) => self.broadcast(request).await,
             };
@@ -196,6 +207,7 @@ impl NodeRouter {
         match self.send(node, Request::Acquire(request)).await {
             Some(Response::Grant(grant)) => Some(grant),
             Some(Response::Moved) => None,
+            Some(Response::Chosen(_) | Response::Distant) => Some(Grant::UNAVAILABLE),
             Some(Response::Done | Response::Entries(_) | Response::Announced(..)) | None => {
                 Some(Grant::UNAVAILABLE)
             }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{ShardId, Timestamp};
+use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
 use tokio::sync::oneshot;
 
 use crate::departures::Departures;
-use crate::message::{Acquire, Entry, Grant, Owner, Status};
+use crate::message::{Acquire, Choice, Chosen, Entry, Grant, Owner, RowLock, Status, Verdict};
 use crate::table::{LockTable, RowLocks};
 
 /// How often leases are renewed and checked.
@@ -22,6 +22,9 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// The longest time that the server holds a queued lock request. It then replies, and the requester
 /// must repeat the request.
 pub const POLL: Duration = Duration::from_millis(250);
+/// A [`Choice`] that awaits a commit is examined again at this interval, up to [`COMMIT_POLLS`] times.
+const COMMIT_POLL: Duration = Duration::from_millis(5);
+const COMMIT_POLLS: u32 = 100;
 const MAXIMUM_BYTES: usize = 256 << 20;
 /// The maximum memory size of the row locks that a leader transfer copies to a shard's next leader.
 /// The size is counted as for the lock table's own limit, [`MAXIMUM_BYTES`]. This maximum is large
@@ -47,6 +50,10 @@ impl State {
         let grant = self.table.acquire(request);
         self.wake();
         Some(grant)
+    }
+
+    fn has_departed(&self, locks: &[RowLock]) -> bool {
+        locks.iter().any(|one| self.departures.include_any(std::slice::from_ref(&one.key)))
     }
 
     fn wake(&mut self) {
@@ -146,6 +153,47 @@ impl Server {
     pub(crate) fn announce(&self, request: &Acquire) -> Option<(Grant, Vec<Bytes>)> {
         let mut state = self.0.lock();
         (!state.departures.include_any(&request.keys)).then(|| state.table.announce(request))
+    }
+
+    /// Like [`Server::acquire`], for [`LockTable::acquire_all`].
+    pub(crate) fn acquire_all(&self, owner: Owner, locks: &[RowLock]) -> Option<Grant> {
+        let mut state = self.0.lock();
+        (!state.has_departed(locks)).then(|| state.table.acquire_all(owner, locks))
+    }
+
+    /// Like [`Server::acquire`], for [`LockTable::choose`].
+    pub(crate) async fn choose(&self, choice: &Choice) -> Option<Chosen> {
+        let mut polls_left = if choice.awaits_commits { COMMIT_POLLS } else { 0 };
+        loop {
+            {
+                let mut state = self.0.lock();
+                if state.has_departed(&choice.candidates) {
+                    return None;
+                }
+                let chosen = state.table.choose(choice);
+                if polls_left == 0
+                    || chosen.verdicts.iter().any(|verdict| *verdict != Verdict::Busy)
+                    || !state.table.is_blocked_by_commit(choice)
+                {
+                    return Some(chosen);
+                }
+            }
+            polls_left -= 1;
+            tokio::time::sleep(COMMIT_POLL).await;
+        }
+    }
+
+    pub(crate) fn release_with_commit(&self, owner: Owner, before: u64, id: TransactionId) {
+        self.0.lock().table.release_with_commit(owner, before, id);
+    }
+
+    /// Releases the locks that were to end with these commits, which are durable.
+    pub fn committed(&self, commits: impl Iterator<Item = (TransactionId, Timestamp)>) {
+        let mut state = self.0.lock();
+        if state.table.awaits_commits() {
+            commits.for_each(|(id, tau_commit)| state.table.committed(id, tau_commit));
+            state.wake();
+        }
     }
 
     pub(crate) fn begin_departure(&self, map: ShardMap, shard: ShardId, to: u32) -> RowLocks {

@@ -30,6 +30,8 @@ const STALL_GRACE: Duration = Duration::from_secs(1);
 /// table, because any voter may lead a journal.
 pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc<dyn Router> {
     let server = Server::start(member.clock().clone(), lease);
+    let releasing = Arc::clone(&server);
+    member.observe_commits(Box::new(move |commits| releasing.committed(commits)));
     let cluster = Cluster {
         membership: member.membership().clone(),
         heartbeats: member.heartbeats().clone(),
@@ -102,6 +104,11 @@ impl Network for Cluster {
             nodes.extend(others.iter().map(|one| one.node).filter(|node| !self.is_down(*node)));
         }
         nodes.into_iter().collect()
+    }
+
+    fn is_distant(&self, node: u32) -> bool {
+        let region = |node| self.membership.get(node).map(|one| one.locality.region);
+        node != self.own_node() && region(node) != region(self.own_node())
     }
 
     fn send(&self, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {

@@ -22,6 +22,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::job_view;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
+use crate::execution::locking::collection;
 use crate::execution::locking::views::{listed_locks, lock_blockers, lock_of_reader};
 use crate::execution::peers::{list_sessions, signal_session};
 use crate::execution::sequences::{
@@ -193,6 +194,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {
+        collection::stop(self)?;
         let wanted = advisory_request(self, request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
@@ -223,6 +225,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
+        collection::stop(self)?;
         let was_held =
             self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
         self.session.resources.advisory_unlocked(was_held.into());
@@ -231,6 +234,10 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_unlock_all(&self) {
+        if collection::stop(self).is_err() {
+            // The statement will fail or run again.
+            return;
+        }
         self.services.shared.locks.release_session(self.interrupts.process_id());
         self.session.resources.advisory_unlocked(usize::MAX);
         self.session.advisory_counts.note_unlock_all();

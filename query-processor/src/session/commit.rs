@@ -31,7 +31,7 @@ use crate::session::failures::finding_of;
 use crate::session::large_commit::{
     abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope, stage_commit,
 };
-use crate::session::locking::{note_commit, validate_statements};
+use crate::session::locking::{note_commit, release_with_commit, validate_statements};
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::{must_reach_all_nodes, reach_all_nodes};
 use crate::session::standby::wait_for_standby;
@@ -328,6 +328,9 @@ async fn submit(
     let additions = Additions { staged, xid: xid.transpose()?, lock_checks: None };
     let scope = revalidation_scope(services, &session.cell, transaction, &request)?;
     let origin = session.cell.trace.origin(&request.schema);
+    if staged.is_none() {
+        release_with_commit(services, transaction, request.id);
+    }
     let commit =
         SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
     let acknowledgement = services.commit_for(commit, additions, origin);

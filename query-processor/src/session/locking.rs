@@ -9,9 +9,9 @@ use commit::snapshots::Age;
 use commit::{new_commit_id, request_at};
 use ddl::DdlEffects;
 use locks::{Mode, Wait};
-use protocol::Timestamp;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Refusal, SchemaUse};
+use protocol::{Feature, Timestamp, TransactionId};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
@@ -23,6 +23,7 @@ use crate::execution::lock_visibility::move_past_ddl;
 use crate::execution::locking::attempt::{
     MAXIMUM_ATTEMPTS, Restart, Runner, begin_attempt, not_repeatable, undo_attempt,
 };
+use crate::execution::locking::collection::Collection;
 use crate::execution::locking::tables::{
     Changes, is_lockable, lock_plan, lock_table, table_mode, takes_row_locks,
     writes_redefined_table,
@@ -156,6 +157,7 @@ pub(super) async fn run_locking(
     if session.block.get().is_some_and(|block| matches!(block.age(), Age::At(_))) {
         return run_bound(session, bound).await;
     }
+    let mut collects = true;
     for _ in 0..MAXIMUM_ATTEMPTS {
         let environment = Arc::clone(&bound.environment);
         let changes = session.client.wait_for_lock(lock_plan(&environment, &bound.plan)).await?;
@@ -170,9 +172,15 @@ pub(super) async fn run_locking(
                 bound = bound.replanned(prepared, replaced)?;
                 continue;
             }
-            match run_attempt(session, bound.clone()).await? {
+            let ended = loop {
+                match run_attempt(session, bound.clone(), collects).await? {
+                    Err(Restart::RowByRow) if collects => collects = false,
+                    ended => break ended,
+                }
+            };
+            match ended {
                 Ok(running) => return Ok(running),
-                Err(Restart::Outdated) => {}
+                Err(Restart::Outdated | Restart::RowByRow) => {}
                 Err(Restart::WaitFor(keys, mode)) => {
                     session
                         .client
@@ -218,10 +226,11 @@ pub async fn lock_for_explain(
 }
 
 /// Runs one attempt of a statement to completion, so that no row is sent to the client until all
-/// rows are locked.
+/// rows are locked. If `collects` is set, it may request its row locks together at its end.
 async fn run_attempt(
     session: &mut Session,
     bound: BoundPlan,
+    collects: bool,
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
     // A function may have opened this query as a cursor. In that case, suspend the statement that
@@ -229,14 +238,20 @@ async fn run_attempt(
     // a restart of the query undoes only the query's writes.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
-    let start = begin_attempt(
-        &environment,
-        if bound.is_inline() { Runner::Connection } else { Runner::Thread },
-    );
+    let is_inline = bound.is_inline();
+    let start =
+        begin_attempt(&environment, if is_inline { Runner::Connection } else { Runner::Thread });
+    let collection = collects.then(|| Collection::begin(&environment)).flatten();
     let result = match run_bound(session, bound).await {
         Ok(running) => Box::pin(run_to_end(session, running)).await,
         Err(error) => Err(error),
     };
+    let confirmed = match collection.filter(Collection::is_unconfirmed) {
+        None => Ok(()),
+        Some(collection) if is_inline => errors::guarded(|| collection.finish()),
+        Some(collection) => Box::pin(run_blocking(session, || collection.finish())).await,
+    };
+    confirmed.inspect_err(|_| environment.attempt.forget())?;
     let Some(restart) = environment.attempt.end() else { return result.map(Ok) };
     if let Some(operation) = undo_attempt(&environment, start)? {
         let (reply, answer) = std::sync::mpsc::sync_channel(1);
@@ -400,8 +415,20 @@ pub(super) fn note_commit(
     }
 }
 
+/// Lets the commit `id`, which is about to be submitted, release the transaction's row locks.
+pub(super) fn release_with_commit(
+    services: &Services,
+    transaction: &Transaction,
+    id: TransactionId,
+) {
+    if services.node.others_commit() && services.has(Feature::ReleaseWithCommit) {
+        transaction.locks.release_with_commit(id);
+    }
+}
+
 /// Waits until other nodes have applied this session's lock requests and releases. A client can
-/// then assume that these requests and releases take effect before anything that it does next.
+/// then assume that these requests and releases take effect before anything that it does next. In
+/// another region, the release after a commit and the locks of an optimistic transaction are exempt.
 pub async fn settle_locks(cell: &SessionCell) {
     if let Some(handle) = cell.unsettled_locks() {
         Box::pin(handle.settled()).await;

@@ -1,21 +1,29 @@
-//! The row and table locks that a transaction holds, in the order in which it took them.
+//! The row and table locks that a transaction holds, in the order in which it took them. They include
+//! those that the running statement has only [collected](crate::execution::locking::collection).
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use locks::{Acquire, Handle, Mode, ModeSet, Wait};
+use locks::{Acquire, Awaited, Handle, Mode, ModeSet, RowLock, Wait};
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::threshold::Threshold;
+use protocol::{Timestamp, TransactionId};
+
+use crate::transaction::read_timestamps::TimestampMark;
 
 /// The most row locks that a transaction takes. Further rows are not locked, only validated at
 /// COMMIT.
 pub const MAXIMUM_LOCKS: usize = 100_000;
 /// The limit on the total size of the locked keys.
 const MAXIMUM_KEY_BYTES: usize = 8 << 20;
-/// The most keys in one lock request.
+/// The most keys in one lock request that may wait.
 pub const BATCH_KEYS: Threshold = Threshold::new(256, 1..=8);
+/// The number of collected locks, and the size of their keys, at which they are requested before the
+/// statement ends.
+const COLLECTED_KEYS: Threshold = Threshold::new(8_192, 2..=16);
+const COLLECTED_KEY_BYTES: usize = 512 << 10;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockMark {
@@ -41,6 +49,27 @@ impl Usage {
     }
 }
 
+/// A row lock that the running statement treats as held, but has not requested yet.
+pub struct Collected {
+    /// It is no longer `is_kept` after a rollback. The statement's outcome still depends on the row.
+    pub lock: RowLock,
+    /// The timestamp up to which the statement has seen the commits on the key.
+    pub read_at: Timestamp,
+    /// Under READ COMMITTED, the claims from here on may rely on the lock.
+    pub claims: TimestampMark,
+    before: LockMark,
+}
+
+/// Whether the running statement collects its row locks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Collecting {
+    #[default]
+    No,
+    Yes,
+    /// A collected lock was not granted, or its row had changed. The statement must be undone.
+    Failed,
+}
+
 #[derive(Default)]
 pub struct HeldLocks(Mutex<State>);
 
@@ -59,6 +88,18 @@ struct State {
     /// Locks that have not been requested yet. The requests are sent no later than the end of the
     /// statement. Each lock is taken only if it is free.
     unsent: BTreeMap<Mode, Vec<Bytes>>,
+    /// Whether the locks in `unsent` are those of an optimistic transaction, which never relies on
+    /// them.
+    are_hints: bool,
+    collecting: Collecting,
+    collected: Vec<Collected>,
+    collected_bytes: usize,
+    /// A key whose lock has just been found busy, so that the next request for it can queue at once.
+    busy: Option<Bytes>,
+    /// Whether the cluster has nodes in other regions.
+    has_regions: bool,
+    /// Whether the leaders will release the row locks when they learn of the commit.
+    ends_with_commit: bool,
     usage: Usage,
     /// An upper bound on the commit timestamps of this transaction and of the earlier holders of
     /// its locks. The transaction sends this bound when it releases its locks, so that the next
@@ -67,12 +108,23 @@ struct State {
 }
 
 impl State {
+    /// A reply waits for a request to another region only if the client may rely on its effect.
+    fn awaited(&self, is_relied_on: bool) -> Awaited {
+        if is_relied_on || !self.has_regions { Awaited::Always } else { Awaited::IfNear }
+    }
+
+    fn add(&mut self, key: &Bytes, mode: Mode) {
+        let held = self.held.entry(key.clone()).or_default();
+        self.log.push((key.clone(), std::mem::replace(held, held.with(mode))));
+        self.usage.add(key);
+    }
+
     fn send(&mut self) {
         let Some(handle) = &self.handle else { return };
         for (mode, keys) in std::mem::take(&mut self.unsent) {
             let (owner, sequence, wait) = (handle.owner(), handle.new_sequence(), Wait::Skip);
             let request = Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 };
-            handle.acquire_in_background(request);
+            handle.acquire_in_background(request, self.awaited(!self.are_hints));
         }
     }
 }
@@ -80,8 +132,10 @@ impl State {
 impl HeldLocks {
     /// Stores the session's lock handle. Call this before requesting any lock, because the handle
     /// is needed to release the locks when the transaction ends.
-    pub fn attach(&self, handle: &Arc<Handle>) {
-        self.0.lock().handle.get_or_insert_with(|| Arc::clone(handle));
+    pub fn attach(&self, handle: &Arc<Handle>, has_regions: bool) {
+        let mut state = self.0.lock();
+        state.handle.get_or_insert_with(|| Arc::clone(handle));
+        state.has_regions = has_regions;
     }
 
     pub fn has_room(&self) -> bool {
@@ -107,10 +161,93 @@ impl HeldLocks {
 
     pub fn add(&self, keys: &[Bytes], mode: Mode) {
         let state = &mut *self.0.lock();
-        for key in keys {
-            let held = state.held.entry(key.clone()).or_default();
-            state.log.push((key.clone(), std::mem::replace(held, held.with(mode))));
-            state.usage.add(key);
+        keys.iter().for_each(|key| state.add(key, mode));
+    }
+
+    pub fn collecting(&self) -> Collecting {
+        self.0.lock().collecting
+    }
+
+    pub fn set_collecting(&self, collecting: Collecting) {
+        self.0.lock().collecting = collecting;
+    }
+
+    /// Whether the running statement has assumed a lock that it does not hold.
+    pub fn has_unconfirmed(&self) -> bool {
+        let state = self.0.lock();
+        !state.collected.is_empty() || state.collecting == Collecting::Failed
+    }
+
+    /// Whether one request has room for the collected locks and `keys`.
+    pub fn can_collect(&self, keys: &[Bytes]) -> bool {
+        let (state, bytes) = (self.0.lock(), keys.iter().map(Bytes::len).sum::<usize>());
+        state.collected.len() + keys.len() <= COLLECTED_KEYS.get()
+            && state.collected_bytes + bytes <= COLLECTED_KEY_BYTES
+    }
+
+    /// Adds a lock without requesting it.
+    pub fn collect(
+        &self,
+        (key, mode): (&Bytes, Mode),
+        sequence: u64,
+        (read_at, claims): (Timestamp, TimestampMark),
+    ) {
+        let state = &mut *self.0.lock();
+        let before = LockMark { log: state.log.len(), sequence, usage: state.usage };
+        if mode != Mode::Probe {
+            state.add(key, mode);
+        }
+        // Every mode waits for what a probe waits for.
+        state.collected.pop_if(|last| {
+            last.lock.mode == Mode::Probe && last.lock.key == *key && last.read_at == read_at
+        });
+        let lock = RowLock { key: key.clone(), mode, sequence, is_kept: true };
+        state.collected.push(Collected { lock, read_at, claims, before });
+        state.collected_bytes += key.len();
+    }
+
+    /// The caller must get these locks granted, or pass them to [`HeldLocks::give_up`].
+    pub fn take_collected(&self) -> Vec<Collected> {
+        let mut state = self.0.lock();
+        state.collected_bytes = 0;
+        std::mem::take(&mut state.collected)
+    }
+
+    /// Releases the `collected` locks and all later ones, and marks the collection as failed.
+    pub fn give_up(&self, collected: &[Collected]) {
+        if let Some(first) = collected.iter().find(|one| one.lock.is_kept) {
+            self.roll_back_to(first.before);
+        }
+        self.set_collecting(Collecting::Failed);
+    }
+
+    pub fn note_busy(&self, key: Bytes) {
+        self.0.lock().busy = Some(key);
+    }
+
+    pub fn was_busy(&self, keys: &[Bytes]) -> bool {
+        self.0.lock().busy.as_ref().is_some_and(|busy| keys.contains(busy))
+    }
+
+    pub fn take_busy(&self) -> Option<Bytes> {
+        self.0.lock().busy.take()
+    }
+
+    /// Releases locks that may have been granted, but that the transaction has not used.
+    pub fn withdraw(&self, sequences: Range<u64>) {
+        let state = self.0.lock();
+        if let Some(handle) = &state.handle {
+            handle.release(sequences, Timestamp::ZERO, state.awaited(false));
+        }
+    }
+
+    /// In a cluster with several regions, lets the commit `id` release the row locks. The reply to
+    /// COMMIT then does not wait for a release in another region.
+    pub fn release_with_commit(&self, id: TransactionId) {
+        let state = &mut *self.0.lock();
+        if let Some(handle) = state.handle.as_ref().filter(|_| state.has_regions) {
+            handle.release_with_commit(id);
+            state.ends_with_commit = true;
         }
     }
 
@@ -122,14 +259,16 @@ impl HeldLocks {
         let state = &mut *self.0.lock();
         let Some(handle) = &state.handle else { return };
         for (sequence, _) in state.permits.drain(..) {
-            handle.release(sequence..sequence + 1, Timestamp::ZERO);
+            handle.release(sequence..sequence + 1, Timestamp::ZERO, Awaited::Always);
         }
     }
 
     /// Schedules a request for a lock on `key`. The request is sent in the background, before the
-    /// statement's result is sent. The lock is taken only if it is free.
-    pub fn add_if_free(&self, key: &Bytes, mode: Mode) {
+    /// statement's result is sent. The lock is taken only if it is free. If it `is_hint`, the result
+    /// does not wait for a leader in another region.
+    pub fn add_if_free(&self, key: &Bytes, mode: Mode, is_hint: bool) {
         let state = &mut *self.0.lock();
+        state.are_hints = is_hint;
         if !state.usage.has_room() || state.held.get(key).is_some_and(|held| held.covers(mode)) {
             return;
         }
@@ -156,6 +295,11 @@ impl HeldLocks {
     pub fn roll_back_to(&self, mark: LockMark) {
         let state = &mut *self.0.lock();
         let Some(handle) = &state.handle else { return };
+        let awaited = state.awaited(mark.log < state.log.len() && !state.ends_with_commit);
+        let collected = state.collected.iter_mut().rev();
+        for one in collected.take_while(|one| one.lock.sequence >= mark.sequence) {
+            one.lock.is_kept = false;
+        }
         for (key, before) in state.log.drain(mark.log.min(state.log.len())..).rev() {
             match before == ModeSet::default() {
                 true => state.held.remove(&key),
@@ -166,7 +310,7 @@ impl HeldLocks {
         state.unsent.clear();
         state.usage = mark.usage;
         if mark.sequence < handle.next_sequence() {
-            handle.release(mark.sequence..handle.next_sequence(), state.horizon);
+            handle.release(mark.sequence..handle.next_sequence(), state.horizon, awaited);
         }
         if mark.sequence == 0 {
             state.handle = None;

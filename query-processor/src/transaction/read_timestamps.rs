@@ -36,7 +36,7 @@ enum TableClaim {
     Rows(TableId),
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimestampMark {
     records: usize,
     tables: usize,
@@ -227,6 +227,22 @@ impl ReadTimestamps {
         let oldest = self.tables.iter().map(|(_, since)| *since).fold(tau, Timestamp::min);
         self.validate_part(storage, self.records.in_memory(), (oldest, tau), &mut grown)?;
         Ok(grown)
+    }
+
+    /// Whether [`ReadTimestamps::validate`] up to `tau` would certainly accept the claims since
+    /// `mark`, and the further `keys`. Each of those has a class and the timestamp of its read.
+    pub fn are_valid_since(
+        &self,
+        storage: &Arc<dyn ReadStorage>,
+        (mark, tau): (TimestampMark, Timestamp),
+        keys: Vec<(Bytes, ConflictClass, Timestamp)>,
+    ) -> bool {
+        let detached = |(key, class, since)| Record::detached(Subject::Key(key, class), since);
+        let further: Vec<Record> = keys.into_iter().map(detached).collect();
+        let are_valid = |records: &[Record]| {
+            self.validate_part(storage, records, (tau, tau), &mut Vec::new()).is_ok()
+        };
+        self.records.in_memory_from(mark.records).is_some_and(are_valid) && are_valid(&further)
     }
 
     /// Checks each of `records` for conflicts with the transactions that committed after the

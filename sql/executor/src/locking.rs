@@ -48,6 +48,14 @@ pub enum CandidatesEnd {
     Prefix,
 }
 
+/// The result of [`Locks::choose_rows`].
+pub struct ChosenRows {
+    /// The positions of the rows that were locked, in ascending order.
+    pub locked: Vec<usize>,
+    /// The number of rows, from the first, that were either locked or skipped. It is at least 1.
+    pub examined: usize,
+}
+
 pub trait Locks {
     fn locks_writes(&self) -> bool;
 
@@ -60,6 +68,19 @@ pub trait Locks {
     /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
+    /// How many rows beyond those that it needs SKIP LOCKED should offer to [`Locks::choose_rows`].
+    /// `None` if it should lock its rows one at a time.
+    fn spare_rows(&self) -> Option<usize>;
+
+    /// For SKIP LOCKED, locks up to `count` of the first rows at `keys` that are free. Returns `None`
+    /// if the caller must use [`Locks::lock_rows`] instead.
+    fn choose_rows(
+        &self,
+        keys: &[Bytes],
+        mode: Mode,
+        count: usize,
+    ) -> SqlResult<Option<ChosenRows>>;
+
     /// Hints that [`Locks::lock_rows`] will be called for each of these rows on other nodes.
     fn expect_rows(&self, keys: Vec<Bytes>);
 
@@ -69,7 +90,7 @@ pub trait Locks {
 
     /// Locks an index entry of a row that is already locked. This never waits, because the
     /// transaction holds the row lock.
-    fn lock_entry(&self, key: &Bytes, mode: Mode);
+    fn lock_entry(&self, key: &Bytes, mode: Mode) -> SqlResult<()>;
 
     /// Records that the index entry `key`, which belongs to a locked row, was just read with
     /// `get_latest`. COMMIT then checks the entry for conflicts only with commits after that read.
@@ -84,6 +105,10 @@ pub trait Locks {
     /// deleting that key. Returns the key's value if it exists. If it does not, the key stays
     /// locked by this transaction.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
+
+    /// Runs `checks`, and takes their locks with one request if that is possible. They must not write,
+    /// and may be run twice.
+    fn lock_together(&self, checks: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()>;
 
     /// Runs `search`, which must not write. If `search` returns `true`, releases the locks that it
     /// took.
@@ -136,6 +161,17 @@ pub fn for_writes(env: &dyn Environment) -> Option<&dyn Locks> {
 /// key again; see [`Locks::lock_keys`].
 pub fn lock_key(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<bool> {
     for_writes(env).map_or(Ok(false), |locks| locks.lock_keys(std::slice::from_ref(key), mode))
+}
+
+/// Runs `checks`; see [`Locks::lock_together`].
+pub fn lock_together(
+    env: &dyn Environment,
+    mut checks: impl FnMut() -> SqlResult<()>,
+) -> SqlResult<()> {
+    match for_writes(env) {
+        Some(locks) => locks.lock_together(&mut checks),
+        None => checks(),
+    }
 }
 
 pub fn lock_relation(env: &dyn Environment, relation: &Relation, mode: Mode) -> SqlResult<()> {

@@ -25,10 +25,16 @@ use tokio::sync::oneshot;
 /// A commit request's transaction id and snapshot.
 type RequestKey = (TransactionId, Timestamp);
 
+/// Is called with the ids and timestamps of the commits that a journal delivers, whichever node made
+/// them. It must not block.
+pub(crate) type CommitObserver =
+    Box<dyn Fn(&mut dyn Iterator<Item = (TransactionId, Timestamp)>) + Send + Sync>;
+
 /// This node's commit requests that are waiting for a journal to deliver their entries.
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
     senders: Mutex<BTreeMap<RequestKey, oneshot::Sender<Timestamp>>>,
+    pub observer: std::sync::OnceLock<CommitObserver>,
 }
 
 impl AwaitedCommits {
@@ -95,6 +101,13 @@ pub(crate) struct NotifyingSink {
 
 impl JournalSink for NotifyingSink {
     fn deliver(&self, journal: JournalId, entries: Vec<(Position, Arc<JournalEntry>)>) {
+        if let Some(observer) = self.awaited.observer.get() {
+            let transactions = entries.iter().flat_map(|(_, entry)| match entry.as_ref() {
+                JournalEntry::Transactions(all) => all.as_slice(),
+                JournalEntry::Ceiling(_) => &[],
+            });
+            observer(&mut transactions.map(|one| (one.id, one.tau_commit)));
+        }
         self.awaited.notify(&entries);
         self.sink.deliver(journal, entries);
     }

@@ -373,6 +373,7 @@ impl Startup {
             network: config.network.clone(),
             failure: self.failure.clone(),
             mover_started: Once::new(),
+            awaited_commits: self.awaited_commits.clone(),
             may_lack_slots: config.identity.may_lack_slots,
             context,
             adjudicators,

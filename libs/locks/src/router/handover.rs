@@ -103,6 +103,18 @@ impl NodeRouter {
                 Some((grant, others)) => return Response::Announced(grant, others),
                 None => return self.moved(),
             },
+            Request::AcquireAll { owner, locks } => match self.server.acquire_all(owner, &locks) {
+                Some(grant) => return Response::Grant(grant),
+                None => return self.moved(),
+            },
+            Request::Choose(choice) => match Box::pin(self.server.choose(&choice)).await {
+                Some(chosen) => return Response::Chosen(chosen),
+                None => return self.moved(),
+            },
+            Request::ReleaseWithCommit { owner, before, id } => {
+                self.server.release_with_commit(owner, before, id);
+            }
+            Request::Locate(_) => {}
             Request::List { with_tables } => {
                 return Response::Entries(self.server.list(with_tables));
             }

@@ -37,6 +37,10 @@ impl Network for View {
         vec![0, 1, 2]
     }
 
+    fn is_distant(&self, node: u32) -> bool {
+        node != self.0
+    }
+
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>> {
         let router = self.1.routers.get().expect("started")[node as usize].upgrade();
         let router = router.filter(|_| !self.1.stopped.lock().contains(&node));
@@ -118,7 +122,7 @@ async fn ask(session: &Handle, keys: &str, wait: Wait) -> Grant {
 }
 
 async fn commit(session: &Arc<Handle>, horizon: u64) {
-    session.release(0..1, Timestamp(horizon));
+    session.release(0..1, Timestamp(horizon), crate::Awaited::Always);
     session.settled().await;
 }
 

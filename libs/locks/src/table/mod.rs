@@ -3,6 +3,7 @@
 //! A released lock passes directly to the waiters that it no longer blocks.
 
 mod horizons;
+mod statements;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -12,7 +13,7 @@ use std::collections::hash_map::Entry as Slot;
 use std::ops::Range;
 
 use bytes::Bytes;
-use protocol::Timestamp;
+use protocol::{Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use self::horizons::Horizons;
@@ -97,6 +98,8 @@ struct OwnerLocks {
     /// numbers.
     held: Vec<RequestedKey>,
     waiting: Option<RequestedKey>,
+    /// The locks with lower sequence numbers belong to a transaction that has sent its commit.
+    committing_before: u64,
 }
 
 impl OwnerLocks {
@@ -113,6 +116,9 @@ pub struct LockTable {
     leases: Leases<Owner, u64, OwnerLocks>,
     horizons: Horizons,
     announcements: Announcements,
+    /// The commits that will release locks, each with its session and the end of the locks' sequence
+    /// numbers. An entry is dropped at the first tick after those locks were released.
+    commits: HashMap<TransactionId, (Owner, u64)>,
     /// The sessions whose wait for a lock has ended, and which have not been woken yet.
     woken: Vec<Owner>,
     ticks: u64,
@@ -133,6 +139,7 @@ impl LockTable {
             leases: Leases::default(),
             horizons: Horizons::new(maximum_bytes >> 12),
             announcements: Announcements::default(),
+            commits: HashMap::new(),
             woken: Vec::new(),
             ticks: 0,
             lease_ticks: LEASE_TICKS,
@@ -341,6 +348,7 @@ impl LockTable {
             self.leases.expired(self.ticks).map(|(owner, _)| owner).collect();
         expired.sort_unstable();
         expired.iter().for_each(|owner| self.release(*owner, 0..u64::MAX, now));
+        self.forget_ended_commits();
         if self.locks.capacity() > 8 * self.locks.len().max(1_024) {
             self.locks.shrink_to_fit();
         }

@@ -4,6 +4,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
+use crate::message::{Choice, RowLock, Verdict};
 
 const ALL: Range<u64> = 0..u64::MAX;
 
@@ -131,4 +132,76 @@ fn random_lock_requests_keep_holders_compatible_and_leak_nothing() {
         assert!(table.locks.is_empty() && table.leases.is_empty(), "seed {seed}");
         assert_eq!(table.held_bytes, 0, "seed {seed}");
     }
+}
+
+fn row_locks(keys: &str) -> Vec<RowLock> {
+    let lock = |(sequence, key)| RowLock {
+        key: Bytes::from(vec![key]),
+        mode: Mode::Update,
+        sequence,
+        is_kept: true,
+    };
+    (1..).zip(keys.bytes()).map(lock).collect()
+}
+
+#[test]
+fn request_for_all_locks_takes_none_if_one_is_busy() {
+    let mut table = LockTable::new(1 << 20);
+    ask(&mut table, 1, Mode::KeyShare, "b", Wait::No);
+    let (held, mut locks) = (table.held_bytes(), row_locks("abc"));
+    locks[1].is_kept = false;
+    let refused = table.acquire_all(owner(2), &locks);
+    assert_eq!((refused.status, refused.granted, table.held_bytes()), (Status::Busy, 1, held));
+    table.release(owner(1), ALL, Timestamp(7));
+    let grant = Grant { granted: 3, horizon: Timestamp(7), status: Status::Granted };
+    assert_eq!(table.acquire_all(owner(2), &locks), grant);
+    let statuses = ["a", "b", "c"].map(|key| ask(&mut table, 3, Mode::Update, key, Wait::No));
+    assert_eq!(statuses, [Status::Busy, Status::Granted, Status::Busy]);
+}
+
+#[test]
+fn choice_grants_the_first_candidates_that_are_free_and_unchanged() {
+    use Verdict::{Busy, Granted, MayHaveChanged, NotExamined};
+    let mut table = LockTable::new(64 << 20);
+    for (key, tau) in [("b", 9), ("c", 5)] {
+        ask(&mut table, 1, Mode::Update, key, Wait::No);
+        table.release(owner(1), ALL, Timestamp(tau));
+    }
+    ask(&mut table, 1, Mode::Update, "a", Wait::No);
+    let (candidates, since) = (row_locks("abcde"), Timestamp(5));
+    let choice = Choice { owner: owner(2), candidates, count: 2, since, awaits_commits: false };
+    let chosen = table.choose(&choice);
+    assert_eq!(chosen.verdicts, [Busy, MayHaveChanged, Granted, Granted, NotExamined]);
+    assert_eq!(chosen.horizon, Timestamp(9));
+    assert_eq!(ask(&mut table, 3, Mode::Update, "be", Wait::No), Status::Granted);
+    assert_eq!(ask(&mut table, 3, Mode::Update, "d", Wait::No), Status::Busy);
+}
+
+#[test]
+fn commit_releases_only_the_locks_of_its_own_transaction() {
+    let mut table = LockTable::new(1 << 20);
+    let mut ids = TransactionId(Default::default()).attempts();
+    let (id, other) = (ids.next().unwrap(), ids.next().unwrap());
+    table.acquire_all(owner(1), &row_locks("ab"));
+    table.release_with_commit(owner(1), 2, id);
+    let is_committing = |table: &LockTable, keys| {
+        let (candidates, since) = (row_locks(keys), Timestamp::MAX);
+        let choice = Choice { owner: owner(2), candidates, count: 1, since, awaits_commits: true };
+        table.is_blocked_by_commit(&choice)
+    };
+    assert!(is_committing(&table, "a") && !is_committing(&table, "b"));
+    let waiter = request(2, 1, Mode::Update, "a", Wait::Queue);
+    table.acquire(&waiter);
+    table.committed(other, Timestamp(6));
+    assert_eq!(table.take_woken(), []);
+    table.committed(id, Timestamp(7));
+    assert_eq!(table.take_woken(), [owner(2)]);
+    assert_eq!(table.acquire(&waiter).horizon, Timestamp(7));
+    assert_eq!(ask(&mut table, 3, Mode::Update, "b", Wait::No), Status::Busy);
+
+    // A commit that never arrives is forgotten.
+    table.release_with_commit(owner(1), 3, other);
+    table.release(owner(1), ALL, Timestamp::ZERO);
+    table.tick(Timestamp(8));
+    assert!(!table.awaits_commits());
 }

@@ -30,6 +30,8 @@ pub fn call(
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
     use Datum::{Bytea, Int4, Int8};
+    // A restart cannot undo the use of a descriptor.
+    crate::execution::locking::collection::stop(environment)?;
     let call = Call { environment, store: Store::new(environment), name };
     let descriptors = &environment.session.large_objects;
     Ok(match (name, arguments) {

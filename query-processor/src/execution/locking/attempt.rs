@@ -18,9 +18,9 @@ use protocol::Timestamp;
 use types::{SqlError, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::advisory_counts;
 use crate::execution::locking::candidates::CandidateScan;
 use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, block_on_lock};
+use crate::execution::locking::{advisory_counts, collection};
 use crate::execution::routines::session_requests::{Operation, SessionMark};
 use crate::services::interruptible;
 use crate::transaction::{Mark, Transaction};
@@ -47,6 +47,9 @@ pub enum Runner {
 pub enum Restart {
     Outdated,
     WaitFor(Vec<Bytes>, Mode),
+    /// Its [collected](collection) locks were not confirmed. It runs again on the same snapshot, as if
+    /// for the first time.
+    RowByRow,
 }
 
 #[derive(Default)]
@@ -104,6 +107,7 @@ impl Attempt {
         let ended = std::mem::take(&mut *state);
         state.candidates = CandidateScan::after(match &ended.restart {
             None => None,
+            Some(Restart::RowByRow) => ended.candidates.finish(None),
             // A wait for a table lock does not restrict the restart. As in PostgreSQL, the statement
             // sees the rows that were committed while it waited for the table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates.finish(None),
@@ -118,6 +122,10 @@ impl Attempt {
     /// statement in the same environment has left.
     pub fn forget(&self) {
         *self.state.lock() = State::default();
+    }
+
+    pub(super) fn restart_row_by_row(&self) {
+        self.state.lock().restart = Some(Restart::RowByRow);
     }
 
     pub(super) fn is_outdated(&self) -> bool {
@@ -196,14 +204,17 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
 /// Takes locks while the executor is running, and blocks the thread if they are busy. If they are
 /// busy and the statement must not block its thread, the execution is aborted instead. The
 /// statement then waits outside the executor until it gets the locks in `wait_mode`, and runs
-/// again.
+/// again. A statement that [collects](collection) its row locks requests nothing here.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],
     mode: Mode,
     wait_mode: Mode,
 ) -> SqlResult<Outcome> {
-    if keys.iter().all(|key| environment.transaction.locks.holds(key, mode)) {
+    let held = &environment.transaction.locks;
+    if keys.iter().all(|key| held.holds(key, mode))
+        || !mode.is_for_table() && collection::collect(environment, keys, mode)?
+    {
         return Ok(Outcome::Granted);
     }
     if !environment.attempt.must_not_block() {
@@ -215,7 +226,13 @@ pub(super) fn acquire_in_place(
         );
         return acquired.inspect_err(|_| environment.attempt.state.lock().restart = None);
     }
-    match block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))? {
+    let outcome = match held.was_busy(keys) {
+        true => Outcome::Busy,
+        false => {
+            block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))?
+        }
+    };
+    match outcome {
         Outcome::Busy => {
             environment.attempt.state.lock().restart =
                 Some(Restart::WaitFor(keys.to_vec(), wait_mode));

@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | [`waits`] | one request: waiting, `lock_timeout`, deadlock detection |
 //! | [`rows`] | row locks, and the check that a locked row is the one that was read |
+//! | [`collection`] | one request for all row locks of a statement |
+//! | [`choice`] | one request for the rows of SKIP LOCKED |
 //! | [`tables`] | table locks, and the check that a locked table has the planned definition |
 //! | [`attempt`] | the statement's snapshot, and its restart after a row has changed |
 //! | [`key_changes`] | which rows a restarted statement must follow to their new keys |
@@ -12,6 +14,8 @@
 pub(crate) mod advisory_counts;
 pub(crate) mod attempt;
 mod candidates;
+mod choice;
+pub(crate) mod collection;
 mod key_changes;
 mod rows;
 pub(crate) mod tables;

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use catalog::Relation;
 use executor::environment::Environment;
-use executor::locking::{CandidatesEnd, Locked, Locks, OnDuplicate, outdated};
+use executor::locking::{CandidatesEnd, ChosenRows, Locked, Locks, OnDuplicate, outdated};
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
 use protocol::Feature;
@@ -27,11 +27,11 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::modes::StatementModes;
 use crate::execution::locking::attempt::{acquire_in_place, not_repeatable};
-use crate::execution::locking::key_changes;
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
 };
+use crate::execution::locking::{choice, collection, key_changes};
 use crate::statistics::conflicts::Finding;
 use crate::transaction::Transaction;
 
@@ -43,7 +43,7 @@ type Keys = SmallVec<[Bytes; 1]>;
 
 /// The conflict class of a key that was locked in `mode`. COMMIT checks the key against the commits
 /// made since the lock was taken. The class determines which of those commits count as conflicts.
-fn class_of(mode: Mode) -> Option<ConflictClass> {
+pub(super) fn class_of(mode: Mode) -> Option<ConflictClass> {
     match mode {
         Mode::KeyShare => Some(ConflictClass::KeyShare),
         Mode::Share => Some(ConflictClass::Delta),
@@ -71,7 +71,7 @@ fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]
 
 /// Records that `keys` were just locked, so that COMMIT checks them for conflicts only from now on.
 /// Returns the keys whose rows may have changed since the statement's snapshot.
-fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
+pub(super) fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
     let (snapshot, latest) = (environment.snapshot(), environment.transaction.tau_start());
     if let Some((mut timestamps, class)) = environment.transaction.timestamps().zip(class_of(mode))
     {
@@ -82,7 +82,7 @@ fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -
 
 /// Finds which of the newly locked `keys` another transaction has changed since the statement's
 /// snapshot. Only changes that conflict with the lock mode `mode` count.
-fn changed_keys(
+pub(super) fn changed_keys(
     environment: &StatementEnvironment,
     keys: &[Bytes],
     mode: Mode,
@@ -118,7 +118,7 @@ fn changed_keys(
 }
 
 /// The error for a row that has changed since the transaction's snapshot.
-fn conflict_on(environment: &StatementEnvironment, key: &[u8]) -> types::SqlError {
+pub(super) fn conflict_on(environment: &StatementEnvironment, key: &[u8]) -> types::SqlError {
     environment.session.trace.explained(outdated(), Finding::of_key(key, environment.snapshot()))
 }
 
@@ -126,7 +126,16 @@ fn lock_without_waiting(
     environment: &StatementEnvironment,
     keys: &[Bytes],
     mode: Mode,
+    wait: LockWait,
 ) -> SqlResult<bool> {
+    if wait == LockWait::NoWait {
+        if collection::collect(environment, keys, mode)? {
+            return Ok(true);
+        }
+        if let Some(is_free) = choice::lock_unless_busy(environment, keys, mode)? {
+            return Ok(is_free);
+        }
+    }
     match block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))? {
         Outcome::Granted => Ok(true),
         Outcome::Busy => Ok(false),
@@ -151,16 +160,19 @@ impl Locks for StatementEnvironment {
         // are written, because a statement that will be restarted locks its rows without writing
         // them.
         transaction.spill_timestamps(self.spill_directory())?;
+        if wait == LockWait::SkipLocked {
+            collection::confirm(self)?;
+        }
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
         let mark = skips_changed.then(|| transaction.concurrency_mark());
         match wait {
             LockWait::Block if !self.locks_writes() => {
-                keys.iter().for_each(|key| self.lock_entry(key, mode));
+                keys.iter().try_for_each(|key| self.lock_entry(key, mode))?;
                 return Ok(Locked::Current);
             }
             LockWait::Block => drop(acquire_in_place(self, &keys, mode, mode)?),
-            _ if !lock_without_waiting(self, &keys, mode)? => return Ok(Locked::Busy),
+            _ if !lock_without_waiting(self, &keys, mode, wait)? => return Ok(Locked::Busy),
             LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
             LockWait::NoWait | LockWait::SkipLocked => {}
         }
@@ -182,6 +194,27 @@ impl Locks for StatementEnvironment {
         }
     }
 
+    fn spare_rows(&self) -> Option<usize> {
+        choice::spare_rows(self)
+    }
+
+    fn choose_rows(
+        &self,
+        keys: &[Bytes],
+        mode: Mode,
+        count: usize,
+    ) -> SqlResult<Option<ChosenRows>> {
+        if shared_keys(&self.transaction, &self.modes, keys).len() < keys.len()
+            || !self.transaction.locks.has_room()
+            || self.attempt.is_outdated()
+        {
+            return Ok(None);
+        }
+        collection::confirm(self)?;
+        self.transaction.spill_timestamps(self.spill_directory())?;
+        choice::choose_rows(self, keys, mode, count)
+    }
+
     fn expect_rows(&self, keys: Vec<Bytes>) {
         self.transaction.expect_locks(keys);
     }
@@ -199,12 +232,14 @@ impl Locks for StatementEnvironment {
         Ok(self.transaction.tau_start() > before)
     }
 
-    fn lock_entry(&self, key: &Bytes, mode: Mode) {
-        for key in shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key)) {
+    fn lock_entry(&self, key: &Bytes, mode: Mode) -> SqlResult<()> {
+        let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
+        if !keys.is_empty() && !collection::collect(self, &keys, mode)? {
             lock_handle(self);
-            self.transaction.locks.add_if_free(&key, mode);
-            note_locked(self, [key].into(), mode);
+            self.transaction.locks.add_if_free(key, mode, !self.locks_writes());
         }
+        note_locked(self, keys, mode);
+        Ok(())
     }
 
     fn note_entry_read(&self, key: &Bytes) {
@@ -265,6 +300,10 @@ impl Locks for StatementEnvironment {
         Ok(value)
     }
 
+    fn lock_together(&self, checks: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
+        collection::lock_together(self, checks)
+    }
+
     fn unlock_if(&self, search: &mut dyn FnMut() -> SqlResult<bool>) -> SqlResult<()> {
         let mark = self.transaction.concurrency_mark();
         if search()? {
@@ -286,6 +325,7 @@ impl Locks for StatementEnvironment {
         {
             return Ok(false);
         }
+        collection::stop(self)?;
         // Above READ COMMITTED, the check at COMMIT could not see the rows that others have added.
         let prefers_group =
             !self.reads_latest() || transaction.deferred_count() >= MAXIMUM_ANNOUNCEMENTS.get();

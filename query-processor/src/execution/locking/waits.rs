@@ -9,12 +9,13 @@ use bytes::Bytes;
 use commit::snapshots::SNAPSHOT_TIMEOUT;
 use futures::FutureExt;
 use locks::deadlock::{self, Verdict};
-use locks::{Acquire, Entry, Grant, Handle, Mode, Status, Wait};
+use locks::{Acquire, Awaited, Entry, Grant, Handle, Mode, Status, Wait};
 use protocol::Timestamp;
 use types::SqlResult;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::collection;
 use crate::execution::locking::views::deadlock_error;
 use crate::services::Services;
 use crate::services::interruptible::POLL_INTERVAL;
@@ -90,9 +91,14 @@ impl Drop for Waiting {
     }
 }
 
+/// Whether the cluster has nodes in other regions than this node's.
+pub(super) fn has_regions(services: &Services) -> bool {
+    !services.diagnosis.region_round_trip().is_zero()
+}
+
 pub(super) fn lock_handle(environment: &StatementEnvironment) -> &Arc<Handle> {
     let handle = environment.session.lock_handle(&environment.services.locks);
-    environment.transaction.locks.attach(handle);
+    environment.transaction.locks.attach(handle, has_regions(&environment.services));
     handle
 }
 
@@ -120,6 +126,7 @@ pub async fn acquire_locks(
     wait: Wait,
 ) -> SqlResult<Outcome> {
     let (held, mut outcome) = (&environment.transaction.locks, Outcome::Granted);
+    let busy = (wait != Wait::No && !mode.is_for_table()).then(|| held.take_busy()).flatten();
     for batch in keys.chunks(BATCH_KEYS.get()) {
         let missing: Vec<Bytes> =
             batch.iter().filter(|key| !held.holds(key, mode)).cloned().collect();
@@ -130,16 +137,30 @@ pub async fn acquire_locks(
             outcome = Outcome::NoRoom;
             break;
         }
+        // A statement must not wait while it lacks locks that it has only collected.
+        if held.has_unconfirmed() {
+            let is_local = mode.is_for_table() && mode.is_weak();
+            if !is_local
+                || request_locks(environment, &missing, mode, Wait::No, true).await?
+                    != Outcome::Granted
+            {
+                return Err(collection::abandon(environment));
+            }
+            held.add(&missing, mode);
+            continue;
+        }
         // First request all the locks from their shards' leaders in parallel, without waiting. If
         // any lock is busy, request the locks again in order and wait for them. The order avoids
         // deadlocks.
-        let tries_all = missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
+        let may_be_free = busy.as_ref().is_none_or(|busy| !missing.contains(busy));
+        let tries_all =
+            may_be_free && missing.len() > 1 && wait != Wait::No && !mode.is_for_table();
         outcome = match tries_all && environment.services.node.others_commit() {
-            true => request_locks(environment, &missing, mode, Wait::No).await?,
+            true => request_locks(environment, &missing, mode, Wait::No, true).await?,
             false => Outcome::Busy,
         };
         if outcome == Outcome::Busy {
-            outcome = request_locks(environment, &missing, mode, wait).await?;
+            outcome = request_locks(environment, &missing, mode, wait, may_be_free).await?;
         }
         if outcome != Outcome::Granted {
             break;
@@ -151,7 +172,10 @@ pub async fn acquire_locks(
     catch_up_with_holders(&environment.services, &environment.transaction).await.map(|()| outcome)
 }
 
-async fn catch_up_with_holders(services: &Services, transaction: &Transaction) -> SqlResult<()> {
+pub(super) async fn catch_up_with_holders(
+    services: &Services,
+    transaction: &Transaction,
+) -> SqlResult<()> {
     let horizon = transaction.locks.horizon();
     if horizon > transaction.tau_start() {
         Box::pin(services.committer.wait_for_storage(horizon)).await?;
@@ -177,12 +201,13 @@ async fn request_locks(
     keys: &[Bytes],
     mode: Mode,
     wait: Wait,
+    may_be_free: bool,
 ) -> SqlResult<Outcome> {
     // Try first without waiting, so that this function reads the clock and the timeout settings
     // only if a lock is busy.
     let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
     let is_ordered = wait != Wait::No && keys.len() > 1;
-    if !is_ordered
+    if may_be_free && !is_ordered
         || !environment.services.node.others_commit()
         || mode.is_weak() && mode.is_for_table()
     {
@@ -205,7 +230,11 @@ async fn request_locks(
 }
 
 fn withdraw(environment: &StatementEnvironment, request: &Acquire) {
-    lock_handle(environment).release(request.sequence..request.sequence + 1, Timestamp::ZERO);
+    lock_handle(environment).release(
+        request.sequence..request.sequence + 1,
+        Timestamp::ZERO,
+        Awaited::Always,
+    );
 }
 
 /// Sends the lock request once, and removes the granted keys from `request`.
@@ -228,7 +257,7 @@ async fn send_request(
     Ok(grant)
 }
 
-async fn await_answer<T>(
+pub(super) async fn await_answer<T>(
     environment: &StatementEnvironment,
     answer: impl Future<Output = T>,
     deadline: Option<Instant>,

@@ -9,8 +9,10 @@ use types::{Datum, SqlResult};
 use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::lock_visibility::follow_catalog_in_function;
 use crate::execution::locking::attempt::{
-    MAXIMUM_ATTEMPTS, Runner, begin_attempt, not_repeatable, refresh_in_function, undo_attempt,
+    MAXIMUM_ATTEMPTS, Restart, Runner, begin_attempt, not_repeatable, refresh_in_function,
+    undo_attempt,
 };
+use crate::execution::locking::collection::Collection;
 use crate::execution::locking::tables::{Changes, lock_plan_in_function, takes_row_locks};
 use crate::execution::routines::queries::{Fetching, Query};
 use crate::execution::routines::session_requests;
@@ -32,11 +34,18 @@ pub(super) fn run_locking(
         };
     }
     call.environment().attempt.forget();
+    let (mut collects, mut keeps_snapshot) = (true, false);
     for _ in 0..MAXIMUM_ATTEMPTS {
         let environment = call.begin_statement();
         let transaction = &environment.transaction;
-        refresh_in_function(&environment)?;
-        match lock_plan_in_function(&environment, &plan)? {
+        let changes = match std::mem::take(&mut keeps_snapshot) {
+            true => Changes::None,
+            false => {
+                refresh_in_function(&environment)?;
+                lock_plan_in_function(&environment, &plan)?
+            }
+        };
+        match changes {
             Changes::None => {}
             Changes::Rows => environment.attempt.set_snapshot(transaction.tau_start()),
             Changes::Definitions(_) if follow_catalog_in_function(&environment, true)? => {
@@ -48,8 +57,17 @@ pub(super) fn run_locking(
             }
         }
         let start = takes_row_locks(&plan).then(|| begin_attempt(&environment, Runner::Function));
-        let result = call.run(Arc::clone(&plan), parameters.to_vec(), fetching);
-        if let Some((start, _)) = start.zip(environment.attempt.end()) {
+        let collection =
+            (collects && start.is_some()).then(|| Collection::begin(&environment)).flatten();
+        let mut result = call.run(Arc::clone(&plan), parameters.to_vec(), fetching);
+        if let Some(Err(error)) = collection.map(Collection::finish) {
+            environment.attempt.forget();
+            result = Err(error);
+        }
+        if let Some((start, restart)) = start.zip(environment.attempt.end()) {
+            if matches!(restart, Restart::RowByRow) {
+                (collects, keeps_snapshot) = (false, true);
+            }
             if let Some(operation) = undo_attempt(&environment, start)? {
                 session_requests::send(&environment, operation)?;
                 plan = replan(parameters)?;

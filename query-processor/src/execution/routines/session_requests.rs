@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::collection;
 use crate::execution::prepared::Prepared;
 use crate::execution::routines::queries::OpenedCursor;
 use crate::transaction::Transaction;
@@ -116,6 +117,7 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
             "a function that is called during type input cannot run utility statements or use cursors",
         ));
     }
+    collection::stop(environment)?;
     let (reply, receiver): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
     let requester = environment.session.requester().ok_or_else(session_ended)?;
     let mut request = Request { operation, reply };

@@ -49,6 +49,13 @@ pub struct Record {
     previous: Option<usize>,
 }
 
+impl Record {
+    /// A record that is not stored in [`Records`].
+    pub fn detached(subject: Subject, since: Timestamp) -> Record {
+        Record { subject, since, previous: None }
+    }
+}
+
 /// A group of records that were written to the temporary file together.
 struct Part {
     first: usize,
@@ -84,6 +91,11 @@ impl Records {
 
     pub fn in_memory(&self) -> &[Record] {
         &self.memory
+    }
+
+    /// The records from position `start` on. `None` if some of them were spilled.
+    pub fn in_memory_from(&self, start: usize) -> Option<&[Record]> {
+        Some(self.memory.get(start.checked_sub(self.spilled())?..).unwrap_or_default())
     }
 
     /// The strongest conflict class with which `key` was written or locked, and the timestamp from

@@ -221,10 +221,11 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
                 });
                 env.prefetch_rows(keys.collect(), true)?;
             }
-            for check in batch {
+            let require = |check: &ParentCheck| {
                 let rows = (check.rows, &check.row_key);
-                require_parent(env, &check.child, &check.key, &check.values, rows)?;
-            }
+                require_parent(env, &check.child, &check.key, &check.values, rows)
+            };
+            locking::lock_together(env, || batch.iter().try_for_each(require))?;
         }
         for changes in last.chunks(RANGES.get()) {
             if changes.len() > 1 && env.reads_other_nodes() {
@@ -427,9 +428,24 @@ pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlR
             prefetch::deferred_parents(env, checks)?;
             deferred_exclusions(env, checks)?;
         }
-        checks.iter().try_for_each(|check| run_deferred(env, check))?;
+        let run =
+            |checks: &[DeferredCheck]| checks.iter().try_for_each(|check| run_deferred(env, check));
+        if checks.len() > 1
+            && locking::for_writes(env).is_some()
+            && checks.iter().all(|check| is_parent_check(env, check))
+        {
+            locking::lock_together(env, || run(checks))?;
+        } else {
+            run(checks)?;
+        }
     }
     Ok(())
+}
+
+fn is_parent_check(env: &dyn Environment, check: &DeferredCheck) -> bool {
+    let is_checked = |key: &OutgoingKey| key.constraint.oid == check.constraint;
+    check.trigger.is_none()
+        && env.target(check.child).is_ok_and(|target| target.outgoing.iter().any(is_checked))
 }
 
 /// Runs a deferred constraint check or trigger.

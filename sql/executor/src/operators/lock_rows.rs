@@ -1,7 +1,7 @@
 //! The LockRows operator, which implements SELECT … FOR UPDATE and FOR SHARE.
 
 use bytes::Bytes;
-use planner::plan::{LockStrength, LockTarget, LockWait, Plan};
+use planner::plan::{LockStrength, LockTarget, LockWait, Operator, Plan};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
@@ -24,6 +24,9 @@ pub struct LockRowsState {
     announced_rows: usize,
     /// Whether this node's rows are the statement's candidates. `None` before the first row.
     has_candidates: Option<bool>,
+    /// Set while SKIP LOCKED lets the lock service choose its rows: how many it offers beyond those
+    /// that it needs. The number grows whenever too few are free.
+    offered_spares: Option<usize>,
 }
 
 impl LockRowsState {
@@ -34,6 +37,7 @@ impl LockRowsState {
             expected_rows: 0,
             announced_rows: 0,
             has_candidates: None,
+            offered_spares: None,
         }
     }
 
@@ -43,8 +47,8 @@ impl LockRowsState {
         self.input.node.expect_rows(input, rows.saturating_add(3));
     }
 
-    /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), rows are locked one
-    /// at a time, so that those beyond the limit stay unlocked.
+    /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), the rows beyond the
+    /// limit stay unlocked.
     pub fn next(
         &mut self,
         input: &Plan,
@@ -52,6 +56,14 @@ impl LockRowsState {
         is_limited: bool,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
+        if self.has_candidates.is_none()
+            && matches!(tables, [only] if only.wait == LockWait::SkipLocked)
+        {
+            self.offered_spares = context.env().locks().and_then(|locks| locks.spare_rows());
+            if let Some(spares) = self.offered_spares.filter(|_| self.expected_rows > 0) {
+                self.input.node.expect_rows(input, self.expected_rows.saturating_add(spares));
+            }
+        }
         let has_candidates = *self.has_candidates.get_or_insert_with(|| {
             // A node that may run once for each outer row has no single set of candidates.
             tables.iter().all(|table| table.wait == LockWait::Block)
@@ -95,11 +107,63 @@ impl LockRowsState {
         Ok(())
     }
 
+    /// Offers `first` and the following rows of its batch to the lock service, and returns those that
+    /// it has locked. Returns `None`, and reads no row, if they must be locked one at a time.
+    fn choose(
+        &mut self,
+        first: &Row,
+        source: &Rows<'_>,
+        is_limited: bool,
+    ) -> SqlResult<Option<Vec<Row>>> {
+        let env = source.context.env();
+        let (Some(spares), Some(locks), [table]) =
+            (self.offered_spares.take(), env.locks(), source.tables)
+        else {
+            return Ok(None);
+        };
+        let count = if is_limited { self.expected_rows.max(1) } else { self.batch_rows };
+        let offered = std::iter::once(first.as_slice()).chain(self.input.buffered());
+        let mut keys = Vec::new();
+        for row in offered.take(count.saturating_add(spares)) {
+            let Some(key) = key_of(row, table)? else { return Ok(None) };
+            keys.push(key);
+        }
+        let (mut mode, class) = mode_and_class(table);
+        // The lock for a deletion is free whenever that of FOR UPDATE is, and saves a second request.
+        if let Operator::Delete(delete) = &source.context.statement().root.operator
+            && delete.target.relation.oid == table.relation.oid
+            && mode == Mode::Update
+            && locks.locks_writes()
+        {
+            mode = Mode::KeyWrite;
+        }
+        let Some(chosen) = locks.choose_rows(&keys, mode, count)? else { return Ok(None) };
+        let mut rows = Vec::with_capacity(chosen.locked.len());
+        for (position, key) in keys.into_iter().enumerate().take(chosen.examined) {
+            let row =
+                if position == 0 { Some(first.clone()) } else { source.next(&mut self.input)? };
+            if chosen.locked.binary_search(&position).is_ok() {
+                env.check(Check { key, class })?;
+                rows.extend(row);
+            }
+        }
+        let growth = if rows.len() < count { 4 } else { 1 };
+        self.offered_spares = Some((spares * growth).min(BATCH_ROWS.get()));
+        self.expected_rows = self.expected_rows.saturating_sub(rows.len());
+        self.batch_rows = (self.batch_rows + rows.len()).min(BATCH_ROWS.get());
+        Ok(Some(rows))
+    }
+
     fn lock_next(&mut self, source: &Rows<'_>, is_limited: bool) -> SqlResult<Option<Batch>> {
         let tables = source.tables;
         let may_batch = !is_limited && matches!(tables, [only] if only.wait == LockWait::Block);
         let mut is_outdated = false;
         while let Some(first) = source.next(&mut self.input)? {
+            match self.choose(&first, source, is_limited)? {
+                Some(rows) if rows.is_empty() => continue,
+                Some(rows) => return Ok(Some(Batch::from_iter(rows))),
+                None => {}
+            }
             match self.announced_rows.checked_sub(1) {
                 Some(left) => self.announced_rows = left,
                 None if may_batch => {}
@@ -175,10 +239,13 @@ fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Loc
 fn keys_of(rows: &[Row], table: &LockTarget) -> SqlResult<Vec<Bytes>> {
     let mut keys = Vec::with_capacity(rows.len());
     for row in rows {
-        let value = row.get(table.key_column);
-        keys.extend(Context::row_key(value.ok_or_else(|| internal("a locked row has no key"))?)?);
+        keys.extend(key_of(row, table)?);
     }
     Ok(keys)
+}
+
+fn key_of(row: &[Datum], table: &LockTarget) -> SqlResult<Option<Bytes>> {
+    Context::row_key(row.get(table.key_column).ok_or_else(|| internal("a locked row has no key"))?)
 }
 
 fn mode_and_class(table: &LockTarget) -> (Mode, ConflictClass) {

@@ -6,8 +6,8 @@
 //! lost if a commit overwrites a version that the committing transaction has not read.
 
 use bytes::Bytes;
-use locks::{Acquire, LEASE_TICKS, LockTable, Mode, Owner, Status, Wait};
-use protocol::Timestamp;
+use locks::{Acquire, LEASE_TICKS, LockTable, Mode, Owner, RowLock, Status, Wait};
+use protocol::{Timestamp, TransactionId};
 
 const KEYS: usize = 2;
 const TABLE_BYTES: usize = 64 << 10;
@@ -16,6 +16,9 @@ const TABLE_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug)]
 pub enum Plan {
     Locking(&'static [usize]),
+    /// Reads all its keys, and then requests their locks together, in the opposite order. If that
+    /// fails, it releases them and continues as `Locking`. Its commit releases its locks.
+    Collecting(&'static [usize]),
     Optimistic(&'static [usize]),
 }
 
@@ -29,6 +32,14 @@ pub enum Mutation {
     /// After locking a row, the transaction reads it at the statement's older snapshot, and so can
     /// miss the commit of the lock's previous holder.
     IgnoreHorizon,
+    /// A transaction that has got its collected locks does not check the keys that it read before.
+    SkipConfirmation,
+    /// As `SkipConfirmation`, and COMMIT validates those keys only from the time of the grant.
+    ValidateFromGrant,
+    /// A transaction keeps the collected locks that it got before another one was busy.
+    KeepPartialGrant,
+    /// The locks are released when the commit is sent, instead of when it is durable.
+    ReleaseBeforeCommit,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +55,11 @@ pub enum Violation {
 #[derive(Clone, Default)]
 struct Transaction {
     steps: usize,
+    /// The number of keys whose collected locks have been granted, each by a leader of its own. `None`
+    /// unless the transaction still has to confirm them.
+    granted: Option<usize>,
+    horizon: u64,
+    has_validated: bool,
     is_done: bool,
     snapshot: u64,
     /// Each key that the transaction has read, with the timestamp of the read.
@@ -63,6 +79,10 @@ struct State {
 
 fn owner(number: usize) -> Owner {
     Owner { process_id: number as i32, nonce: 0, database: 0 }
+}
+
+fn commit_id(number: usize) -> TransactionId {
+    TransactionId(uuid::Uuid::from_u128(number as u128))
 }
 
 pub struct Model {
@@ -100,7 +120,7 @@ impl Model {
             return Err(Violation::Stuck);
         }
         let is_holder = |one: &&usize| {
-            matches!(self.plans[**one], Plan::Locking(_))
+            !matches!(self.plans[**one], Plan::Optimistic(_))
                 && !state.transactions[**one].reads.is_empty()
         };
         let holders: Vec<usize> = open.iter().filter(is_holder).copied().collect();
@@ -133,7 +153,12 @@ impl Model {
                 one.reads = keys.iter().map(|key| (*key, state.now)).collect();
             }
             Plan::Locking(_) if one.steps == 1 => one.snapshot = state.now,
-            Plan::Locking(keys) if one.reads.len() < keys.len() => {
+            Plan::Collecting(keys) if one.steps == 1 => {
+                (one.snapshot, one.granted) = (state.now, Some(0));
+                one.reads = keys.iter().map(|key| (*key, state.now)).collect();
+            }
+            Plan::Collecting(_) if one.granted.is_some() => self.confirm(state, number),
+            Plan::Locking(keys) | Plan::Collecting(keys) if one.reads.len() < keys.len() => {
                 let (key, sequence) = (keys[one.reads.len()], one.steps as u64);
                 let (owner, keys) = (owner(number), vec![Bytes::from(vec![key as u8])]);
                 let (mode, wait) = (Mode::Update, Wait::No);
@@ -152,14 +177,26 @@ impl Model {
                 one.reads.push((key, one.snapshot));
                 return Ok(grant.status == Status::Granted);
             }
-            Plan::Locking(keys) if one.steps == keys.len() + 2 => {
-                one.snapshot = state.now;
-                let holds = one.reads.iter().all(|(key, read_at)| state.versions[*key] <= *read_at);
+            Plan::Locking(_) | Plan::Collecting(_) if !one.has_validated => {
+                (one.snapshot, one.has_validated) = (state.now, true);
+                let least = match self.mutation {
+                    Some(Mutation::ValidateFromGrant) => one.horizon,
+                    _ => 0,
+                };
+                let holds = one
+                    .reads
+                    .iter()
+                    .all(|(key, read_at)| state.versions[*key] <= least.max(*read_at));
                 if !holds && self.mutation != Some(Mutation::TrustLocks) {
                     self.end(state, number, false)?;
+                } else if matches!(self.plans[number], Plan::Collecting(_)) {
+                    state.table.release_with_commit(owner(number), u64::MAX, commit_id(number));
+                    if self.mutation == Some(Mutation::ReleaseBeforeCommit) {
+                        state.table.committed(commit_id(number), Timestamp(state.now));
+                    }
                 }
             }
-            Plan::Locking(_) | Plan::Optimistic(_) => {
+            Plan::Locking(_) | Plan::Collecting(_) | Plan::Optimistic(_) => {
                 let holds = one.reads.iter().all(|(key, _)| state.versions[*key] <= one.snapshot);
                 self.end(state, number, holds)?;
             }
@@ -167,9 +204,37 @@ impl Model {
         Ok(true)
     }
 
+    /// Delivers the request for the next collected lock. After the last one, checks the reads.
+    fn confirm(&self, state: &mut State, number: usize) {
+        let one = &mut state.transactions[number];
+        let granted = one.granted.take().expect("the locks are not confirmed");
+        let key = Bytes::from(vec![one.reads[one.reads.len() - 1 - granted].0 as u8]);
+        let lock = RowLock { key, mode: Mode::Update, sequence: one.steps as u64, is_kept: true };
+        let grant = state.table.acquire_all(owner(number), &[lock]);
+        one.horizon = one.horizon.max(grant.horizon.0);
+        let is_granted = grant.status == Status::Granted;
+        if is_granted && granted + 1 < one.reads.len() {
+            one.granted = Some(granted + 1);
+            return;
+        }
+        one.snapshot = one.snapshot.max(one.horizon);
+        let is_unchanged = |(key, read_at): &(usize, u64)| {
+            !(read_at + 1..=one.snapshot).contains(&state.versions[*key])
+        };
+        match self.mutation {
+            Some(Mutation::SkipConfirmation | Mutation::ValidateFromGrant) if is_granted => {}
+            _ if is_granted && one.reads.iter().all(is_unchanged) => {}
+            Some(Mutation::KeepPartialGrant) => one.reads.clear(),
+            _ => {
+                one.reads.clear();
+                state.table.release(owner(number), 0..u64::MAX, Timestamp(one.horizon));
+            }
+        }
+    }
+
     fn end(&self, state: &mut State, number: usize, commits: bool) -> Result<(), Violation> {
         let (one, is_locking) =
-            (&mut state.transactions[number], matches!(self.plans[number], Plan::Locking(_)));
+            (&mut state.transactions[number], !matches!(self.plans[number], Plan::Optimistic(_)));
         one.is_done = true;
         if !commits && is_locking && !state.is_disturbed {
             return Err(Violation::NeedlessRefusal);
@@ -180,6 +245,9 @@ impl Model {
             if std::mem::replace(&mut state.versions[*key], state.now) > *read_at {
                 return Err(Violation::LostUpdate);
             }
+        }
+        if commits {
+            state.table.committed(commit_id(number), Timestamp(state.now));
         }
         state.table.release(
             owner(number),

@@ -206,7 +206,8 @@ impl TableWriter<'_> {
     ) -> SqlResult<()> {
         if let Some((locks, class)) = locking::for_writes(self.env).zip(class) {
             let is_key_write = class == ConflictClass::Exclusive;
-            locks.lock_entry(&key, if is_key_write { Mode::KeyWrite } else { Mode::NoKeyUpdate });
+            locks
+                .lock_entry(&key, if is_key_write { Mode::KeyWrite } else { Mode::NoKeyUpdate })?;
         }
         self.write(key, value, class)
     }

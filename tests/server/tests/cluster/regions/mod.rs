@@ -1,3 +1,4 @@
 //! What statements cost in regions that are apart, and that no region starves.
 
 mod needs_setup;
+mod row_locks;

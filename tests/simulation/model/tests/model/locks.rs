@@ -30,3 +30,28 @@ fn row_locks_without_validation_lose_updates_after_faults() {
     assert_eq!(check(&MIXED, 0, trusts), Err(Violation::LostUpdate));
     assert_eq!(check(&LOCKING, 0, Some(Mutation::IgnoreHorizon)), Err(Violation::NeedlessRefusal));
 }
+
+const COLLECTING: [Plan; 2] = [Plan::Collecting(&[0, 1]), Plan::Locking(&[0, 1])];
+
+/// Checks: I1
+#[test]
+fn collected_locks_cause_no_lost_update_abort_or_deadlock() {
+    let alike = [Plan::Collecting(&[0, 1]); 2];
+    let mixed = [Plan::Collecting(&[0, 1]), Plan::Collecting(&[1]), Plan::Optimistic(&[0, 1])];
+    for (plans, faults) in [(&COLLECTING[..], 1), (&alike[..], 1), (&mixed[..], 0)] {
+        let runs = check(plans, faults, None).expect("no violation");
+        assert!(runs > 100, "{runs} interleavings of {plans:?}");
+    }
+}
+
+#[test]
+fn model_detects_each_missing_rule_of_collected_locks() {
+    for (mutation, violation) in [
+        (Mutation::SkipConfirmation, Violation::NeedlessRefusal),
+        (Mutation::ValidateFromGrant, Violation::LostUpdate),
+        (Mutation::KeepPartialGrant, Violation::Stuck),
+        (Mutation::ReleaseBeforeCommit, Violation::NeedlessRefusal),
+    ] {
+        assert_eq!(check(&COLLECTING, 0, Some(mutation)), Err(violation), "{mutation:?}");
+    }
+}

@@ -1,0 +1,150 @@
+//! What row locks cost a session whose leaders are in another region, and what it can rely on.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tests::Options;
+use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::wire::{errors, frontend, values};
+
+const NEAR: usize = 0;
+const FAR: usize = 1;
+
+const SCHEMA: &str = "
+    create table item (id int primary key, code text unique, stock int);
+    insert into item select g, g, 0 from generate_series(1, 1500) g;
+    create table pick (batch int, item int references item, primary key (batch, item))
+        partition by hash (item);
+    create table pick_0 partition of pick for values with (modulus 2, remainder 0);
+    create table pick_1 partition of pick for values with (modulus 2, remainder 1);
+    create function take() returns trigger language plpgsql as
+        $$ begin update item set stock = stock - 1 where id = new.item; return new; end $$;
+    create trigger take after insert on pick for each row execute function take();
+    create table parent (id int primary key);
+    create table child (parent int references parent);
+    insert into parent values (1);
+    create table wish (item int references item deferrable initially deferred);
+    create table job (id int primary key);
+    insert into job select generate_series(1, 2000)";
+
+/// A commit from the far region takes 1.5 round trips. Both figures include a margin for local work.
+const COMMIT: f64 = 2.3;
+const ONE_REQUEST: f64 = 1.95;
+
+#[test]
+fn far_session_sends_one_lock_request_for_each_statement() {
+    let regions = Regions::apart(&["east", "west", "witness"], Options::default(), SCHEMA);
+    assert_statements_take_one_request(&regions);
+    assert_optimistic_lock_is_not_awaited(&regions);
+    assert_committed_locks_block_nobody(&regions);
+    assert_child_that_arrives_before_the_lock_is_seen(&regions);
+    assert_far_worker_gets_jobs(&regions);
+}
+
+fn assert_statements_take_one_request(regions: &Regions) {
+    let mut far = regions.session(FAR, "locking");
+    // Each attempt uses other rows, from {first} to {last}.
+    for (hundreds, statement) in (2..).step_by(2).zip([
+        "insert into pick select 1, generate_series({first}, {last})",
+        "insert into item select g + 5000 * (g % 2), g + 5000 * (g % 2), 0
+         from generate_series({first}, {last}) g on conflict (id) do update set stock = 0",
+        "delete from item where id between {first} and {last}",
+        "merge into item using generate_series({first}, {last}) g on id = g
+         when matched then update set code = code || 'x'",
+        "update item set stock = 0 where id in
+         (select id from item where id >= {first} order by id limit 6 for update skip locked)",
+    ]) {
+        far.run("begin");
+        assert_round_trips(statement, ONE_REQUEST, |attempt| {
+            let first = 100 * hundreds + 10 * attempt;
+            let statement = statement.replace("{first}", &first.to_string());
+            far.run(&statement.replace("{last}", &(first + 5).to_string()));
+        });
+        far.run("commit");
+    }
+    assert_round_trips("one lock and a commit", 1.0 + COMMIT, |_| {
+        far.run("update item set stock = 0 where id = 50");
+    });
+    assert_round_trips("ten deferred foreign keys and a commit", ONE_REQUEST + COMMIT, |_| {
+        far.run("insert into wish select generate_series(71, 80)");
+    });
+    let is_balanced = "select -sum(stock) = (select count(*) from pick) from item";
+    assert_eq!(values(&far.run(is_balanced)), ["t"]);
+}
+
+fn assert_optimistic_lock_is_not_awaited(regions: &Regions) {
+    let (mut far, mut near) =
+        (regions.session(FAR, "optimistic"), regions.session(NEAR, "locking"));
+    let lock = "select from item where id = 60 for update";
+    assert_round_trips("an optimistic FOR UPDATE and its commit", COMMIT, |_| {
+        for statement in ["begin", lock, "update item set stock = 1 where id = 60", "commit"] {
+            far.run(statement);
+        }
+    });
+    far.run("begin; select from item where id = 61 for update");
+    let mut wait_for = |sqlstate: &str| {
+        let answers = || {
+            let lock = "select from item where id = 61 for update nowait";
+            let answer = near.query(&format!("begin; {lock}"));
+            near.run("rollback");
+            (errors(&answer) == sqlstate).then_some(())
+        };
+        assert!(tests::wait::poll(100 * ROUND_TRIP, answers).is_some(), "no {sqlstate:?}");
+    };
+    // A probe could take the lock just when the far request arrives, so let that arrive first.
+    far.run("select from item where id = 62 for update nowait");
+    wait_for("55P03");
+    far.run("rollback");
+    wait_for("");
+}
+
+/// The reply to COMMIT does not wait for the release, but no client may notice that.
+fn assert_committed_locks_block_nobody(regions: &Regions) {
+    let (mut far, mut near) = (regions.session(FAR, "locking"), regions.session(NEAR, "locking"));
+    for (id, option) in [(2001, "nowait"), (2002, "skip locked")] {
+        far.run(&format!("insert into item values ({id}, {id}, 0)"));
+        let lock = format!("begin; select id from item where id = {id} for update {option}");
+        assert_eq!(values(&near.run(&lock)), [id.to_string()]);
+        near.run("rollback");
+    }
+}
+
+/// The parent row does not change, so only the child's claim on it shows the conflict.
+fn assert_child_that_arrives_before_the_lock_is_seen(regions: &Regions) {
+    let (mut far, mut near) = (regions.session(FAR, "locking"), regions.session(NEAR, "locking"));
+    near.run("begin; insert into child values (1)");
+    far.send(&frontend::query("delete from parent returning pg_sleep(1)"));
+    near.run("commit");
+    assert_eq!(errors(&far.until_ready()), "23503");
+}
+
+fn assert_far_worker_gets_jobs(regions: &Regions) {
+    const TAKE: &str = "delete from job where id =
+        (select id from job order by id limit 1 for update skip locked) returning id";
+    /// Ends the near workers if the far one fails.
+    const NEAR_JOBS: usize = 200;
+    let is_done = AtomicBool::new(false);
+    let work_near = |mode| {
+        let (mut session, mut taken) = (regions.session(NEAR, mode), Vec::new());
+        while !is_done.load(Ordering::Relaxed) && taken.len() < NEAR_JOBS {
+            taken.push(values(&session.run(TAKE)).pop().expect("a job is left"));
+        }
+        assert!(taken.len() < NEAR_JOBS, "the far worker had to wait for the near ones to stop");
+        taken
+    };
+    let taken = std::thread::scope(|scope| {
+        let near = ["locking", "optimistic"].map(|mode| scope.spawn(move || work_near(mode)));
+        let mut taken = Vec::new();
+        for mode in ["optimistic", "locking"] {
+            let mut far = regions.session(FAR, mode);
+            assert_round_trips(mode, ONE_REQUEST + COMMIT, |_| {
+                taken.extend(values(&far.run(TAKE)))
+            });
+        }
+        assert!(taken.len() >= 2, "{taken:?}");
+        is_done.store(true, Ordering::Relaxed);
+        near.into_iter().for_each(|worker| taken.extend(worker.join().expect("no worker fails")));
+        taken
+    });
+    assert_eq!(BTreeSet::from_iter(&taken).len(), taken.len(), "a job was taken twice");
+}
