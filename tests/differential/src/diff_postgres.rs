@@ -32,7 +32,7 @@ const TOLERANCE_PERCENT: f64 = 0.01;
 
 #[derive(Args)]
 #[command(mut_group("layout", |group| {
-    group.conflicts_with_all(["quorate", "update_answers", "record", "interleavings", "lock_order"])
+    group.conflicts_with_all(["quorate", "update_answers", "record"])
 }))]
 pub struct Options {
     /// Run only these areas (folders of tests/differential/corpus), or single files given as
@@ -63,7 +63,7 @@ pub struct Options {
     #[command(flatten)]
     tiny: tiny_thresholds::Options,
     #[command(flatten)]
-    layout: Layout,
+    pub layout: Layout,
     /// Run a generator in databases with this ICU locale, such as `en-US`. The server of --postgres
     /// must be built with ICU.
     #[arg(long, requires_all = ["generator", "postgres"])]

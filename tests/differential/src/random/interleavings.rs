@@ -76,8 +76,9 @@ pub fn run(mode: Mode, options: &Options) -> Result<(), String> {
     {
         let seed = first_seed.wrapping_add(rounds);
         let replay = format!(
-            "replay: cargo xtask diff-postgres {}{only} --seed {seed} --rounds 1 --shrink",
-            mode.flags()
+            "replay: cargo xtask diff-postgres {}{}{only} --seed {seed} --rounds 1 --shrink",
+            mode.flags(),
+            options.layout.option()
         );
         let schedule = Schedule::generate(mode, &options.only, seed)?;
         let run_episodes = |episodes: &[Episode]| {
