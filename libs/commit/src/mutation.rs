@@ -19,6 +19,9 @@ pub enum Mutation {
     PublishAfterAbort,
     StepAfterAbort,
     InsertUnvalidated,
+    UncheckedStep,
+    ForgetFailedStep,
+    PublishBeforeSteps,
     // The rules of revalidation.
     IgnoreChangedKeys,
     IgnoreDeletedKeys,

@@ -11,6 +11,7 @@ use types::SqlResult;
 
 use crate::Committer;
 use crate::errors;
+use crate::staged::pace::Pace;
 use crate::staged::state::State;
 use crate::staged::steps::{finish, lease_end};
 
@@ -92,5 +93,6 @@ pub(crate) async fn finish_decided(
 
 async fn finish_on_blocking_thread(committer: &Arc<Committer>, id: TransactionId) -> SqlResult<()> {
     let shared = Arc::clone(committer);
-    committer.run_blocking(move || finish(&shared, id, || Ok(()))).await.unwrap_or(Ok(()))
+    let work = move || finish(&shared, id, Pace::default(), || Ok(()));
+    committer.run_blocking(work).await.unwrap_or(Ok(()))
 }

@@ -35,6 +35,15 @@
 //! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
 //!    happens.
 //! 6. Undo blocks take effect only after step 3, which shows that no other transaction has their keys.
+//! 7. Several commits of step 1 or of step 4 may be in flight (`pipeline`). They all write the same
+//!    phase, in a conflict class that admits each other but no other write of the state row. So none
+//!    of them commits after an abort, or after the next phase has begun.
+//! 8. If such a commit is refused or its outcome is unknown, it is repeated alone, with an exclusive
+//!    write of the state row that refuses the first attempt from then on. A phase ends only when all
+//!    its commits are known to have succeeded.
+//!
+//! The last blocks of step 1 share the commit of step 2. The commits of step 6 need no order, because
+//! each block can be deleted only once.
 //!
 //! # A crash
 //!
@@ -49,7 +58,9 @@ pub mod abandoned;
 pub mod blocks;
 pub(crate) mod guard;
 pub mod inserts;
+mod pace;
 mod patches;
+mod pipeline;
 pub mod staging;
 pub mod state;
 mod steps;

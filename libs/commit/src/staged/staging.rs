@@ -19,11 +19,13 @@ use crate::lock_log::Lock;
 use crate::revalidation::{Invalid, Validator};
 use crate::staged::blocks::{BlockBuilder, BlockReader, Form, Kind};
 use crate::staged::inserts::{self, Classifier};
+use crate::staged::pace::{Pace, STEP_BYTES};
 use crate::staged::patches;
+use crate::staged::pipeline::Pipeline;
 use crate::staged::state::{Phase, State, decision, fence_of};
-use crate::staged::steps::{Pace, abort, commit_step, finish, lease_end};
+use crate::staged::steps::{abort, commit_step, finish, lease_end, renewal_period, sorted};
 use crate::staged::temporary::Claims;
-use crate::{Committer, Mutation, errors, interruptible};
+use crate::{Committer, Mutation, errors, interruptible, request_at};
 
 /// Writes or locks in key order, at most one per key.
 pub type ClaimStream = Box<dyn Iterator<Item = SqlResult<Claim>> + Send>;
@@ -75,7 +77,7 @@ pub struct StagedCommit {
     is_shared: bool,
     /// Whether no transaction that committed or prepared before this one conflicts with it.
     is_validated: bool,
-    pace: Pace,
+    pipeline: Pipeline,
     temporary: Mutex<Option<Claims>>,
 }
 
@@ -85,8 +87,9 @@ impl Drop for StagedCommit {
             return;
         }
         let (committer, id) = (Arc::clone(&self.committer), self.state.id);
+        let pace = self.pipeline.pace;
         let work = move || {
-            if let Err(error) = finish(&committer, id, || Ok(())) {
+            if let Err(error) = finish(&committer, id, pace, || Ok(())) {
                 tracing::debug!(%error, %id, "left a large transaction to the background job");
             }
         };
@@ -113,12 +116,12 @@ impl StagedCommit {
         let snapshot = inserts::is_allowed(committer)?.then_some(transaction.snapshot);
         let shared = std::iter::from_fn(|| claims.next_if(is_shared));
         let classifier = Classifier::new(&*committer.storage, snapshot, shared);
-        let new_rows = staged.write_blocks(classifier, transaction)?;
+        let (new_rows, last_blocks) = staged.write_blocks(classifier, transaction)?;
         *staged.temporary.get_mut() = Some(Claims { claims, replaces_large_rows });
         if !staged.is_shared {
             return Ok(Ok(staged));
         }
-        let prepared_at = staged.prepare()?;
+        let prepared_at = staged.prepare(last_blocks)?;
         let mut new_rows = new_rows.into_iter().flat_map(writes);
         if Mutation::InsertUnvalidated.is_active() {
             staged.is_validated = true;
@@ -154,51 +157,81 @@ impl StagedCommit {
             renewed: None,
             is_shared: false,
             is_validated: false,
-            pace: Pace::default(),
+            pipeline: Pipeline::new(Pace::default()),
             temporary,
         }
     }
 
-    /// Makes one of the small commits of a large transaction. The commit rewrites the transaction's
-    /// state row, which renews the transaction's lease. It also has `writes`, which are blocks or new
-    /// rows, and makes the table-level conflict checks that `schema` lists.
+    /// The state to write in a step at whose snapshot the state row is `stored`. It renews the lease.
+    fn next_state(&self, stored: Option<State>) -> SqlResult<State> {
+        let is_aborted = stored.map_or(self.renewed.is_some(), |one| !one.phase.is_open());
+        if is_aborted && !Mutation::StepAfterAbort.is_active() {
+            return Err(errors::staged_commit_expired());
+        }
+        Ok(State { lease_until: lease_end(&self.committer), ..self.state.clone() })
+    }
+
+    /// Makes one of the small commits of a large transaction, while no other is in flight. The commit
+    /// rewrites the transaction's state row. It also has `writes`, which are blocks or new rows, and
+    /// makes the table-level conflict checks that `schema` lists.
     fn commit(&mut self, writes: &[Write], schema: &[SchemaUse]) -> SqlResult<Timestamp> {
         let make = |stored: Option<State>, request: &mut CommitRequest| {
-            let is_aborted = stored.map_or(self.renewed.is_some(), |one| !one.phase.is_open());
-            if is_aborted && !Mutation::StepAfterAbort.is_active() {
-                return Err(errors::staged_commit_expired());
-            }
-            let state = State { lease_until: lease_end(&self.committer), ..self.state.clone() };
-            request.writes = [&[state.write()], writes].concat().into();
+            request.writes = [&[self.next_state(stored)?.write()], writes].concat().into();
             request.schema.extend_from_slice(schema);
             Ok(())
         };
         let began = Instant::now();
         let tau = commit_step(&self.committer, self.state.id, make)?;
-        if !writes.is_empty() {
-            self.pace = self.pace.after(began.elapsed());
+        if self.renewed.is_none() && self.committer.node.others_commit() {
+            self.pipeline.pace = Pace::with_latency(began.elapsed());
         }
         self.renewed = Some(Instant::now());
         Ok(tau.expect("the state is always written"))
     }
 
-    /// Checks for interrupts, and renews the large transaction's lease once a quarter of its
-    /// duration has passed.
+    /// Starts a commit of blocks or new rows, which may overlap with others of the same phase.
+    fn start_commit(&mut self, writes: Vec<Write>) -> SqlResult<()> {
+        // Until a commit is known to have succeeded, a missing state row would not show an abort.
+        if self.renewed.is_none() {
+            return self.commit(&writes, &[]).map(drop);
+        }
+        let (storage, id) = (&*self.committer.storage, self.state.id);
+        let tau = storage.watermark();
+        let state = self.next_state(State::read(storage, id, tau).map_err(errors::from_read)?)?;
+        let all = [&[state.shared_write()], &writes[..]].concat();
+        let request = request_at(self.committer.new_id(), tau, all);
+        self.pipeline.start(&self.committer, request, writes)?;
+        if self.pipeline.has_failed() { self.complete_commits() } else { Ok(()) }
+    }
+
+    /// Waits for the commits in flight, and repeats those that have failed.
+    fn complete_commits(&mut self) -> SqlResult<()> {
+        for writes in self.pipeline.drain(&self.committer)? {
+            if !Mutation::ForgetFailedStep.is_active() {
+                self.commit(&writes, &[])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks for interrupts, and renews the large transaction's lease if that is due.
     fn keep_alive(&mut self) -> SqlResult<()> {
         interruptible::check_thread()?;
-        let period = self.committer.lease / 4;
-        if self.renewed.is_some_and(|renewed| renewed.elapsed() >= period) {
+        let renewed = self.renewed.max(self.pipeline.committed_at());
+        if renewed.is_some_and(|renewed| renewed.elapsed() >= renewal_period(&self.committer)) {
+            self.complete_commits()?;
             self.commit(&[], &[])?;
         }
         Ok(())
     }
 
-    /// Returns the key ranges whose writes are to be inserted in place.
+    /// Returns the key ranges whose writes are to be inserted in place, and the last blocks if they
+    /// are small enough to be left to [`StagedCommit::prepare`].
     fn write_blocks(
         &mut self,
         mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
         transaction: &LargeTransaction<'_>,
-    ) -> SqlResult<Vec<(Bytes, Bytes)>> {
+    ) -> SqlResult<(Vec<(Bytes, Bytes)>, Vec<Write>)> {
         let divides =
             self.committer.has(Feature::DividedBlocks) && self.committer.node.others_commit();
         let (mut builder, mut blocks, mut bytes) = (BlockBuilder::new(divides), Vec::new(), 0);
@@ -214,23 +247,27 @@ impl StagedCommit {
                 };
                 bytes += block.bytes;
                 blocks.extend(block.writes);
-                if bytes >= self.pace.size(&self.committer, done).0 {
-                    self.commit_blocks(std::mem::take(&mut blocks))?;
+                let step_bytes = match self.renewed {
+                    Some(_) => self.pipeline.pace.size(&self.committer, done).0,
+                    None => Pace::first_bytes(&self.committer),
+                };
+                if bytes >= step_bytes {
+                    self.start_commit(sorted(std::mem::take(&mut blocks)))?;
                     bytes = 0;
                 }
             }
         }
-        blocks.extend(builder.finish(self.state.id).into_iter().flat_map(|block| block.writes));
-        if !blocks.is_empty() {
-            self.commit_blocks(blocks)?;
+        if let Some(block) = builder.finish(self.state.id) {
+            bytes += block.bytes;
+            blocks.extend(block.writes);
         }
+        // The commit that prepares must reach its deciding shard before the other shards' votes expire.
+        if bytes > STEP_BYTES.get() {
+            self.start_commit(sorted(std::mem::take(&mut blocks)))?;
+        }
+        self.complete_commits()?;
         self.state.tables = tables;
-        Ok(classifier.ranges)
-    }
-
-    fn commit_blocks(&mut self, mut writes: Vec<Write>) -> SqlResult<()> {
-        writes.sort_by(|left, right| left.key.cmp(&right.key));
-        self.commit(&writes, &[]).map(drop)
+        Ok((classifier.ranges, blocks))
     }
 
     /// Chooses the form in which `claims` are staged, and turns updated rows into patches. Also returns
@@ -264,7 +301,7 @@ impl StagedCommit {
         assert!(self.is_validated, "rows are inserted in place only after validation");
         while claims.peek().is_some() {
             interruptible::check_thread()?;
-            let (step_bytes, step_keys) = self.pace.size(&self.committer, done);
+            let (step_bytes, step_keys) = self.pipeline.pace.size(&self.committer, done);
             let (mut writes, mut bytes) = (Vec::new(), 0);
             while bytes < step_bytes
                 && writes.len() < step_keys
@@ -276,19 +313,23 @@ impl StagedCommit {
                 writes.push(Write { key, value, class: None });
             }
             self.state.phase = Phase::Inserting;
-            self.commit(&writes, &[])?;
             done += writes.len();
             metrics::counter!("quorate_txn_inserted_in_place_total").increment(writes.len() as u64);
+            self.start_commit(writes)?;
         }
-        Ok(())
+        if Mutation::PublishBeforeSteps.is_active() { Ok(()) } else { self.complete_commits() }
     }
 
-    fn prepare(&mut self) -> SqlResult<Timestamp> {
-        assert!(self.renewed.is_some(), "a transaction is prepared after its blocks are stored");
+    fn prepare(&mut self, last_blocks: Vec<Write>) -> SqlResult<Timestamp> {
+        assert!(
+            self.renewed.is_some() || !last_blocks.is_empty(),
+            "a prepared transaction has blocks"
+        );
         assert!(self.state.tables.is_sorted(), "readers find a table by binary search");
         self.state.phase = Phase::Prepared;
         let fences: BTreeSet<_> = self.state.tables.iter().copied().map(fence_of).collect();
-        self.commit(&[], &fences.into_iter().map(SchemaUse::Definition).collect::<Vec<_>>())
+        let fences: Vec<_> = fences.into_iter().map(SchemaUse::Definition).collect();
+        self.commit(&sorted(last_blocks), &fences)
     }
 
     fn validate(
@@ -335,7 +376,8 @@ impl StagedCommit {
         // transactions could both overlay one key, and readers would not know which write is newer.
         let decided = others.iter().filter(|other| other.phase.needs_resolving());
         for other in decided.filter(|_| !Mutation::PublishBeforeResolve.is_active()) {
-            finish(&committer, other.id, || self.keep_alive())?;
+            let pace = self.pipeline.pace;
+            finish(&committer, other.id, pace, || self.keep_alive())?;
         }
         Ok(())
     }
@@ -373,7 +415,7 @@ impl StagedCommit {
     /// Moves the writes that were published at `tau` to their tables. Blocks the calling thread.
     pub fn resolve(&self, tau: Timestamp) -> SqlResult<()> {
         self.committer.block_on_interruptibly(self.committer.wait_for_storage(tau))??;
-        finish(&self.committer, self.state.id, interruptible::check_thread)
+        finish(&self.committer, self.state.id, self.pipeline.pace, interruptible::check_thread)
     }
 }
 

@@ -25,6 +25,7 @@ use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::Mutation;
 use crate::staged::blocks::Kind;
 
 /// The first of `FENCES` reserved table ids, through which commits detect conflicts with large
@@ -190,6 +191,13 @@ impl State {
     pub fn write(&self) -> Write {
         let value = postcard::to_stdvec(self).expect("plain data").into();
         Write { value: Some(value), ..self.deletion() }
+    }
+
+    /// Like [`State::write`], for steps that may be in flight together. Their class conflicts with
+    /// every write of the row except its own kind.
+    pub(super) fn shared_write(&self) -> Write {
+        let class = Some(ConflictClass::Delta).filter(|_| !Mutation::UncheckedStep.is_active());
+        Write { class, ..self.write() }
     }
 
     pub fn deletion(&self) -> Write {

@@ -14,21 +14,11 @@ use types::SqlResult;
 use crate::CommitFailure;
 use crate::errors;
 use crate::staged::blocks::BlockReader;
+use crate::staged::pace::{Pace, TYPICAL_CLAIM_BYTES};
+use crate::staged::pipeline::Pipeline;
 use crate::staged::state::{Phase, State, decision};
 use crate::{Committer, request_at};
 
-/// The size limits, in bytes and in keys, for each small commit of a large transaction. The limits
-/// bound how long one such commit delays other commits, both on a slow link and in storage.
-pub const STEP_BYTES: Threshold = Threshold::new(512 << 10, 64..=2_048);
-pub const STEP_KEYS: Threshold = Threshold::new(4_096, 2..=32);
-/// The size limits, in bytes and in keys, for each small commit of a large transaction when there
-/// is only one node. No network is involved, so the limits are higher than `STEP_BYTES` and
-/// `STEP_KEYS`. They are high enough for storage to write the commit straight to a file.
-const LOCAL_STEP: (Threshold, Threshold) =
-    (Threshold::new(4 << 20, 64..=2_048), Threshold::new(32 << 10, 2..=32));
-/// A commit that takes less than this doubles the size of the next, and a much slower one halves it.
-const QUICK_STEP: Duration = Duration::from_millis(40);
-const DOUBLINGS_MAX: u32 = 3;
 /// The blocks that are not needed after the decision are deleted by a series of commits. This
 /// is the maximum total size of the blocks that one of these commits deletes. The limit is larger
 /// than `STEP_BYTES`, because the blocks are only deleted and not copied to tables.
@@ -36,45 +26,13 @@ const DISCARD_BYTES: Threshold = Threshold::new(8 << 20, 64..=2_048);
 /// A small commit may replace rows of this many times its size. Storage holds them all in memory
 /// while it applies the commit.
 pub const REPLACED_STEPS: usize = 8;
-/// The assumed size of one staged key and value, used to estimate a number of bytes from a number
-/// of keys.
-const TYPICAL_CLAIM_BYTES: usize = 128;
+/// The most commits that remove blocks between two writes of the state row. Until that write, reads
+/// step over the tombstones of their blocks.
+const ROUND_STEPS_MAX: usize = 32;
 /// How long one of the small commits of a large transaction is retried. It must outlast a Raft
 /// election, which takes a few seconds.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const PAUSE: Duration = Duration::from_millis(10);
-
-/// The size of the small commits of a large transaction. In a cluster it begins at `STEP_BYTES` and
-/// `STEP_KEYS`, and grows towards `LOCAL_STEP` while the commits are quick.
-#[derive(Clone, Copy, Default)]
-pub struct Pace {
-    doublings: u32,
-}
-
-impl Pace {
-    /// The size limits of the next commit, in bytes and in keys. `done` is the number of keys that
-    /// have been committed so far.
-    pub fn size(self, committer: &Committer, done: usize) -> (usize, usize) {
-        let choose =
-            |least: Threshold, local: Threshold, done| match committer.node.others_commit() {
-                true => (least.after(done) << self.doublings)
-                    .min(local.after(done).max(least.after(done))),
-                false => local.after(done),
-            };
-        let bytes = choose(STEP_BYTES, LOCAL_STEP.0, done * TYPICAL_CLAIM_BYTES);
-        (bytes, choose(STEP_KEYS, LOCAL_STEP.1, done))
-    }
-
-    /// The pace after a commit that has taken `elapsed`.
-    pub fn after(self, elapsed: Duration) -> Pace {
-        let doublings = match elapsed {
-            _ if elapsed < QUICK_STEP => (self.doublings + 1).min(DOUBLINGS_MAX),
-            _ if elapsed > 3 * QUICK_STEP => self.doublings.saturating_sub(1),
-            _ => self.doublings,
-        };
-        Pace { doublings }
-    }
-}
 
 /// The time at which a large transaction's lease ends if it is renewed now.
 pub fn lease_end(committer: &Committer) -> i64 {
@@ -82,13 +40,18 @@ pub fn lease_end(committer: &Committer) -> i64 {
     committer.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
+/// How long after a renewal of its lease a large transaction renews it again.
+pub fn renewal_period(committer: &Committer) -> Duration {
+    committer.lease / 4
+}
+
 /// Runs one small commit of the large transaction `id`. `make` receives the transaction's stored
 /// state, as of the commit's snapshot, and an empty request to fill. Returns `None` if `make` adds
 /// no writes.
 ///
-/// Every small commit writes the row that stores the transaction's state. So a delayed duplicate of
-/// an earlier small commit conflicts on that row and is refused. A commit with an unknown outcome
-/// can therefore be retried.
+/// Each of these commits writes the row that stores the transaction's state, exclusively. So a
+/// delayed duplicate of an earlier small commit conflicts on that row and is refused. A commit with
+/// an unknown outcome can therefore be retried.
 pub fn commit_step(
     committer: &Arc<Committer>,
     id: TransactionId,
@@ -157,54 +120,95 @@ pub fn abort(committer: &Arc<Committer>, id: TransactionId) -> SqlResult<()> {
 pub fn finish(
     committer: &Arc<Committer>,
     id: TransactionId,
+    pace: Pace,
     mut between: impl FnMut() -> SqlResult<()>,
 ) -> SqlResult<()> {
-    let (done, pace) = (Cell::new(0), Cell::new(Pace::default()));
-    let step = |state: Option<State>, request: &mut CommitRequest| {
-        let Some(state) = state else { return Ok(()) };
-        let state = State { lease_until: lease_end(committer), ..state };
-        match state.phase {
-            Phase::Staging | Phase::Prepared | Phase::Inserting => add_abort(state, request),
-            Phase::Published | Phase::Aborted | Phase::Undoing => {
-                let (tau, pace) = (request.tau_start, pace.get());
-                let mut writes = remove_blocks(committer, state, tau, pace, done.get())?;
-                // Adjudicators and storage handle a sorted run much faster.
-                writes.sort_by(|left, right| left.key.cmp(&right.key));
-                request.writes = writes.into();
-                done.set(done.get() + request.writes.len());
-            }
-        }
-        Ok(())
-    };
+    let (done, mut pipeline) = (Cell::new(0), Pipeline::new(pace));
     loop {
         between()?;
-        let began = Instant::now();
+        if pipeline.pace.in_flight_max() > 1 {
+            remove_overlapping(committer, id, &mut pipeline, &done, &mut between)?;
+        }
+        let (began, pace) = (Instant::now(), pipeline.pace);
+        let step = |state: Option<State>, request: &mut CommitRequest| {
+            let Some(state) = state else { return Ok(()) };
+            let mut state = State { lease_until: lease_end(committer), ..state };
+            match state.phase {
+                Phase::Staging | Phase::Prepared | Phase::Inserting => add_abort(state, request),
+                Phase::Published | Phase::Aborted | Phase::Undoing => {
+                    let (mut writes, has_more) =
+                        remove_blocks(committer, &mut state, request.tau_start, pace, done.get())?;
+                    writes.push(if has_more { state.write() } else { state.deletion() });
+                    request.writes = sorted(writes).into();
+                    done.set(done.get() + request.writes.len());
+                }
+            }
+            Ok(())
+        };
         if commit_step(committer, id, step)?.is_none() {
             return Ok(());
         }
-        pace.set(pace.get().after(began.elapsed()));
+        pipeline.pace = pace.after(pace, began.elapsed());
     }
 }
 
-/// Returns the writes of one cleanup commit of a large transaction. The first write updates the
-/// transaction's state row, or deletes that row if no staged blocks remain. The other writes remove
-/// some of the remaining blocks, and apply those that reads merge over the tables.
+/// Removes blocks of a decided transaction in overlapping commits, which leave its state row alone.
+/// The last blocks, and those of a commit that fails, remain for the next write of that row.
+fn remove_overlapping(
+    committer: &Arc<Committer>,
+    id: TransactionId,
+    pipeline: &mut Pipeline,
+    done: &Cell<usize>,
+    between: &mut impl FnMut() -> SqlResult<()>,
+) -> SqlResult<()> {
+    let (began, storage) = (Instant::now(), &*committer.storage);
+    let stored = State::read(storage, id, storage.watermark()).map_err(errors::from_read)?;
+    let Some(mut state) = stored.filter(|state| !state.phase.is_open()) else { return Ok(()) };
+    for _ in 0..ROUND_STEPS_MAX {
+        let tau = storage.watermark();
+        let (writes, has_more) =
+            remove_blocks(committer, &mut state, tau, pipeline.pace, done.get())?;
+        if !has_more {
+            break;
+        }
+        done.set(done.get() + writes.len());
+        pipeline.start(
+            committer,
+            request_at(committer.new_id(), tau, sorted(writes)),
+            Vec::new(),
+        )?;
+        if pipeline.has_failed() || began.elapsed() >= renewal_period(committer) {
+            break;
+        }
+        between()?;
+    }
+    pipeline.drain(committer).map(drop)
+}
+
+/// Adjudicators and storage handle a sorted run much faster.
+pub fn sorted(mut writes: Vec<Write>) -> Vec<Write> {
+    writes.sort_by(|left, right| left.key.cmp(&right.key));
+    writes
+}
+
+/// Returns the writes that remove the next blocks of a large transaction, and apply those that reads
+/// merge over the tables. Moves `state.first_key` past them, and also returns whether blocks remain.
 fn remove_blocks(
     committer: &Committer,
-    mut state: State,
+    state: &mut State,
     tau: Timestamp,
     pace: Pace,
     done: usize,
-) -> SqlResult<Vec<Write>> {
+) -> SqlResult<(Vec<Write>, bool)> {
     assert!(!state.phase.is_open(), "blocks are removed only after the decision");
-    let mut reader = BlockReader::new(&committer.storage, &state, tau);
-    let (mut writes, mut applied, mut removed) = (vec![state.deletion()], 0, 0);
+    let mut reader = BlockReader::new(&committer.storage, state, tau);
+    let (mut writes, mut applied, mut removed) = (Vec::new(), 0, 0);
     let (step_bytes, step_keys) = pace.size(committer, done);
     let removed_max = DISCARD_BYTES.after(done * TYPICAL_CLAIM_BYTES).max(step_bytes);
-    while applied < step_bytes && removed < removed_max && writes.len() < step_keys {
-        let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? else {
-            return Ok(writes);
-        };
+    while let Some(block) = reader.seek(&state.first_key).map_err(errors::from_read)? {
+        if applied >= step_bytes || removed >= removed_max || writes.len() >= step_keys {
+            return Ok((writes, true));
+        }
         if Some(block.kind()) == reader.overlay {
             let resolution = reader.resolution(&block).map_err(errors::from_read)?;
             let size =
@@ -221,6 +225,5 @@ fn remove_blocks(
         removed += block.size_bytes();
         state.first_key = block.end();
     }
-    writes[0] = state.write();
-    Ok(writes)
+    Ok((writes, false))
 }

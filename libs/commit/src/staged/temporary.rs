@@ -19,8 +19,9 @@ use crate::Committer;
 use crate::claim::Claim;
 use crate::errors;
 use crate::request_at;
+use crate::staged::pace::{STEP_BYTES, STEP_KEYS};
 use crate::staged::staging::ClaimStream;
-use crate::staged::steps::{PAUSE, REPLACED_STEPS, STEP_BYTES, STEP_KEYS, STEP_TIMEOUT};
+use crate::staged::steps::{PAUSE, REPLACED_STEPS, STEP_TIMEOUT};
 
 /// The writes and locks of a large transaction to temporary tables, in key order.
 pub struct Claims {

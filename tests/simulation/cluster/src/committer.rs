@@ -14,7 +14,7 @@ use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::transaction::{CommitRequest, Outcome, TransactionStatus};
+use protocol::transaction::{CommitRequest, ConflictClass, Outcome, TransactionStatus};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
 use simulation_core::random::Random;
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
@@ -142,8 +142,11 @@ impl Commit for Unreliable {
         // A writer that resolves a block races with the block's owner and with other writers.
         let resolves = request.writes.system_writes().all(|write| is_block(write.key))
             && request.writes.system_writes().next().is_some();
-        let is_late = random.per_mille(if resolves { 400 } else { 60 });
-        let is_lost = random.per_mille(30);
+        // A step that may overlap races with the other steps and with an abort, and may never arrive.
+        let overlaps =
+            request.writes.system_writes().any(|write| write.class == Some(ConflictClass::Delta));
+        let is_late = random.per_mille(if resolves || overlaps { 400 } else { 60 });
+        let is_lost = random.per_mille(if overlaps { 150 } else { 30 });
         let delay = Duration::from_millis(if is_late { random.below(1_000) } else { 0 });
         let (commits, tau_start) = (member.commits().clone(), request.tau_start);
         let deciding = async move {
@@ -154,7 +157,9 @@ impl Commit for Unreliable {
             return Box::pin(deciding);
         }
         self.trace.mark("large: reply lost");
-        tokio::spawn(deciding);
+        if !overlaps || random.per_mille(500) {
+            tokio::spawn(deciding);
+        }
         Box::pin(async move {
             // A status query relies on this wait, which the commit service also makes.
             tokio::time::sleep(member.clock().now().until_past(tau_start)).await;

@@ -1,4 +1,5 @@
 //! What statements cost in regions that are apart, and that no region starves.
 
+mod large_commits;
 mod needs_setup;
 mod row_locks;
