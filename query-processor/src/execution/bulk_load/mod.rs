@@ -5,10 +5,12 @@
 //! other. Each batch follows the previous one in key order, so storage finds the batch's key range
 //! empty and writes the batch as one file.
 
+mod batch_size;
 mod parallel;
 mod unchanged;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use catalog::Relation;
@@ -25,21 +27,14 @@ use protocol::transaction::{ConflictClass, Write};
 use spill::{PairSorter, SortedPairs};
 use types::{SqlError, SqlResult};
 
+pub use self::batch_size::BatchSize;
 use self::parallel::ParallelSort;
 pub use self::unchanged::UnchangedRows;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
 use crate::statistics::sample::rows_of;
-use crate::transaction::BULK_BYTES;
 
-/// The size of one bulk-load commit in a multi-node cluster. If the commit spans several shards, it
-/// must cross even a slow network link to the deciding shard before the votes of the other shards
-/// expire.
-const CLUSTER_BATCH_BYTES: Threshold = Threshold::new(2 << 20, 16..=1_024);
-/// A node with less memory uses that size for index builds and rewrites too. The journal and storage
-/// hold about ten times the size of a commit.
-const SMALL_NODE_BYTES: usize = 1 << 30;
 const BATCH_WRITES: usize = 100_000;
 /// Rows scanned between two progress reports.
 const SCAN_ROWS: Threshold = Threshold::new(1_000, 1..=16);
@@ -54,11 +49,6 @@ pub fn new_sorter(services: &Services) -> PairSorter {
 fn sorter_of(services: &Services, count: usize) -> PairSorter {
     let memory_bytes = services.config.limits.memory_bytes / 2 / count;
     PairSorter::new(services.config.spill_directory.clone(), memory_bytes)
-}
-
-/// The size of one commit of a bulk load.
-pub fn batch_bytes(services: &Services) -> Threshold {
-    if services.node.others_commit() { CLUSTER_BATCH_BYTES } else { BULK_BYTES }
 }
 
 /// Returns the write of a job's record followed by `batch`, whose writes get the conflict class
@@ -153,7 +143,7 @@ pub fn sort_index(
 pub struct Batches {
     sorted: SortedPairs,
     relation: Arc<Relation>,
-    batch_bytes: Threshold,
+    batch_bytes: BatchSize,
     /// The total size of the batches returned so far, in bytes.
     done_bytes: usize,
     last_key: Vec<u8>,
@@ -171,8 +161,7 @@ impl Batches {
     }
 
     fn of(services: &Services, relation: &Arc<Relation>, sorted: SortedPairs) -> Batches {
-        let is_small = limits::Budget::installed().node_bytes < SMALL_NODE_BYTES;
-        let batch_bytes = if is_small { CLUSTER_BATCH_BYTES } else { batch_bytes(services) };
+        let batch_bytes = BatchSize::for_sorted_pairs(services);
         let relation = Arc::clone(relation);
         Batches {
             sorted,
@@ -231,7 +220,7 @@ impl Batches {
             let bytes = writes.iter().map(|write| write.value.map_or(0, <[u8]>::len));
             let is_small = commits == 0
                 && writes.len() < BATCH_WRITES / 10
-                && bytes.sum::<usize>() < self.batch_bytes.get() / 2;
+                && bytes.sum::<usize>() < self.batch_bytes.after(0) / 2;
             if is_small || !environment.may_commit_ahead(&writes) {
                 for write in &writes {
                     // Copy the key and value. Slices of the batch's buffer would keep all of it in
@@ -244,7 +233,9 @@ impl Batches {
                 continue;
             }
             let request = environment.transaction.request_ahead(writes);
+            let began = Instant::now();
             writes = environment.commit_ahead(request, || self.next())?;
+            self.batch_bytes.note_commit(began.elapsed());
             commits += 1;
         }
         self.duplicate(environment)?.map_or(Ok(()), Err)

@@ -6,6 +6,7 @@
 //! invalid line or a key that is not new, the whole batch is handed back to the general path.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use catalog::Relation;
 use encoding::RowWriter;
@@ -19,7 +20,7 @@ use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlResult, SqlType, oid};
 
-use crate::execution::bulk_load::{batch_bytes, new_sorter};
+use crate::execution::bulk_load::{BatchSize, new_sorter};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 use crate::statements::copy::fields::FieldSyntax;
@@ -53,7 +54,7 @@ pub struct Loader {
     /// The batch that is being collected, and the estimated size of its run.
     lines: Lines,
     estimated_bytes: usize,
-    batch_bytes: Threshold,
+    batch_bytes: BatchSize,
     /// The estimated size of all earlier batches.
     done_bytes: usize,
     /// The run of the previous batch, which is checked but not committed yet.
@@ -126,7 +127,7 @@ impl Loader {
             }),
             lines: Lines::default(),
             estimated_bytes: 0,
-            batch_bytes: batch_bytes(&environment.services),
+            batch_bytes: BatchSize::for_copy(&environment.services),
             done_bytes: 0,
             ready: None,
             rows: 0,
@@ -173,7 +174,10 @@ impl Loader {
         let sorted = match self.ready.take() {
             Some(run) => {
                 let request = environment.transaction.request_ahead(run);
-                environment.commit_ahead(request, || self.encode(&lines))?
+                let began = Instant::now();
+                let sorted = environment.commit_ahead(request, || self.encode(&lines))?;
+                self.batch_bytes.note_commit(began.elapsed());
+                sorted
             }
             None => self.encode(&lines)?,
         };
