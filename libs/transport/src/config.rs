@@ -55,20 +55,29 @@ impl Class {
 
 /// Protocol versions that this program understands.
 pub const VERSION_OLDEST: u16 = 1;
-pub const VERSION_NEWEST: u16 = 1;
+pub const VERSION_NEWEST: u16 = 2;
+/// The first protocol version with compressed segments, and with windows above [`WINDOW_BYTES`].
+pub(crate) const VERSION_FOR_DISTANCE: u16 = 2;
 
 /// The maximum number of requests in flight on one connection.
 pub const REQUESTS_MAX: usize = 4096;
 /// The maximum number of open streams on one connection.
 pub const STREAMS_MAX: usize = 1024;
-/// A stream's flow-control window: the maximum number of bytes that may be in flight or unread. One
-/// message may exceed this limit.
+/// A stream's first flow-control window: the maximum number of bytes that may be in flight or unread.
+/// One message may exceed this limit.
 pub const WINDOW_BYTES: usize = 1 << 20;
+/// The size to which a window can grow between regions.
+pub const WINDOW_BYTES_MAX: usize = 16 << 20;
+/// Limits the total by which the windows of one connection exceed [`WINDOW_BYTES`].
+pub const WINDOW_GROWTH_BYTES_MAX: usize = 64 << 20;
 /// The bytes that each message counts against a stream's flow-control window in addition to its
 /// length, so that empty messages are limited too.
 pub const MESSAGE_OVERHEAD: usize = 32;
 /// The maximum bytes queued for writing to one connection. One frame may exceed it.
 pub const OUTBOX_BYTES_MAX: usize = 8 << 20;
+/// A stream waits while this much is queued, so that it leaves room for requests, which are refused
+/// if the queue is full.
+pub const OUTBOX_STREAM_BYTES_MAX: usize = OUTBOX_BYTES_MAX / 4;
 /// Extra queue space for control frames such as pongs. If it fills up too, the connection is
 /// closed.
 pub const OUTBOX_SLACK_BYTES: usize = 1 << 20;

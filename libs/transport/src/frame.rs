@@ -69,6 +69,12 @@ pub enum Frame {
         id: u64,
         bytes: u32,
     },
+    /// The next `bytes` of a sequence of other frames, compressed if `body` is shorter. From protocol
+    /// version 2 on. `bytes` takes the place of the id.
+    Segment {
+        bytes: u64,
+        body: Bytes,
+    },
 }
 
 /// How a request ended without a response.
@@ -116,6 +122,7 @@ mod kind {
     pub const END: u8 = 9;
     pub const RESET: u8 = 10;
     pub const WINDOW: u8 = 11;
+    pub const SEGMENT: u8 = 12;
 }
 
 impl FailureCode {
@@ -155,7 +162,8 @@ impl Frame {
             | Frame::Response { body, .. }
             | Frame::Notice { body, .. }
             | Frame::Open { body, .. }
-            | Frame::Data { body, .. } => body.len(),
+            | Frame::Data { body, .. }
+            | Frame::Segment { body, .. } => body.len(),
             Frame::Failure { reason, .. } | Frame::Reset { reason, .. } => reason.len(),
             _ => 0,
         }
@@ -209,6 +217,10 @@ impl Frame {
             Frame::Window { id, bytes } => {
                 header(kind::WINDOW, *id);
                 into.put_u32_le(*bytes);
+            }
+            Frame::Segment { bytes, body } => {
+                header(kind::SEGMENT, *bytes);
+                into.put_slice(body);
             }
         }
         let length = u32::try_from(into.len() - start - 4).expect("bodies are limited far below");
@@ -269,6 +281,7 @@ impl Frame {
                 return Ok(Frame::Open { id, service, body: rest });
             }
             kind::DATA => return Ok(Frame::Data { id, body: rest }),
+            kind::SEGMENT => return Ok(Frame::Segment { bytes: id, body: rest }),
             kind::RESET => return Ok(Frame::Reset { id, reason: text(rest) }),
             kind::PING => Frame::Ping { id },
             kind::PONG => Frame::Pong { id },

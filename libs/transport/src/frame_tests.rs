@@ -44,6 +44,7 @@ fn frames_match_golden_bytes() {
             Frame::Open { id: 1, service: 2, body: body.clone() },
             "0d00000007010000000000000002006162",
         ),
+        (Frame::Segment { bytes: 2, body: body.clone() }, "0b0000000c02000000000000006162"),
         (Frame::Data { id: 1, body }, "0b0000000801000000000000006162"),
         (Frame::End { id: 1 }, "09000000090100000000000000"),
         (Frame::Reset { id: 1, reason }, "0b0000000a01000000000000006e6f"),

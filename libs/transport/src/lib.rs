@@ -16,6 +16,8 @@
 //! - [`sockets`] lets a simulated network replace TCP.
 //! - `link` runs one connection, [`frame`] and [`hello`] define its wire format, and
 //!   [`certificates`] authenticates peers.
+//! - `distance` measures a connection's round trip. If that is long, `window` enlarges the windows of
+//!   its streams, and `compression` shortens its large writes.
 //! - [`config`] has all limits.
 //!
 //! A request is sent at most once. If it gets no response, the error is [`CallError::Refused`]
@@ -30,8 +32,10 @@
 //! The transport does not retry requests, discover addresses or interpret message bodies.
 
 pub mod certificates;
+mod compression;
 pub mod config;
 pub mod discovery;
+mod distance;
 pub mod error;
 pub mod frame;
 mod handshake;
@@ -45,6 +49,7 @@ mod revocation;
 pub mod service;
 pub mod sockets;
 pub mod stream;
+mod window;
 
 #[cfg(test)]
 mod frame_tests;

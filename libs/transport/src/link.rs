@@ -17,14 +17,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use crate::compression::{self, COMPRESSED_WRITE_BYTES_MIN, SEGMENT_BYTES_MAX};
 use crate::config::{
-    Class, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, TransportConfig, WORK_BYTES_MAX,
+    Class, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, TransportConfig, VERSION_FOR_DISTANCE,
+    WORK_BYTES_MAX,
 };
+use crate::distance::Distance;
 use crate::error::{CallError, Refusal};
 use crate::frame::{FailureCode, Frame, HEADER_BYTES};
 use crate::outbox::{Outbox, PushError};
 use crate::service::{Caller, Services};
 use crate::stream::{Shared, Stream};
+use crate::window::Growth;
 
 /// The minimum buffer space for one read.
 const READ_BYTES: usize = 32 << 10;
@@ -53,6 +57,9 @@ impl Timeouts {
 
 pub(crate) struct Link {
     pub outbox: Outbox,
+    pub window_growth: Growth,
+    /// `None` if the protocol version has no use for it.
+    distance: Option<Mutex<Distance>>,
     class: Class,
     is_dialer: bool,
     caller: Caller,
@@ -127,6 +134,8 @@ impl Link {
     ) -> Arc<Link> {
         Arc::new(Link {
             outbox: Outbox::default(),
+            window_growth: Growth::default(),
+            distance: (caller.version >= VERSION_FOR_DISTANCE).then(Mutex::default),
             class,
             is_dialer,
             caller,
@@ -144,6 +153,18 @@ impl Link {
     /// The longest body of one frame.
     pub fn body_bytes_max(&self) -> usize {
         self.class.frame_bytes_max() - HEADER_BYTES - 8
+    }
+
+    /// The round trip, if the peer is in another region and accepts segments and larger windows.
+    pub fn distant_round_trip(&self) -> Option<Duration> {
+        self.distance.as_ref()?.lock().if_distant()
+    }
+
+    fn probe_distance(&self) {
+        let probe = self.distance.as_ref().and_then(|one| one.lock().next_probe(Instant::now()));
+        if let Some(id) = probe {
+            self.send_urgent(&Frame::Ping { id });
+        }
     }
 
     pub fn is_closed(&self) -> bool {
@@ -310,8 +331,13 @@ impl Link {
             if fires(Site::LinkBreaks) {
                 return "injected fault: connection broken".to_owned();
             }
+            let compresses =
+                waiting.len() >= COMPRESSED_WRITE_BYTES_MIN && self.distant_round_trip().is_some();
             // The timeout applies to each chunk, so that a large write only needs to make progress.
-            for piece in waiting.chunks(OUTBOX_BYTES_MAX / 8) {
+            let piece_bytes = if compresses { SEGMENT_BYTES_MAX } else { OUTBOX_BYTES_MAX / 8 };
+            for piece in waiting.chunks(piece_bytes) {
+                let segment = compresses.then(|| compression::segment_of(piece));
+                let piece = segment.as_deref().unwrap_or(piece);
                 match tokio::time::timeout(self.timeouts.write_timeout, writer.write_all(piece))
                     .await
                 {
@@ -334,31 +360,15 @@ impl Link {
     }
 
     async fn read(self: &Arc<Link>, mut reader: impl AsyncRead + Unpin, early: BytesMut) -> String {
-        let max = self.class.frame_bytes_max();
-        let mut buffer = early;
+        let (mut buffer, mut expanded) = (early, BytesMut::new());
         let mut silences = 0;
         let mut progress_reported = Instant::now();
         loop {
-            loop {
-                match Frame::decode(&mut buffer, max) {
-                    Ok(Some(frame)) => {
-                        if let Err(problem) = self.handle_frame(frame) {
-                            return format!(
-                                "protocol violation by node {}: {problem}",
-                                self.caller.node
-                            );
-                        }
-                    }
-                    Ok(None) => break,
-                    Err(problem) => {
-                        return format!(
-                            "protocol violation by node {}: {problem}",
-                            self.caller.node
-                        );
-                    }
-                }
+            if let Err(problem) = self.handle_input(&mut buffer, &mut expanded) {
+                return format!("protocol violation by node {}: {problem}", self.caller.node);
             }
-            if !buffer.is_empty() && silences == 0 {
+            self.probe_distance();
+            if !(buffer.is_empty() && expanded.is_empty()) && silences == 0 {
                 // Part of a long frame has arrived, and the peer's pings and pongs are queued
                 // behind it. So count the partial frame as activity, and send a pong to show the
                 // peer that this node is receiving.
@@ -390,6 +400,34 @@ impl Link {
         }
     }
 
+    /// Handles the complete frames in `buffer`. `expanded` holds the start of a frame that is arriving
+    /// in segments.
+    fn handle_input(
+        self: &Arc<Link>,
+        buffer: &mut BytesMut,
+        expanded: &mut BytesMut,
+    ) -> Result<(), String> {
+        let max = self.class.frame_bytes_max();
+        let decode = |from: &mut BytesMut| Frame::decode(from, max).map_err(|why| why.to_string());
+        while let Some(frame) = decode(buffer)? {
+            match frame {
+                Frame::Segment { bytes, body } if self.distance.is_some() => {
+                    compression::expand(bytes, &body, expanded)?;
+                    while let Some(frame) = decode(expanded)? {
+                        self.handle_frame(frame)?;
+                    }
+                    if expanded.is_empty() {
+                        // Do not keep the memory of a large frame.
+                        *expanded = BytesMut::new();
+                    }
+                }
+                frame if expanded.is_empty() => self.handle_frame(frame)?,
+                _ => return Err("incomplete frame in a segment".to_owned()),
+            }
+        }
+        Ok(())
+    }
+
     fn handle_frame(self: &Arc<Link>, frame: Frame) -> Result<(), &'static str> {
         if !matches!(frame, Frame::Ping { .. }) {
             self.activity.fetch_add(1, Ordering::Relaxed);
@@ -419,7 +457,12 @@ impl Link {
                 }
             }
             Frame::Ping { id } => self.send_urgent(&Frame::Pong { id }),
-            Frame::Pong { .. } => {}
+            Frame::Pong { id } => {
+                if let Some(distance) = &self.distance {
+                    distance.lock().note_pong(id, Instant::now());
+                }
+            }
+            Frame::Segment { .. } => return Err("unexpected segment"),
             Frame::Open { id, service, body } => self.accept_stream(id, service, body),
             Frame::Data { id, body } => {
                 let stream = self.streams.lock().get(&id).cloned();
@@ -478,7 +521,7 @@ impl Link {
                     failure(FailureCode::Deadline, "the deadline expired at the peer".to_owned())
                 }
             };
-            link.outbox.push_waiting(&answer).await;
+            link.outbox.push_waiting(&answer, OUTBOX_BYTES_MAX).await;
             drop(permit);
         });
     }

@@ -59,13 +59,14 @@ impl Outbox {
         self.push_below(frame, OUTBOX_BYTES_MAX + OUTBOX_SLACK_BYTES)
     }
 
-    /// Waits for space and queues the frame. Returns false if the connection has closed.
-    pub async fn push_waiting(&self, frame: &Frame) -> bool {
+    /// Waits until less than `limit` is queued, and queues the frame. Returns false if the connection
+    /// has closed.
+    pub async fn push_waiting(&self, frame: &Frame, limit: usize) -> bool {
         loop {
             let mut emptied = std::pin::pin!(self.emptied.notified());
             // Register before checking, so that no wake-up is lost.
             emptied.as_mut().enable();
-            match self.push(frame) {
+            match self.push_below(frame, limit) {
                 Ok(()) => return true,
                 Err(PushError::Closed) => return false,
                 Err(PushError::Full) => emptied.await,

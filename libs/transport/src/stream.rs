@@ -1,19 +1,22 @@
 //! Streams: messages in both directions over a shared connection, with back-pressure.
 //!
-//! A sender may have [`WINDOW_BYTES`] in flight, and the receiver grants more credit as it consumes
-//! messages. A stalled receiver blocks only its own sender, never the connection. Dropping a
-//! stream's sender or receiver before it has finished resets the stream.
+//! A sender may at first have [`WINDOW_BYTES`] in flight. The receiver grants more credit as it consumes
+//! messages, and so also resizes the window. A stalled receiver blocks only its own sender, never the
+//! connection. Dropping a stream's sender or receiver before it has finished resets the stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
-use crate::config::{MESSAGE_OVERHEAD, WINDOW_BYTES};
+use crate::config::{MESSAGE_OVERHEAD, OUTBOX_STREAM_BYTES_MAX, WINDOW_BYTES, WINDOW_BYTES_MAX};
 use crate::frame::Frame;
 use crate::link::Link;
+use crate::window::Window;
 
 /// Why a stream was aborted. Messages that were already sent may have arrived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +52,8 @@ struct State {
     /// The number of received bytes for which the sender has not yet been granted new flow control
     /// credit.
     unread: usize,
+    /// The limit of `unread`.
+    window: Window,
     ended: Option<StreamEnded>,
 }
 
@@ -57,7 +62,7 @@ impl Shared {
     pub fn received(&self, body: Bytes) -> bool {
         {
             let mut state = self.state.lock();
-            if state.unread >= WINDOW_BYTES {
+            if state.unread >= state.window.bytes() {
                 return false;
             }
             state.unread += cost(&body);
@@ -65,6 +70,13 @@ impl Shared {
         // The send fails only if the receiver was dropped, which has reset the stream.
         let _ = self.events.send(Ok(Some(body)));
         true
+    }
+
+    /// Records that the receiver has taken `bytes`, and returns the credit to grant to the peer.
+    fn consumed(&self, bytes: usize, round_trip: Option<Duration>) -> u32 {
+        let mut state = self.state.lock();
+        state.unread -= bytes;
+        u32::try_from(state.window.grant(bytes, round_trip, Instant::now())).unwrap_or(u32::MAX)
     }
 
     pub fn finished(&self) {
@@ -80,7 +92,7 @@ impl Shared {
 
     pub fn grant_credit(&self, bytes: u32) {
         let mut state = self.state.lock();
-        state.credit = state.credit.saturating_add(i64::from(bytes)).min(WINDOW_BYTES as i64);
+        state.credit = state.credit.saturating_add(i64::from(bytes)).min(WINDOW_BYTES_MAX as i64);
         drop(state);
         self.changed.notify_waiters();
     }
@@ -121,9 +133,15 @@ pub struct StreamReceiver {
 impl Stream {
     pub(crate) fn on_link(link: &Arc<Link>, id: u64) -> (Stream, Arc<Shared>) {
         let (events, receiver) = mpsc::unbounded_channel();
+        let window = Window::new(link.window_growth.clone(), Instant::now());
         let shared = Arc::new(Shared {
             id,
-            state: Mutex::new(State { credit: WINDOW_BYTES as i64, unread: 0, ended: None }),
+            state: Mutex::new(State {
+                credit: WINDOW_BYTES as i64,
+                unread: 0,
+                window,
+                ended: None,
+            }),
             changed: Notify::new(),
             events,
             sender_done: AtomicBool::new(false),
@@ -179,7 +197,8 @@ impl StreamSender {
             }
             changed.await;
         }
-        match link.outbox.push_waiting(&Frame::Data { id: shared.id, body }).await {
+        let frame = Frame::Data { id: shared.id, body };
+        match link.outbox.push_waiting(&frame, OUTBOX_STREAM_BYTES_MAX).await {
             true => Ok(()),
             false => Err(StreamEnded { reason: link.closed_reason() }),
         }
@@ -225,8 +244,7 @@ impl StreamReceiver {
                 if let Ok(Some(body)) = &event {
                     *taken += cost(body);
                     if *taken >= WINDOW_BYTES / 2 {
-                        shared.state.lock().unread -= *taken;
-                        let bytes = u32::try_from(*taken).unwrap_or(u32::MAX);
+                        let bytes = shared.consumed(*taken, link.distant_round_trip());
                         link.send_urgent(&Frame::Window { id: shared.id, bytes });
                         *taken = 0;
                     }
