@@ -1,12 +1,15 @@
 //! The sizes of tables and indexes, for `pg_class.relpages` and `pg_relation_size`. They count
 //! committed entries. [`crate::statistics::sizes`] has the arithmetic.
+//!
+//! An estimate reads the first entries only if this node holds them. Otherwise it rests on the
+//! statistics, and a measurement receives only the holders' totals.
 
 use catalog::system::Measurement;
 use catalog::{Index, IndexKey, Relation};
 use executor::operators::pushdown::survey::{Survey, Totals};
 use planner::Statistics;
 use protocol::TableId;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
 use types::SqlResult;
 
@@ -20,6 +23,8 @@ const STEP_ENTRIES: usize = 16;
 /// A table that has lost more than this share of its analyzed rows has an unknown number of rows,
 /// because deletions are counted even if they are rolled back.
 const DELETED_SHARE_MAX: f64 = 0.2;
+/// An integer takes this much in a key, and few other values take less.
+const KEY_COLUMN_BYTES_MIN: f64 = 9.0;
 
 pub struct Estimate {
     pub bytes: u64,
@@ -47,10 +52,7 @@ fn read(
     };
     let mut cursor = environment.services.storage.scan(request).map_err(errors::from_read)?;
     let step = match only_first {
-        true => {
-            Survey::SIZES.push_down(&mut *cursor);
-            STEP_ENTRIES
-        }
+        true => STEP_ENTRIES,
         // Each entry stands for a whole page of a holder.
         false if Survey::COUNT.push_down(&mut *cursor) => 1,
         false => BATCH_ROWS.get(),
@@ -91,13 +93,22 @@ fn value_bytes(statistics: &Statistics, index: &Index) -> f64 {
     columns.map(|column| column.width * (1.0 - column.null_fraction)).sum()
 }
 
+/// The bytes of an entry of a `secondary` index, which also has the key of its row.
+fn entry_bytes(statistics: &Statistics, table: &Relation, secondary: &Index) -> f64 {
+    let bytes = |index: &Index| {
+        value_bytes(statistics, index).max(KEY_COLUMN_BYTES_MIN * index.columns.len() as f64)
+    };
+    let primary = table.indexes.iter().find(|index| index.primary);
+    PREFIX_BYTES as f64 + bytes(secondary) + primary.map_or(KEY_COLUMN_BYTES_MIN, bytes)
+}
+
 /// What is known about the entries of a table or its `secondary` index, and whether their count is
-/// reliable.
+/// reliable. `first` is `None` if no entry has been read.
 fn known_rows(
     environment: &StatementEnvironment,
     table: &Relation,
     secondary: Option<&Index>,
-    first: Measurement,
+    first: Option<Measurement>,
 ) -> (KnownRows, bool) {
     let growth = match table.is_temporary() {
         true => &environment.session.temporary_growth,
@@ -110,10 +121,11 @@ fn known_rows(
     let has_row_count = added >= -DELETED_SHARE_MAX * rows;
     let has_entry_per_row = secondary
         .is_none_or(|one| one.predicate.is_none() && !one.is_inverted() && !one.is_vector());
-    let row_bytes = statistics.and_then(|statistics| match secondary {
-        None => Some(statistics.size_bytes / rows),
+    let row_bytes = statistics.and_then(|statistics| match (secondary, first) {
+        (None, _) => Some(statistics.size_bytes / rows),
+        (Some(index), None) => Some(entry_bytes(statistics, table, index)),
         // The first entries of an index may be its shortest, such as those of empty strings.
-        Some(index) => Some(value_bytes(statistics, index)).filter(|bytes| {
+        (Some(index), Some(first)) => Some(value_bytes(statistics, index)).filter(|bytes| {
             let first_bytes = (first.key_bytes + first.value_bytes) as f64;
             has_entry_per_row && bytes * first.count as f64 > first_bytes
         }),
@@ -122,19 +134,40 @@ fn known_rows(
     (KnownRows { count, row_bytes }, has_row_count && has_entry_per_row)
 }
 
-/// Estimates the size of a table or index, and reads only its first entries.
+fn secondary_of(relation: &Relation, index: Option<u16>) -> Option<&Index> {
+    relation.indexes.iter().find(|one| Some(one.number) == index && !one.primary)
+}
+
+/// Estimates a size without reading. It is zero before the first ANALYZE, like PostgreSQL's `relpages`.
+fn from_statistics(
+    environment: &StatementEnvironment,
+    relation: &Relation,
+    index: Option<u16>,
+) -> Estimate {
+    let (KnownRows { count, row_bytes }, is_counted) =
+        known_rows(environment, relation, secondary_of(relation, index), None);
+    let is_reliable = is_counted && row_bytes.is_some() && count > FIRST_ENTRIES as f64;
+    Estimate { bytes: (count * row_bytes.unwrap_or(0.0)) as u64, is_reliable }
+}
+
+/// Estimates the size of a table or index, and reads at most its first entries.
 pub fn estimate(
     environment: &StatementEnvironment,
     table: TableId,
     index: Option<u16>,
 ) -> SqlResult<Estimate> {
+    let relation = environment.catalog.relation_of_table(table);
+    if environment.services.storage.is_scattered() {
+        let unknown = Estimate { bytes: 0, is_reliable: false };
+        return Ok(relation.map_or(unknown, |found| from_statistics(environment, found, index)));
+    }
     let (first, has_more) = read(environment, table, index, true)?;
     let least = Estimate { bytes: first.key_bytes + first.value_bytes, is_reliable: !has_more };
-    let Some(relation) = environment.catalog.relation_of_table(table).filter(|_| has_more) else {
+    let Some(relation) = relation.filter(|_| has_more) else {
         return Ok(least);
     };
-    let secondary = relation.indexes.iter().find(|one| Some(one.number) == index && !one.primary);
-    let (rows, is_reliable) = known_rows(environment, relation, secondary, first);
+    let (rows, is_reliable) =
+        known_rows(environment, relation, secondary_of(relation, index), Some(first));
     Ok(extrapolate(first, rows).map_or(least, |bytes| Estimate { bytes, is_reliable }))
 }
 

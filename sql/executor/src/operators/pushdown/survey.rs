@@ -24,7 +24,7 @@ const NAME: &str = concat!("survey ", env!("CARGO_PKG_VERSION"));
 const SAMPLED_BYTES: Threshold = Threshold::new(1 << 20, 256..=4_096);
 
 /// Samples one entry in 2^`halvings`.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Survey {
     pub halvings: u32,
 }
@@ -67,15 +67,13 @@ impl Totals {
 impl Survey {
     /// Samples no entry.
     pub const COUNT: Survey = Survey { halvings: u32::MAX };
-    /// Samples no entry, and returns the totals of each one separately, so that a scan can have a limit.
-    pub const SIZES: Survey = Survey { halvings: u32::MAX - 1 };
 
     /// Offers the program to a new cursor. Returns `false` if all entries will be returned.
     pub fn push_down(self, cursor: &mut dyn ScanCursor) -> bool {
         postcard::to_stdvec(&(NAME, self)).is_ok_and(|program| {
             cursor.push_down(Pushdown {
                 program: program.into(),
-                reduces: self != Survey::SIZES,
+                reduces: true,
                 skipped: Vec::new(),
                 expected_rows: None,
                 removed: Default::default(),
@@ -94,7 +92,7 @@ impl Survey {
 
     pub(super) fn decode(pushdown: &Pushdown) -> Option<Survey> {
         let (name, survey): (&str, Survey) = postcard::from_bytes(&pushdown.program).ok()?;
-        (name == NAME && (pushdown.reduces || survey == Survey::SIZES)).then_some(survey)
+        (name == NAME && pushdown.reduces).then_some(survey)
     }
 
     /// The totals of the entries that are not returned take the place of the first of them.
@@ -104,9 +102,6 @@ impl Survey {
         cursor: &mut dyn ScanCursor,
         end: (PageBounds, &dyn Fn() -> bool),
     ) -> Result<Option<EvaluatedPage>, ReadError> {
-        if self == Survey::SIZES {
-            return serve_sizes(pushdown, cursor, end).map(Some);
-        }
         let (mut page, mut kept) = (BytesMut::new(), Totals::default());
         let mut first_kept: Option<(usize, Bytes)> = None;
         let last = read_page(pushdown, cursor, end, |_, key, value| {
@@ -126,23 +121,6 @@ impl Survey {
         }
         Ok(Some(EvaluatedPage { rows: page.freeze(), last, removed: 0 }))
     }
-}
-
-fn serve_sizes(
-    pushdown: &Pushdown,
-    cursor: &mut dyn ScanCursor,
-    end: (PageBounds, &dyn Fn() -> bool),
-) -> Result<EvaluatedPage, ReadError> {
-    let (mut page, mut count) = (BytesMut::new(), 0);
-    let last = read_page(pushdown, cursor, end, |_, key, value| {
-        let mut size = Totals::default();
-        size.add_stored(key, value);
-        let size = postcard::to_extend(&size, MARKER.to_vec());
-        Page::encode_row(key, size.as_deref().unwrap_or(value), &mut page);
-        count += 1;
-        count >= end.0.rows || page.len() >= SAMPLED_BYTES.get()
-    })?;
-    Ok(EvaluatedPage { rows: page.freeze(), last, removed: 0 })
 }
 
 /// Mixes every byte of a key into the high bits. It is independent of the hash that chooses slots.

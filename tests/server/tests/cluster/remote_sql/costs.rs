@@ -107,7 +107,10 @@ const STATEMENTS: &[(&str, u32, u32)] = &[
         7,
         70,
     ),
-    ("select pg_relation_size('t'), tuple_count from pgstattuple('t')", 4, 200),
+    ("select pg_relation_size('t'), tuple_count from pgstattuple('t')", 1, 1),
+    ("select * from pg_class", 0, 0),
+    ("select pg_total_relation_size('t'), pg_indexes_size('c')", 0, 0),
+    ("select pg_database_size(current_database())", 40, 8),
     ("select id from t where u like '%u123' or n + 1 = 0", 1, 1),
     ("select * from t limit 10", 1, 10),
     ("select * from t where n % 7 = 3 limit 10", 1, 10),
@@ -204,6 +207,17 @@ async fn round_trips_and_bytes_do_not_grow_with_the_table() {
             rows(&client, counted).await,
             rows(&connect(cluster.full()).await, counted).await
         );
+        // A size from the statistics is close to the one from the first entries.
+        for relation in ["t", "t_k_idx", "t_u_key", "c", "booking"] {
+            let sql = format!("select pg_relation_size('{relation}')");
+            let sizes =
+                [rows(&client, &sql).await, rows(&connect(cluster.full()).await, &sql).await];
+            let [here, full] = sizes.map(|size| size[0].parse::<f64>().expect("a number"));
+            assert!((0.6..1.6).contains(&(here / full)), "{relation}: {here} and {full}");
+        }
+        let pages = "select relpages * 8192.0 / pg_relation_size(oid) between 1 and 1.1
+                     from pg_class where relname = 't'";
+        assert_eq!(rows(&client, pages).await, ["t"]);
         run(&client, "begin; delete from c where id <= 10; analyze c").await;
         let analyzed =
             rows(&client, "select reltuples from pg_class where oid = 'c'::regclass").await;
