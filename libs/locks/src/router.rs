@@ -2,7 +2,8 @@
 //!
 //! Every statement takes weak table locks (modes that never conflict with each other), so these are
 //! taken only on the session's own node. A table lock in any other mode is taken on all nodes that
-//! serve SQL, in the order of their ids. Nodes that do not answer are skipped.
+//! serve SQL: in parallel if it is free, and otherwise in the order of their ids. Nodes that do not
+//! answer are skipped.
 
 mod handover;
 mod statements;
@@ -303,19 +304,53 @@ impl NodeRouter {
     }
 
     /// Takes a table lock whose mode is not one of the weak modes that are taken only on the
-    /// session's own node. The lock is taken on every node that serves SQL, one node after another,
-    /// and unavailable nodes are skipped. Only the first key of the request is locked.
+    /// session's own node. The lock is taken on every node that serves SQL, and unavailable nodes are
+    /// skipped. Only the first key of the request is locked.
+    ///
+    /// A request that waits on a node holds the lock on all earlier nodes and on no later one, so two
+    /// requests for one table cannot deadlock.
     async fn acquire_everywhere(&self, mut request: Acquire, targets: &mut Vec<Target>) -> Grant {
         request.keys.truncate(1);
-        let mut horizon = Timestamp::ZERO;
-        for node in self.network.nodes(true) {
-            targets.push(Target::Node(node));
-            let grant = self.ask(node, request.clone()).await.unwrap_or(Grant::UNAVAILABLE);
-            if !matches!(grant.status, Status::Granted | Status::Unavailable) {
+        let (nodes, mut horizon) = (self.network.nodes(true), Timestamp::ZERO);
+        let mut remaining = &nodes[..];
+        if request.wait == Wait::No && nodes.len() > 1 {
+            targets.extend(nodes.iter().copied().map(Target::Node));
+            let grants = Box::pin(self.try_everywhere(&nodes, &request)).await;
+            horizon = grants.iter().map(|grant| grant.horizon).max().unwrap_or_default();
+            // A request that lost on the first node may have held the lock on another for a moment.
+            // So the nodes that refused are asked again.
+            remaining = &nodes[grants.len()..];
+        }
+        for node in remaining {
+            if !targets.contains(&Target::Node(*node)) {
+                targets.push(Target::Node(*node));
+            }
+            let grant = self.ask(*node, request.clone()).await.unwrap_or(Grant::UNAVAILABLE);
+            if is_refusal(&grant) {
                 return grant;
             }
             horizon = horizon.max(grant.horizon);
         }
         Grant { granted: 1, horizon, status: Status::Granted }
     }
+
+    /// Asks all `nodes` in parallel for a table lock, without waiting. Returns the grants of the nodes
+    /// before the first that refuses, and releases the lock on the nodes after it.
+    async fn try_everywhere(&self, nodes: &[u32], request: &Acquire) -> Vec<Grant> {
+        let calls: Vec<_> = nodes.iter().map(|node| self.ask(*node, request.clone())).collect();
+        let answers = join_all(calls).await.into_iter();
+        let mut grants: Vec<_> = answers.map(|grant| grant.unwrap_or(Grant::UNAVAILABLE)).collect();
+        if let Some(refused) = grants.iter().position(is_refusal) {
+            grants.truncate(refused);
+            let (owner, sequences) = (request.owner, request.sequence..request.sequence + 1);
+            let release = Request::Release { owner, sequences, horizon: Timestamp::ZERO };
+            self.send_to_all(&nodes[refused + 1..], &release).await;
+        }
+        grants
+    }
+}
+
+/// Whether a node has answered a request for a table lock, and has not granted it.
+fn is_refusal(grant: &Grant) -> bool {
+    !matches!(grant.status, Status::Granted | Status::Unavailable)
 }

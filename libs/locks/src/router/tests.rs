@@ -211,3 +211,40 @@ fn leader_transfer_drops_the_largest_lock_holders_if_over_its_size_limit() {
     old.remove_rows(|_| true);
     assert_eq!((old.held_bytes(), new.held_bytes()), (0, 0));
 }
+
+fn table_request(session: &Handle, mode: Mode, wait: Wait) -> Acquire {
+    Acquire { mode, ..request(session.owner(), "t", wait) }
+}
+
+/// Two such requests would deadlock if each kept the nodes that it had reached first.
+#[tokio::test]
+async fn waiting_table_lock_is_held_only_on_the_nodes_before_the_busy_one() {
+    for busy in 0..3 {
+        let cluster = Cluster::start();
+        let clients: Vec<_> =
+            cluster.routers.iter().map(|one| Client::start(one.clone())).collect();
+        let (reader, ddl) = (clients[busy].handle(owner(1)), cluster.session(2));
+        let read = |session: &Handle| table_request(session, Mode::AccessShare, Wait::No);
+        let exclude = |wait| table_request(&ddl, Mode::AccessExclusive, wait);
+        assert_eq!(reader.acquire(read(&reader)).await.status, Status::Granted);
+        assert_eq!(ddl.acquire(exclude(Wait::No)).await.status, Status::Busy);
+        let free_nodes = async || {
+            let mut free = Vec::new();
+            for (node, client) in clients.iter().enumerate() {
+                let other = client.handle(owner(3));
+                if other.acquire(read(&other)).await.status == Status::Granted {
+                    free.push(node);
+                }
+                commit(&other, 0).await;
+            }
+            free
+        };
+        assert_eq!(free_nodes().await, Vec::from_iter(busy..3));
+
+        commit(&reader, 0).await;
+        assert_eq!(ddl.acquire(exclude(Wait::Queue)).await.status, Status::Granted);
+        assert!(free_nodes().await.is_empty());
+        commit(&ddl, 0).await;
+        assert_eq!(free_nodes().await, [0, 1, 2]);
+    }
+}

@@ -11,6 +11,7 @@ use types::{Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::ddl::conflict_errors::relation_changed;
+use crate::execution::ddl::conflicts::is_created;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
@@ -90,7 +91,12 @@ pub async fn lock_table(
     wait: Wait,
 ) -> SqlResult<Option<Changes>> {
     let key = [lock_key(relation)];
-    if !environment.transaction.locks.holds(&key[0], mode)
+    // No other session sees a table that this transaction has created, so no other node is asked.
+    let is_needless = !mode.is_weak()
+        && environment.services.node.others_commit()
+        && is_created(&environment.catalog, relation);
+    if !is_needless
+        && !environment.transaction.locks.holds(&key[0], mode)
         && acquire_locks(environment, &key, mode, wait).await? == Outcome::Busy
     {
         return Ok(None);
