@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::Catalog;
 use catalog::databases::{cluster_descriptors, own_rows};
+use catalog::{Catalog, Relation};
 use commit::CommitFailure;
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, prefix_end, table_of};
 use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
@@ -123,22 +123,30 @@ pub async fn lease_ids(
         let (live, deadline) = (Arc::clone(&session.live), environment.age_deadline());
         Arc::new(Lease::new(services, database, Some(live), deadline))
     });
+    let restarts = can_restart(&session.block, &session.portals, &session.functions, transaction);
+    let validates = !restarts && !transaction.is_read_committed();
+    let tables = indexable_tables(environment, &ids);
     let mut poller = Poller::new(environment);
-    loop {
-        let leases = Leases::read(services, database, services.storage.watermark())?;
-        let is_free = !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id));
-        if is_free && lease.try_add(services, &ids).await.map_err(errors::not_committed)? {
-            break;
+    let tau = loop {
+        let watermark = services.storage.watermark();
+        let leases = Leases::read(services, database, watermark)?;
+        if !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id)) {
+            let request =
+                if validates { validation(environment, &ids) } else { claim(watermark, &ids) };
+            if let Some(tau) = lease.try_add_with(services, &ids, &tables, request).await? {
+                break Some(tau);
+            }
+            if lease.try_add(services, &ids, &tables).await.map_err(errors::not_committed)? {
+                break match validates {
+                    true => validating_barrier(environment, &ids).await?,
+                    false => barrier(services, &ids).await?,
+                };
+            }
         }
         if wait == Wait::No && poller.began.elapsed() >= RELEASE_TIME {
             return Ok(Locked::Busy);
         }
         poller.sleep().await?;
-    }
-    let restarts = can_restart(&session.block, &session.portals, &session.functions, transaction);
-    let tau = match restarts || transaction.is_read_committed() {
-        true => barrier(services, &ids).await?,
-        false => validating_barrier(environment, &ids).await?,
     };
     transaction.tables.add_lease(lease, &ids, tau.is_some());
     let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
@@ -159,6 +167,19 @@ pub async fn lease_ids(
     let catalog = session.cell.temporary.over(newer);
     session.ensure_block().reload_catalog(catalog)?;
     Ok(Locked::NewCatalog)
+}
+
+/// The tables among `ids` whose index ids are reserved with the lease. A single node reserves none,
+/// because a commit costs it little.
+fn indexable_tables<'a>(
+    environment: &'a StatementEnvironment,
+    ids: &BTreeSet<TableId>,
+) -> Vec<&'a Relation> {
+    if !environment.services.node.others_commit() {
+        return Vec::new();
+    }
+    let relations = ids.iter().filter_map(|id| environment.catalog.relation(id.0));
+    relations.map(Arc::as_ref).filter(|relation| catalog::is_stored(relation.kind)).collect()
 }
 
 /// Whether the transaction can start over with a new snapshot and catalog, because nothing that it

@@ -10,14 +10,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use catalog::Relation;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::key::SystemIndex;
-use protocol::transaction::{ConflictClass, Write};
+use protocol::transaction::{CommitRequest, ConflictClass, Write};
 use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
+use crate::errors;
+use crate::execution::ddl::index_ids::ReservedIds;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
 
@@ -80,6 +84,10 @@ impl Leases {
         (!stored.is_empty()).then(encode)
     }
 
+    fn write(&self, database: Oid) -> Write {
+        Write { key: key(database), value: self.encode(), class: Some(ConflictClass::Exclusive) }
+    }
+
     /// Whether a transaction other than `holder` has a DDL lease (an expiring table lock) on `id`.
     pub fn blocks(&self, holder: Option<Uuid>, id: TableId) -> bool {
         self.0.iter().any(|(other, lease)| Some(other) != holder && lease.value.contains(&id))
@@ -102,20 +110,27 @@ fn lease_end(services: &Services) -> i64 {
     services.now().saturating_add(lease.unwrap_or(i64::MAX))
 }
 
-/// Applies `change` to the DDL leases of `database`, and commits the result if `change` returns
-/// `true`.
-async fn update(
-    services: &Services,
-    database: Oid,
-    change: impl Fn(&mut Leases) -> bool,
-) -> SqlResult<bool> {
+async fn renew(services: &Services, database: Oid, holder: Uuid) -> SqlResult<()> {
     let make = |tau| {
         let mut leases = Leases::read(services, database, tau)?;
-        if !change(&mut leases) {
-            return Ok((Vec::new(), false));
-        }
-        let value = leases.encode();
-        Ok((vec![Write { key: key(database), value, class: Some(ConflictClass::Exclusive) }], true))
+        let is_renewed = leases.0.renew(holder, lease_end(services));
+        Ok((Vec::from_iter(is_renewed.then(|| leases.write(database))), ()))
+    };
+    services.committer.run_internal_transaction(make).await
+}
+
+async fn give_up(
+    services: &Services,
+    database: Oid,
+    holder: Uuid,
+    index_ids: ReservedIds,
+) -> SqlResult<()> {
+    let make = |tau| {
+        let mut leases = Leases::read(services, database, tau)?;
+        let mut writes = Vec::from_iter(leases.0.remove(holder).then(|| leases.write(database)));
+        index_ids.give_back(services, tau, &mut writes)?;
+        writes.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+        Ok((writes, ()))
     };
     services.committer.run_internal_transaction(make).await
 }
@@ -125,8 +140,17 @@ async fn update(
 pub struct Lease {
     holder: Uuid,
     database: Oid,
-    waited: Arc<AtomicBool>,
+    state: Arc<LeaseState>,
     _release: oneshot::Sender<()>,
+}
+
+/// What a lease shares with the task that renews and releases it.
+struct LeaseState {
+    waited: AtomicBool,
+    /// When the last commit that adds tables began. It also renews the lease, so the next renewal,
+    /// which would conflict with it, is postponed.
+    extended_at: Mutex<Instant>,
+    index_ids: Mutex<ReservedIds>,
 }
 
 impl Lease {
@@ -139,29 +163,37 @@ impl Lease {
         session: Option<Arc<LiveSession>>,
         deadline: Instant,
     ) -> Lease {
-        let (holder, waited) = (Uuid::new_v4(), Arc::new(AtomicBool::new(false)));
+        let (holder, extended_at) = (Uuid::new_v4(), Mutex::new(Instant::now()));
+        let (waited, index_ids) = Default::default();
+        let state = Arc::new(LeaseState { waited, extended_at, index_ids });
         let (release, mut released) = oneshot::channel();
-        let lease = Lease { holder, database, waited: Arc::clone(&waited), _release: release };
+        let lease = Lease { holder, database, state: Arc::clone(&state), _release: release };
         let services = Arc::clone(services);
         Arc::clone(&services).spawn(async move {
-            let mut last_change = 0;
-            while tokio::time::timeout(RENEWAL, &mut released).await.is_err() {
+            let (mut last_change, mut due) = (0, Instant::now() + RENEWAL);
+            while tokio::time::timeout_at(due.into(), &mut released).await.is_err() {
+                let postponed = *state.extended_at.lock() + RENEWAL;
+                if postponed > due {
+                    due = postponed;
+                    continue;
+                }
                 let is_running = session.as_ref().is_none_or(|session| {
                     let activity = session.shown();
                     let changed_at = std::mem::replace(&mut last_change, activity.state_changed_at);
                     (activity.state == "active" || activity.state_changed_at != changed_at)
                         && services.shared.locks.blockers_of(activity.process_id).is_empty()
                 });
-                if !waited.swap(false, Ordering::Relaxed) && is_running && Instant::now() < deadline
+                if !state.waited.swap(false, Ordering::Relaxed)
+                    && is_running
+                    && Instant::now() < deadline
+                    && let Err(error) = renew(&services, database, holder).await
                 {
-                    let renew = |leases: &mut Leases| leases.0.renew(holder, lease_end(&services));
-                    if let Err(error) = update(&services, database, renew).await {
-                        tracing::debug!(%error, "could not renew a table lock lease");
-                    }
+                    tracing::debug!(%error, "could not renew a table lock lease");
                 }
+                due = Instant::now() + RENEWAL;
             }
-            let remove = |leases: &mut Leases| leases.0.remove(holder);
-            if let Err(error) = update(&services, database, remove).await {
+            let index_ids = std::mem::take(&mut *state.index_ids.lock());
+            if let Err(error) = give_up(&services, database, holder, index_ids).await {
                 tracing::debug!(%error, "could not release a table lock lease; it will expire");
             }
         });
@@ -176,14 +208,70 @@ impl Lease {
     /// transaction's DDL lease. This transaction's own lease then skips its next renewal, so that
     /// transactions that wait for each other eventually lose their leases.
     pub fn note_wait(&self) {
-        self.waited.store(true, Ordering::Relaxed);
+        self.state.waited.store(true, Ordering::Relaxed);
     }
 
-    /// Extends this lease to the table locks in `ids`. Returns `false`, and adds none, if another
-    /// transaction has leased any of them.
-    pub async fn try_add(&self, services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<bool> {
-        let grant = |leases: &mut Leases| leases.grant(self.holder, ids, lease_end(services));
-        update(services, self.database, grant).await
+    pub fn index_ids(&self) -> MutexGuard<'_, ReservedIds> {
+        self.state.index_ids.lock()
+    }
+
+    /// Extends this lease to the table locks in `ids`, and reserves index ids of `tables`. Returns
+    /// `false`, and adds none, if another transaction has leased any of `ids`.
+    pub async fn try_add(
+        &self,
+        services: &Services,
+        ids: &BTreeSet<TableId>,
+        tables: &[&Relation],
+    ) -> SqlResult<bool> {
+        let make = |tau| self.extension(services, ids, tables, tau);
+        let index_ids = services.committer.run_internal_transaction(make).await?;
+        let Some(index_ids) = index_ids else { return Ok(false) };
+        self.index_ids().extend(index_ids);
+        Ok(true)
+    }
+
+    /// Like [`Lease::try_add`], but as a part of the commit of `barrier`, which is tried once. Returns
+    /// the commit's timestamp if it is known to have succeeded.
+    pub async fn try_add_with(
+        &self,
+        services: &Services,
+        ids: &BTreeSet<TableId>,
+        tables: &[&Relation],
+        mut barrier: CommitRequest,
+    ) -> SqlResult<Option<Timestamp>> {
+        let (storage, tau_start) = (&services.storage, barrier.tau_start);
+        // The commit would be refused if the row of the leases has changed since its snapshot.
+        let changed = storage.changed_keys(&[key(self.database)], tau_start, storage.watermark());
+        if !changed.map_err(errors::from_read)?.is_empty() {
+            return Ok(None);
+        }
+        let (writes, Some(index_ids)) = self.extension(services, ids, tables, tau_start)? else {
+            return Ok(None);
+        };
+        barrier.writes = writes.into();
+        let Ok(tau) = services.committer.commit_visibly(barrier).await else { return Ok(None) };
+        self.index_ids().extend(index_ids);
+        Ok(Some(tau))
+    }
+
+    /// The writes that extend this lease as of `tau`, and the index ids that they reserve. There are
+    /// none if another transaction has leased any of `ids`.
+    fn extension(
+        &self,
+        services: &Services,
+        ids: &BTreeSet<TableId>,
+        tables: &[&Relation],
+        tau: Timestamp,
+    ) -> SqlResult<(Vec<Write>, Option<ReservedIds>)> {
+        let mut leases = Leases::read(services, self.database, tau)?;
+        if !leases.grant(self.holder, ids, lease_end(services)) {
+            return Ok((Vec::new(), None));
+        }
+        let mut writes = vec![leases.write(self.database)];
+        let index_ids = ReservedIds::choose(services, tables, tau, &mut writes)?;
+        writes.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+        *self.state.extended_at.lock() = Instant::now();
+        Ok((writes, Some(index_ids)))
     }
 }
 

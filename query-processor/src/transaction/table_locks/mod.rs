@@ -16,6 +16,9 @@
 //!  3. advance    move the snapshot to the barrier, which also validated everything read so far
 //! ```
 //!
+//! Steps 1 and 2 are one commit. They are separate if that commit is refused, as it is when the row of
+//! the leases has changed since the snapshot that the barrier must validate.
+//!
 //! Example with a crash: the node of a migration is killed after step 2. Its lease expires
 //! ([`lease`]) and the writers go on. If the node was only paused, its COMMIT finds their writes
 //! and fails with 40001. Correctness never depends on a lease.
