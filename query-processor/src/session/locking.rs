@@ -6,7 +6,6 @@ use std::sync::Arc;
 use commit::CommitFailure;
 use commit::revalidation::Invalid;
 use commit::snapshots::Age;
-use commit::{new_commit_id, request_at};
 use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::threshold::Threshold;
@@ -41,8 +40,8 @@ use crate::session::distance::counted;
 use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
 use crate::session::portal::Running;
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
+use crate::session::table_probes::check_unwritten;
 use crate::transaction::Transaction;
-use crate::transaction::concurrency::rows_of;
 
 /// At COMMIT, a READ COMMITTED transaction is checked for conflicts directly on the connection task
 /// if it has at most this many keys and ranges. The check runs on a worker thread if there are
@@ -381,23 +380,7 @@ pub(super) async fn validate_statements(
     if validated.is_err() {
         return Ok(validated);
     }
-    for (since, tables) in tables {
-        let mut probe =
-            request_at(new_commit_id(session.services.clock.now().latest), since, Vec::new());
-        // Skip the tables that this transaction created: the only commits to them are its own rows
-        // that were committed ahead.
-        let shared = tables.into_iter().filter(|table| !transaction.is_fresh_table(*table));
-        probe.ranges.extend(shared.map(rows_of));
-        if probe.ranges.is_empty() {
-            continue;
-        }
-        match session.services.committer.commit_ahead(probe).await {
-            Ok(_) => {}
-            Err(CommitFailure::Refused(refusal)) => return Ok(Err(refusal)),
-            Err(CommitFailure::Unknown { .. }) => return Ok(Err(Refusal::Expired)),
-        }
-    }
-    Ok(Ok(()))
+    Ok(check_unwritten(&session.services, transaction, tables).await)
 }
 
 /// Records this transaction's commit timestamp with its locks, so that the next holders of those

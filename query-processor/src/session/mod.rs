@@ -35,6 +35,7 @@ mod standby;
 pub(crate) mod state_sync;
 mod statement_log;
 pub(crate) mod table_locks;
+mod table_probes;
 
 use std::sync::Arc;
 use std::time::Instant;
