@@ -7,7 +7,7 @@
 //! Descriptors of temporary tables, views, sequences, types and functions are never stored. They
 //! are part of the session state and overlay the shared catalog. So creating one invalidates no
 //! other session's catalog or plans, causes no conflict, and the objects move with the session
-//! between query processors. Rows are stored like those of other tables
+//! between query processors. The node keeps the rows
 //! ([`crate::services::temporary_tables`]). Sequence counters stay in the session.
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,8 +20,8 @@ use protocol::TableId;
 use session::{SessionState, TemporaryState};
 use types::{Oid, SqlResult};
 
-use crate::services::Services;
 use crate::services::sequences::{self, Counter};
+use crate::services::{Services, temporary_rows};
 use crate::statistics::analyzed::{self, Analyzed};
 
 /// The descriptors, sequence counters and statistics of a session's temporary objects.
@@ -152,11 +152,11 @@ impl TemporaryObjects {
         self.tables().into_iter().map(prefix_of).collect()
     }
 
-    /// Schedules garbage collection of the rows of a session that has ended.
+    /// Discards the rows of a session that has ended.
     pub fn discard_rows(&self, services: &Services) {
         let rows = self.prefixes();
         if !rows.is_empty() {
-            services.node.rows_dropped(rows);
+            temporary_rows::discard(services, rows);
             metrics::counter!("quorate_temporary_table_cleanups_total").increment(1);
         }
     }

@@ -372,6 +372,8 @@ pub enum Request {
     /// Allocates the id under which a temporary table's rows are stored. Response: `Result<TableId,
     /// WireError>`.
     TemporaryTable,
+    /// Changes the rows of local temporary tables. Response: `Result<(), WireError>`.
+    TemporaryRows(crate::services::temporary_rows::Update),
     /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
     /// Resets the `pg_stat_statements` entries that match `statements`, which holds a user, a

@@ -14,7 +14,7 @@ use types::{Oid, Row, SqlResult};
 
 use crate::admission::UsageByRole;
 use crate::process::interrupts::InterruptibleRequests;
-use crate::process::messages::{AsyncRequest, Request};
+use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteLocks;
 use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
@@ -23,6 +23,7 @@ use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
 use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
 use crate::services::peers::{self, Broadcast, Replies};
+use crate::services::temporary_rows::{TemporaryRowService, Update};
 use crate::services::{Services, SharedServices};
 use crate::statistics::conflicts::Conflict;
 use crate::statistics::trace::Origin;
@@ -35,6 +36,7 @@ pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
         locks: Arc::new(RemoteLocks::new(Arc::clone(rpc))),
         notifications: node.clone(),
         ids: node.clone(),
+        temporary_rows: node.clone(),
         monitor: node.clone(),
         cluster: node,
     }
@@ -55,6 +57,16 @@ impl IdAllocator for RemoteNode {
     fn temporary_table(&self, _: &Services) -> SqlResult<TableId> {
         self.requests.call(&self.rpc, &Request::TemporaryTable)
     }
+}
+
+impl TemporaryRowService for RemoteNode {
+    fn update(&self, update: Update) -> SqlResult<()> {
+        let answer: Result<(), WireError> = self.rpc.call(&Request::TemporaryRows(update))?;
+        Ok(answer?)
+    }
+
+    /// Does nothing: the node removes the rows when its relay of the session ends.
+    fn end_session(&self, _: i32) {}
 }
 
 impl Broadcast for RemoteNode {

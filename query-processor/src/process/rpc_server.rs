@@ -237,6 +237,9 @@ fn answer_shared(
         Request::Usage { counted } => respond(services, &services.usage.add_counted(counted)),
         Request::Conflict(conflict) => respond(services, &diagnosis::record(services, *conflict)),
         Request::NotificationUsage => respond(services, &notifications.usage()),
+        Request::TemporaryRows(update) => {
+            respond(services, &sql_to_wire(services.shared.temporary_rows.update(update)))
+        }
         Request::TemporaryTable => {
             respond(services, &sql_to_wire(services.shared.ids.temporary_table(services)))
         }

@@ -29,6 +29,7 @@ pub mod slots;
 pub(crate) mod statistics_cache;
 pub(crate) mod subscription_rows;
 mod tasks;
+pub(crate) mod temporary_rows;
 pub mod temporary_tables;
 
 use std::sync::{Arc, Weak};
@@ -61,6 +62,7 @@ use crate::services::plan_store::PlanCache;
 use crate::services::sequences::{Blocks, SequenceAllocator};
 use crate::services::statistics_cache::StatisticsCache;
 use crate::services::tasks::{JobSignals, Tasks};
+use crate::services::temporary_rows::{TemporaryRowService, TemporaryRows, WithTemporaryRows};
 use crate::statistics::activity::SessionList;
 use crate::statistics::usage::Usage;
 
@@ -98,17 +100,19 @@ pub(crate) struct SharedServices {
     pub locks: Arc<dyn LockService>,
     pub notifications: Arc<dyn NotificationService>,
     pub ids: Arc<dyn IdAllocator>,
+    pub temporary_rows: Arc<dyn TemporaryRowService>,
     pub monitor: Arc<dyn Monitor>,
     pub cluster: Arc<dyn Broadcast>,
 }
 
 impl SharedServices {
-    fn local(services: &Weak<Services>) -> SharedServices {
+    fn local(services: &Weak<Services>, temporary_rows: Arc<TemporaryRows>) -> SharedServices {
         SharedServices {
             sequences: Arc::new(Blocks::default()),
             locks: AdvisoryLocks::new(services.clone()),
             notifications: Arc::new(Notifications::default()),
             ids: Arc::new(LocalIds::default()),
+            temporary_rows,
             monitor: Arc::new(LocalMonitor::default()),
             cluster: Arc::new(LocalBroadcast),
         }
@@ -116,7 +120,7 @@ impl SharedServices {
 }
 
 impl Services {
-    /// `storage` and `commit` are the top layers of the node's read path and commit path.
+    /// `storage` and `commit` are the node's read path and commit path.
     ///
     /// # Panics
     /// If called outside a tokio runtime. Background tasks and internal commits need the runtime.
@@ -128,7 +132,10 @@ impl Services {
         node: Arc<dyn NodeView>,
         config: ProcessorConfig,
     ) -> Arc<Services> {
-        Services::with_shared(storage, commit, clock, registry, node, config, SharedServices::local)
+        let local = Arc::new(TemporaryRows::new(config.spill_directory.clone()));
+        let storage = Arc::new(WithTemporaryRows { stored: storage, local: Arc::clone(&local) });
+        let shared = |services: &Weak<Services>| SharedServices::local(services, local);
+        Services::with_shared(storage, commit, clock, registry, node, config, shared)
     }
 
     /// As [`Services::new`], with a choice of local or remote shared services.
@@ -204,11 +211,13 @@ impl Services {
         micros_of(self.clock.time_of_day())
     }
 
-    /// Removes an ended session's activity entry, advisory locks and LISTEN registrations.
+    /// Removes an ended session's activity entry, advisory locks, LISTEN registrations and local
+    /// temporary rows.
     pub fn session_ended(&self, process_id: i32) {
         self.activity.remove(process_id);
         self.shared.locks.end_session(process_id);
         self.shared.notifications.forget(process_id);
+        self.shared.temporary_rows.end_session(process_id);
     }
 
     /// Reads all system rows whose keys begin with `start` into memory. Use it only for small

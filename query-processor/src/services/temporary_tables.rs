@@ -1,30 +1,36 @@
 //! Allocates storage ids for temporary tables.
 //!
 //! ```text
-//! table id:        1 │ range (15 bits) │ offset in the range (16 bits)
-//! SEQUENCE_TABLE:  2, range (2 bytes)  →  node (4) │ its incarnation (8)
+//! stored table id:  1 0 │ range (14 bits) │ offset in the range (16 bits)
+//! local table id:   1 1 │ counter (30 bits)
+//! SEQUENCE_TABLE:   2, range (2 bytes)  →  node (4) │ its incarnation (8)
 //! ```
 //!
-//! Temporary tables are stored like others, but the shared catalog does not list them. A node
-//! reserves a range of ids before it creates its first temporary table. Sessions end with their
-//! node, so all rows in a range that the node reserved before its last restart (in an earlier
-//! *incarnation*) are garbage.
+//! A temporary table that is created in a cluster is *local*: its rows
+//! [stay on the node](crate::services::temporary_rows), so its id need only be unique there.
+//!
+//! On a single node, temporary tables are stored like others, but the shared catalog does not list
+//! them. The node reserves a range of ids before it creates the first. Sessions end with their node, so
+//! all rows in a range that the node reserved before its last restart (in an earlier *incarnation*) are
+//! garbage.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::TableId;
-use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, table_of};
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::services::node::Start;
 use crate::services::{Services, interruptible};
 
+pub const FIRST_LOCAL_TABLE: u32 = 0xC000_0000;
 /// The number of table ids in one range.
 const RANGE: u32 = 1 << 16;
-const RANGES: u32 = (u32::MAX - FIRST_TEMPORARY_TABLE) / RANGE + 1;
+const RANGES: u32 = (FIRST_LOCAL_TABLE - FIRST_TEMPORARY_TABLE) / RANGE;
 /// The first byte of the keys in `SEQUENCE_TABLE` that record reserved ranges of table ids. The OID
 /// counter uses 0, and sequences use 1.
 const TAG: u8 = 2;
@@ -34,6 +40,8 @@ const TAG: u8 = 2;
 #[derive(Default)]
 pub struct TemporaryTables {
     range: Mutex<Range<u32>>,
+    /// How many ids of local tables have been allocated.
+    local: AtomicU32,
 }
 
 /// A range of temporary table ids that this node reserved before a restart.
@@ -41,6 +49,22 @@ pub struct Abandoned {
     key: Bytes,
     /// The key prefix that all tables with an id in this range share.
     pub prefix: Vec<u8>,
+}
+
+/// Whether the key belongs to a local table.
+pub fn is_local(key: &[u8]) -> bool {
+    table_of(key).is_some_and(|table| table.0 >= FIRST_LOCAL_TABLE)
+}
+
+/// The start and the end of the keys of all local tables. No table has the id `u32::MAX`.
+pub fn local_keys() -> (Bytes, Bytes) {
+    const START: &[u8] = &FIRST_LOCAL_TABLE.to_be_bytes();
+    const END: &[u8] = &u32::MAX.to_be_bytes();
+    (Bytes::from_static(START), Bytes::from_static(END))
+}
+
+fn out_of_ids() -> SqlError {
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of temporary table ids")
 }
 
 fn tagged() -> Vec<u8> {
@@ -69,6 +93,11 @@ fn owner(start: Start) -> Bytes {
 impl TemporaryTables {
     /// Allocates an id under which no rows are stored. May block on a commit.
     pub fn allocate(&self, services: &Services) -> SqlResult<TableId> {
+        if services.node.others_commit() {
+            let next = |used: u32| (FIRST_LOCAL_TABLE + used < u32::MAX).then_some(used + 1);
+            let used = self.local.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            return used.map(|used| TableId(FIRST_LOCAL_TABLE + used)).map_err(|_| out_of_ids());
+        }
         let mut range = interruptible::lock(&self.range)?;
         if range.is_empty() {
             let number = interruptible::block_on(
@@ -78,12 +107,7 @@ impl TemporaryTables {
                     let numbers: Vec<u16> =
                         rows.iter().filter_map(|row| range_of(&row.key)).collect();
                     let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
-                    let free = free.ok_or_else(|| {
-                        SqlError::new(
-                            sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                            "out of temporary table ids",
-                        )
-                    })?;
+                    let free = free.ok_or_else(out_of_ids)?;
                     let write = Write {
                         key: key(free),
                         value: Some(owner(services.node.start())),
@@ -93,9 +117,7 @@ impl TemporaryTables {
                 }),
             )?;
             let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
-            // Leave the last id of each range unused. The last id of the last range is `u32::MAX`,
-            // and a scan of a table with that id would have no end key.
-            *range = first..first + (RANGE - 1);
+            *range = first..first + RANGE;
         }
         let table = range.start;
         range.start += 1;

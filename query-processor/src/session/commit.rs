@@ -19,7 +19,7 @@ use crate::execution::audit::Outcome;
 use crate::execution::ddl::conflict_errors::describe_relation_conflict;
 use crate::execution::environment::describe_key;
 use crate::execution::session_cell::SessionCell;
-use crate::services::{Services, advisory, interruptible};
+use crate::services::{Services, advisory, interruptible, temporary_rows};
 use crate::session::Session;
 use crate::session::admission::{CommitGrowth, count_temporary_objects};
 use crate::session::block::{Block, BlockKind};
@@ -31,6 +31,7 @@ use crate::session::failures::finding_of;
 use crate::session::large_commit::{
     abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope, stage_commit,
 };
+use crate::session::local_commit::LocalCommit;
 use crate::session::locking::{note_commit, release_with_commit, validate_statements};
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::{must_reach_all_nodes, reach_all_nodes};
@@ -102,9 +103,9 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
     }
     let listening = begin_listening(&session.services, &session.cell, &mut session.block);
     let is_cluster_wide = must_reach_all_nodes(&session.services, &session.block);
-    let mut notification_key = None;
+    let (mut notification_key, mut local) = (None, LocalCommit::default());
     let was_committing = session.admission.set_committing(true);
-    let result = try_commit(session, &mut notification_key).await;
+    let result = try_commit(session, &mut notification_key, &mut local).await;
     session.admission.set_committing(was_committing);
     match (&notification_key, &result) {
         (None, _) => {}
@@ -139,6 +140,7 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
             }
         }
         Err(error) => {
+            local.undo(session, error);
             if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN {
                 session.cell.audit.transaction_ended(&session.services, Outcome::Unknown);
             }
@@ -169,9 +171,7 @@ fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut Bloc
     if let Some(abandoned) = abandoned.filter(|prefixes| !prefixes.is_empty()) {
         drops.extend(collectable_prefixes(cell, abandoned));
     }
-    if !drops.is_empty() {
-        services.node.rows_dropped(drops);
-    }
+    temporary_rows::discard(services, drops);
 }
 
 /// Applies the transaction's LISTEN and UNLISTEN. Returns the previous channels, to be restored if
@@ -224,6 +224,7 @@ async fn commit_xid(services: &Services, cell: &SessionCell) -> SqlResult<()> {
 async fn try_commit(
     session: &mut Session,
     notification_key: &mut Option<bytes::Bytes>,
+    local: &mut LocalCommit,
 ) -> SqlResult<()> {
     if !session.block.is_open() {
         return Ok(());
@@ -246,7 +247,7 @@ async fn try_commit(
         READ_ONLY_COMMITTED.increment(1);
         return commit_xid(&session.services, &session.cell).await;
     }
-    let staged = prepare_commit(session, &transaction, has_temporary).await?;
+    let staged = prepare_commit(session, &transaction, has_temporary, local).await?;
     *notification_key = fold_notifications(session, &transaction)?;
     if staged.is_none() && !transaction.has_effects() {
         READ_ONLY_COMMITTED.increment(1);
@@ -342,12 +343,13 @@ async fn submit(
 }
 
 /// Runs the steps that precede building the commit request: deferred constraint checks, ON COMMIT
-/// actions, and validation under READ COMMITTED. If the transaction is large, also stages its
-/// writes and returns the staged commit.
+/// actions, validation under READ COMMITTED, and the writes of local tables. If the transaction is
+/// large, also stages its writes and returns the staged commit.
 async fn prepare_commit(
     session: &mut Session,
     transaction: &Arc<Transaction>,
     has_temporary: bool,
+    local: &mut LocalCommit,
 ) -> SqlResult<Option<StagedCommit>> {
     transaction.finish_statement();
     // Checks and triggers may queue further ones. Those that lock the group of an exclusion
@@ -369,6 +371,9 @@ async fn prepare_commit(
         && let Err(refusal) = Box::pin(validate_statements(session, transaction)).await?
     {
         return Err(refusal_error(session, transaction, refusal)?);
+    }
+    if has_temporary || session.block.get().is_some_and(Block::defines_temporary) {
+        Box::pin(local.write(session, transaction)).await?;
     }
     let staged = match transaction.is_large(&session.services) {
         true => Some(Box::pin(stage_commit(session, transaction)).await?),

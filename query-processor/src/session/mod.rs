@@ -21,6 +21,7 @@ mod function_state;
 pub(crate) mod handover;
 mod hot_keys;
 mod large_commit;
+mod local_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
 pub(crate) mod placement;

@@ -2,17 +2,20 @@
 
 use std::path::Path;
 
+use commit::overlay::Changes;
 use commit::request_at;
 use commit::staged::staging::{LargeTransaction, StagedCommit};
 use executor::environment::ReplacedRows;
 use protocol::key::{DESCRIPTOR_TABLE, table_of};
+use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
 use protocol::{Feature, TransactionId};
 use types::SqlResult;
 
 use crate::services::Services;
-use crate::transaction::write_set::Spilled;
+use crate::services::temporary_tables::local_keys;
+use crate::transaction::write_set::{Spilled, Step};
 use crate::transaction::{Inner, Transaction};
 
 /// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
@@ -28,6 +31,15 @@ impl Transaction {
     pub fn note_replaced(&self, rows: ReplacedRows) {
         let size = &mut self.inner.lock().size;
         size.replaced = size.replaced.and(rows);
+    }
+
+    /// Removes the writes and row locks of local tables, and returns the writes in key order.
+    pub fn take_local_writes(&self) -> Option<Changes> {
+        let (inner, (start, end)) = (&mut *self.inner.lock(), local_keys());
+        let writes = inner.writes.changes((&start, &end), Direction::Ascending, Step::MAX);
+        inner.writes.remove_from(&start);
+        inner.checks.remove_from(&start);
+        writes
     }
 
     /// Whether the transaction is large, so that its writes must be staged with

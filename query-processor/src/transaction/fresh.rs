@@ -1,7 +1,8 @@
 //! Chooses the rows that are [committed ahead](commit::ahead): new rows of the tables and indexes
 //! that the transaction has created, if every possible rollback would drop those.
 //!
-//! An index whose batches [overlap](super::overlap) gets no further ones.
+//! An index whose batches [overlap](super::overlap) gets no further ones. A
+//! [local table](crate::services::temporary_rows) gets none.
 
 use std::ops::Range;
 
@@ -15,6 +16,7 @@ use protocol::{TableId, Timestamp, TransactionId};
 use types::SqlResult;
 
 use crate::errors;
+use crate::services::temporary_tables::is_local;
 use crate::transaction::write_set::Step;
 use crate::transaction::{Inner, Transaction, Undo};
 
@@ -48,8 +50,9 @@ impl Transaction {
         inner.bulk_bytes = 0;
         let undo = handler_position(inner);
         let (fresh, overlaps) = (&inner.fresh, &inner.overlaps);
-        let goes_ahead =
-            |key: &[u8]| fresh.is_created_since(key, undo) && !overlaps.is_scattered(key);
+        let goes_ahead = |key: &[u8]| {
+            !is_local(key) && fresh.is_created_since(key, undo) && !overlaps.is_scattered(key)
+        };
         let taken = inner.writes.take_new(inner.step, goes_ahead)?;
         drop(guard);
         Ok((!taken.is_empty()).then(|| self.request_ahead(taken)))
@@ -58,8 +61,8 @@ impl Transaction {
     /// Whether new rows of `table` and their index entries may be committed ahead of the
     /// transaction.
     pub fn may_load_ahead(&self, table: TableId) -> bool {
-        let inner = self.inner.lock();
-        inner.fresh.is_created_since(&table.0.to_be_bytes(), handler_position(&inner))
+        let (inner, prefix) = (self.inner.lock(), table.0.to_be_bytes());
+        !is_local(&prefix) && inner.fresh.is_created_since(&prefix, handler_position(&inner))
     }
 
     /// Whether the further keys of the index that contains `key` should stay in the write set.
@@ -123,7 +126,8 @@ impl Transaction {
     /// the transaction.
     pub fn may_commit_ahead(&self, writes: &Run) -> bool {
         let inner = self.inner.lock();
-        inner.fresh.are_created_since(writes, handler_position(&inner))
+        writes.iter().next_back().is_none_or(|last| !is_local(last.key))
+            && inner.fresh.are_created_since(writes, handler_position(&inner))
     }
 
     /// Builds the request that commits `writes` ahead, into tables and indexes that this

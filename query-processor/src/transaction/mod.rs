@@ -34,7 +34,7 @@ mod serializable_reads;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod table_locks;
-mod write_set;
+pub(crate) mod write_set;
 mod written_size;
 
 use std::path::Path;

@@ -65,6 +65,11 @@ pub struct Size {
 }
 
 impl Size {
+    pub fn add(&mut self, key: &[u8], value_length: usize) {
+        self.bytes += key.len() + value_length;
+        self.versions += 1;
+    }
+
     pub fn memory_bytes(self) -> usize {
         self.bytes + self.versions * VERSION_OVERHEAD_BYTES
     }
@@ -82,9 +87,7 @@ impl Sizes {
     }
 
     fn add(&mut self, key: &[u8], value_length: usize) {
-        let size = self.of(key);
-        size.bytes += key.len() + value_length;
-        size.versions += 1;
+        self.of(key).add(key, value_length);
     }
 
     fn remove(&mut self, key: &[u8], value_length: usize) {
@@ -139,6 +142,11 @@ impl WriteSet {
         if let Some(replaced) = self.memory.change(Some(&key), version.step).insert(&key, version) {
             self.sizes.remove(&key, replaced);
         }
+    }
+
+    /// Like [`WriteSet::insert`], for a write that has no conflict class.
+    pub fn put(&mut self, key: Bytes, value: Option<Bytes>, step: Step) {
+        self.insert(key, Version { step, depth: 0, write: BufferedWrite::whole(value, None) });
     }
 
     /// The conflict class of the newest version of `key`. Returns `None` if that version is not in
@@ -244,6 +252,16 @@ impl WriteSet {
             );
         }
         values
+    }
+
+    /// Discards the writes of all keys from `start` on.
+    pub fn remove_from(&mut self, start: &Bytes) {
+        self.emptied.forget_since(0);
+        self.spilled.discard_from(start);
+        self.memory.change(None, 0).remove_if((&start[..], None), 0, |entry| {
+            self.sizes.remove_entry(entry);
+            true
+        });
     }
 
     /// Removes the values that were first written in `step`, and returns them in key order, without

@@ -88,6 +88,10 @@ impl IndexedRun {
         self.keys
     }
 
+    pub fn first_key(&self) -> &Bytes {
+        &self.first_key
+    }
+
     fn bloom_bits(&self, key: &[u8]) -> (usize, u64) {
         let checksum = u64::from(crc32c::crc32c(key));
         let hash = checksum.wrapping_mul(0x9E37_79B9_7F4A_7C15);

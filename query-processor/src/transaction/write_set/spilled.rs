@@ -40,13 +40,16 @@ struct SpilledRun {
     valid_below: Step,
     /// Key prefixes whose writes were discarded.
     discarded: Vec<Bytes>,
+    /// The writes of this key and of all greater ones were discarded.
+    discarded_from: Option<Bytes>,
 }
 
 impl SpilledRun {
     /// Whether this spilled run's versions of `key` are still valid. They are invalid if `key`
-    /// starts with one of the prefixes in `discarded`.
+    /// starts with one of the prefixes in `discarded`, or is not below `discarded_from`.
     fn is_live(&self, key: &[u8]) -> bool {
         !self.discarded.iter().any(|prefix| key.starts_with(prefix))
+            && self.discarded_from.as_deref().is_none_or(|start| key < start)
     }
 }
 
@@ -124,8 +127,14 @@ impl Spilled {
 
     fn push(&mut self, run: IndexedRun, level: u32) {
         if run.keys() > 0 {
-            let run = Arc::new(run);
-            self.0.push(SpilledRun { run, level, valid_below: Step::MAX, discarded: Vec::new() });
+            let (run, discarded, discarded_from) = (Arc::new(run), Vec::new(), None);
+            self.0.push(SpilledRun {
+                run,
+                level,
+                valid_below: Step::MAX,
+                discarded,
+                discarded_from,
+            });
         }
     }
 
@@ -165,6 +174,15 @@ impl Spilled {
 
     pub fn discard(&mut self, prefix: &Bytes) {
         self.0.iter_mut().for_each(|spill| spill.discarded.push(prefix.clone()));
+    }
+
+    /// Discards the writes of all keys from `start` on, and the files that have no others.
+    pub fn discard_from(&mut self, start: &Bytes) {
+        self.0.retain(|spill| spill.run.first_key() < start);
+        for spill in &mut self.0 {
+            let earlier = spill.discarded_from.take().filter(|earlier| earlier < start);
+            spill.discarded_from = Some(earlier.unwrap_or_else(|| start.clone()));
+        }
     }
 
     /// Returns the newest version of `key` that satisfies `is_wanted`.

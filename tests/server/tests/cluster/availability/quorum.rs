@@ -43,7 +43,7 @@ async fn lose_quorum(isolation: &str) {
         session("begin; insert into t values (-2); set local statement_timeout = '1s'").await;
     let mut inner_waits = Vec::new();
     for sql in
-        ["select nextval('t_id_seq')", "select pg_advisory_lock(1)", "create temp table u ()"]
+        ["select nextval('t_id_seq')", "select pg_advisory_lock(1)", "create index on t (id)"]
     {
         inner_waits
             .push((session("begin; table t; set local statement_timeout = '1s'").await, sql));

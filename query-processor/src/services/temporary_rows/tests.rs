@@ -1,0 +1,96 @@
+//! Tests the store of local tables, mainly by comparing it with a map.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::key::prefix;
+use protocol::storage::Direction;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use super::*;
+use crate::services::temporary_tables::{FIRST_LOCAL_TABLE, local_keys};
+
+const SESSION: i32 = 7;
+const TABLES: u32 = 3;
+const KEYS: u16 = 300;
+
+fn key(table: u32, index: u16, number: u16) -> Bytes {
+    let prefix = prefix(TableId(FIRST_LOCAL_TABLE + table), index);
+    [&prefix[..], &number.to_be_bytes()].concat().into()
+}
+
+fn contents(store: &TemporaryRows) -> BTreeMap<Bytes, Bytes> {
+    let (start, end) = local_keys();
+    let scan = |table: SharedTable| table.lock().scan((&start, &end), Direction::Ascending);
+    let changes = store.tables_of(SESSION).into_iter().filter_map(scan).flatten();
+    changes.map(|one| one.expect("read")).filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+fn random_rows(random: &mut StdRng) -> BTreeMap<Bytes, Option<Bytes>> {
+    let count = random.random_range(1..60);
+    let mut row = || {
+        let (table, index) = (random.random_range(0..TABLES), random.random_range(1..=2));
+        let value = Bytes::from(vec![random.random::<u8>(); random.random_range(0..40_000)]);
+        (key(table, index, random.random_range(0..KEYS)), random.random_bool(0.8).then_some(value))
+    };
+    (0..count).map(|_| row()).collect()
+}
+
+#[test]
+fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
+    let mut random = StdRng::seed_from_u64(1);
+    let (store, mut expected) = (TemporaryRows::new(std::env::temp_dir()), BTreeMap::new());
+    let update = |update| store.update(update).expect("updated");
+    let mut largest_bytes = 0;
+    for commit in 0..300 {
+        let rows = Vec::from_iter(random_rows(&mut random));
+        for part in rows.chunks(25) {
+            update(Update::Write { process_id: SESSION, commit, rows: part.to_vec() });
+        }
+        if random.random_bool(0.2) {
+            update(Update::Undo { process_id: SESSION, commit });
+        } else {
+            for (key, value) in rows.iter().cloned() {
+                match value {
+                    Some(value) => expected.insert(key, value),
+                    None => expected.remove(&key),
+                };
+            }
+        }
+        // This commit failed before its first write, so there is nothing to undo.
+        update(Update::Undo { process_id: SESSION, commit: u64::MAX });
+        if commit % 100 == 50 {
+            let prefix = key(0, 2, 0)[..if commit == 150 { 4 } else { 6 }].to_vec();
+            expected.retain(|key, _| !key.starts_with(&prefix));
+            update(Update::Remove { prefixes: vec![prefix] });
+        }
+        for (key, _) in &rows {
+            let found = store.table(key).and_then(|table| table.lock().get(key).expect("read"));
+            assert!(found.as_ref() == expected.get(key), "{key:?} after commit {commit}");
+        }
+        let tables = store.tables_of(SESSION);
+        let bytes: usize = tables.iter().map(|table| table.lock().memory_bytes()).sum();
+        assert!(bytes <= SESSION_BYTES.get());
+        assert!(tables.iter().all(|table| table.lock().stored_versions() < 4 * usize::from(KEYS)));
+        largest_bytes = largest_bytes.max(expected.values().map(Bytes::len).sum());
+        assert!(commit % 25 != 0 || contents(&store) == expected, "after commit {commit}");
+    }
+    assert!(largest_bytes > 2 * SESSION_BYTES.get(), "the rows must not fit in memory");
+
+    store.end_session(SESSION + 1);
+    assert!(contents(&store) == expected);
+    store.end_session(SESSION);
+    let tables = store.tables.read();
+    assert!(tables.by_id.is_empty() && tables.by_session.is_empty());
+}
+
+#[test]
+fn table_whose_first_commit_is_undone_is_removed() {
+    let store = TemporaryRows::new(std::env::temp_dir());
+    let rows = vec![(key(0, 1, 0), Some(Bytes::new()))];
+    store.update(Update::Write { process_id: SESSION, commit: 1, rows }).expect("written");
+    assert_eq!(store.tables_of(SESSION).len(), 1);
+    store.update(Update::Undo { process_id: SESSION, commit: 1 }).expect("undone");
+    assert!(store.tables_of(SESSION).is_empty());
+}
