@@ -55,6 +55,6 @@ pub use group::wire::{JournalService, WireTransport};
 pub use log::{DiskLatency, LogProgress};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use mutation::Mutation;
-pub use node::{JournalConfig, Node, WalBudget};
+pub use node::{JournalConfig, Node, Regions, WalBudget};
 pub use reader::{Entries, ReadError, RemoteJournals};
 pub use transfer::{LeaderState, TransferGuard};

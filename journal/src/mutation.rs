@@ -1,4 +1,5 @@
-//! Deliberate bugs, with which the cluster simulator shows that it needs each rule of recovery.
+//! Deliberate bugs, with which the cluster simulator shows that it needs each rule of recovery and
+//! of early commit.
 
 use std::cell::Cell;
 
@@ -13,6 +14,7 @@ pub enum Mutation {
     ForgetLostVote,
     DoubtForever,
     SkipStorageCheck,
+    CountLearner,
 }
 
 thread_local! {

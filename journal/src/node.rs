@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use crate::agreement::{StoredCommits, StoredPrefix};
 use crate::error::{LogFailure, OpenError};
 use crate::following::View;
-use crate::group::early_commit::{self, EarlyCommit};
+use crate::group::early_commit::EarlyCommit;
 use crate::group::elections::{Elections, may_lead};
 use crate::group::fast_failover::{self, Candidacy};
 use crate::group::feed::Feed;
@@ -37,6 +37,9 @@ use crate::reader::RemoteJournals;
 use crate::transfer::Transfers;
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
+
+/// The names of the nodes' regions, by node id.
+pub type Regions = BTreeMap<u64, String>;
 
 /// How many bytes of WAL may be kept for a reader, such as a backup.
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +102,9 @@ pub struct JournalConfig {
     /// peers get it with a later append, which saves messages. `None` means that every peer gets it
     /// at once.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
+    /// The region of each node that stores or reads rows. It must be empty until the cluster version
+    /// has `Feature::ReaderNotices`, because nodes in different regions exchange newer messages.
+    pub regions: Option<watch::Receiver<Regions>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub simulated_latency: Option<DiskLatency>,
 }
@@ -124,6 +130,7 @@ impl JournalConfig {
             trim_stride: 64,
             has_remote_readers: None,
             reading_nodes: None,
+            regions: None,
             simulated_latency: None,
         }
     }
@@ -195,7 +202,7 @@ impl Node {
         let receiver = Receiver {
             log: log.clone(),
             groups: Arc::new(Mutex::new(HashMap::new())),
-            early_commit: EarlyCommit::default(),
+            notices: Arc::default(),
             announced: Arc::default(),
         };
         let closing = watch::Sender::new(false);
@@ -262,14 +269,9 @@ impl Node {
             config.candidacy,
             elections.clone(),
         ));
-        if let Some(enabled) = &config.has_remote_readers {
-            runtime::spawn(early_commit::announce_syncs(
-                raft.clone(),
-                journal,
-                transport,
-                enabled.clone(),
-            ));
-        }
+        let notices =
+            EarlyCommit::start(raft.clone(), journal, self.log.clone(), transport, config);
+        self.receiver.notices.lock().insert(journal, notices);
         let limits = Limits { appends: config.appends_max, bytes: config.append_bytes_max };
         let (handle, queue) =
             JournalHandle::new(journal, limits, raft.clone(), shared.clone(), &self.log);
@@ -396,6 +398,7 @@ impl Node {
         for running in self.running.values() {
             running.handle.close();
         }
+        self.receiver.notices.lock().clear();
         let groups = std::mem::take(&mut *self.receiver.groups.lock());
         for raft in groups.into_values() {
             // An error means that the group has already stopped.

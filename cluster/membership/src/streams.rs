@@ -29,6 +29,7 @@ mod announcer;
 mod follower;
 mod nearby;
 mod reader;
+pub mod regions;
 mod service;
 mod sources;
 
@@ -54,11 +55,12 @@ use crate::member::{Context, MemberConfig};
 
 /// Whether `node` is to follow by stream the journals in which it does not vote. Otherwise it is a
 /// Raft learner. A node that stores all rows has nothing to filter, and its log lets the cluster
-/// recover from the loss of all voters.
+/// recover from the loss of all voters. A region that may have no voter also keeps one log.
 pub fn follows_by_stream(membership: &Membership, node: u32) -> bool {
     membership.version().has(Feature::JournalStreams)
         && membership.get(node).is_some_and(|record| record.wanted_slots() != SlotSet::ALL)
         && membership.nodes().len() > membership.settings().journal_replicas as usize
+        && !regions::keeps_log_for_region(membership, node)
 }
 
 /// A member's notice to a node that is outside some of its groups.

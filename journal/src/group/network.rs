@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use transport::{StreamReceiver, StreamSender};
 
 use super::commit_updates::CoalescedAppends;
-use super::early_commit::{EarlyCommit, Synced};
+use super::early_commit::{Notices, Synced};
 use super::elections::{may_lead, may_vote_for};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
@@ -105,10 +105,10 @@ pub trait Transport: Send + Sync {
         false
     }
 
-    /// Tells another voter how far the leader has synced its own log ([`Synced`]). The notice may
-    /// be lost.
-    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
-        let _ = (target, journal, synced);
+    /// Tells another member how far this node has synced its log. A leader also names the
+    /// [listeners](super::early_commit). The notice may be lost.
+    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
+        let _ = (target, journal, synced, listeners);
     }
 }
 
@@ -124,7 +124,7 @@ pub struct AppendStream {
 pub struct Receiver {
     pub(crate) log: Log,
     pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, StateMachine>>>>,
-    pub(crate) early_commit: EarlyCommit,
+    pub(crate) notices: Arc<Mutex<HashMap<JournalId, watch::Sender<Notices>>>>,
     /// The term and leader of the newest heartbeat received for each journal.
     pub(crate) announced: Arc<Mutex<HashMap<JournalId, (u64, u64)>>>,
 }

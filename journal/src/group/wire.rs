@@ -3,7 +3,7 @@
 //! ```text
 //! request   u8 version │ u32 journal │ postcard GroupRequest      response: postcard GroupResponse
 //! appends   opened with u8 version │ u32 journal; then one postcard append per message, and postcard responses
-//! notice    u8 version │ u32 journal │ postcard Synced
+//! notice    u8 version │ u32 journal │ postcard Synced │ postcard listeners, if there are any
 //! ```
 //!
 //! All groups share the connections to a node. Votes, heartbeats and leader transfers use the
@@ -26,6 +26,8 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, ServiceId};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
 use super::commit_updates::CoalescedAppends;
@@ -65,6 +67,16 @@ fn take_header(bytes: &mut Bytes) -> Result<JournalId, String> {
 fn encode(message: &impl Serialize) -> Result<Bytes, String> {
     let bytes = postcard::to_extend(message, Vec::with_capacity(256));
     bytes.map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// Decodes a message and, if more bytes follow, the part that a later cluster version has added.
+fn decode_extended<T: DeserializeOwned, E: DeserializeOwned>(
+    bytes: &[u8],
+) -> Option<(T, Option<E>)> {
+    match postcard::take_from_bytes(bytes).ok()? {
+        (message, []) => Some((message, None)),
+        (message, rest) => Some((message, Some(postcard::from_bytes(rest).ok()?))),
+    }
 }
 
 /// The [`Transport`] between machines.
@@ -126,12 +138,14 @@ impl Transport for WireTransport {
         self.wire.is_down(node)
     }
 
-    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced) {
+    fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
-        if let Ok(body) = postcard::to_extend(&synced, header(journal).to_vec()) {
-            // This notice tells a follower that the leader has synced its log, so that the follower
-            // learns sooner what is committed. Losing the notice is harmless, because the leader's
-            // next append carries the commit index.
+        let body = match listeners {
+            [] => postcard::to_extend(&synced, header(journal).to_vec()),
+            _ => postcard::to_extend(&(synced, listeners), header(journal).to_vec()),
+        };
+        if let Ok(body) = body {
+            // Losing the notice is harmless, because the leader's next append carries the commit index.
             let _ = self.wire.notify(route, body.into());
         }
     }
@@ -214,13 +228,11 @@ impl Service for JournalService {
 
     fn notice(&self, caller: Caller, mut body: Bytes) {
         let Ok(journal) = take_header(&mut body) else { return };
-        let Ok(synced) = postcard::from_bytes::<Synced>(&body) else { return };
-        let raft = self.receiver.groups.lock().get(&journal).cloned();
-        let Some(raft) = raft else { return };
-        let early_commit = self.receiver.early_commit.clone();
-        tokio::spawn(async move {
-            early_commit.on_leader_sync(journal, &raft, caller.node, synced).await
-        });
+        let Some((synced, listeners)) = decode_extended::<Synced, Vec<u64>>(&body) else { return };
+        if let Some(notices) = self.receiver.notices.lock().get(&journal) {
+            let (listeners, now) = (listeners.unwrap_or_default(), Instant::now());
+            notices.send_modify(|notices| notices.add(caller.node, synced, listeners, now));
+        }
     }
 
     fn stream(
@@ -250,7 +262,6 @@ async fn serve_appends(
     let raft = receiver.groups.lock().get(&journal).cloned();
     let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
-    let early_commit = receiver.early_commit.clone();
     // End the stream if an append cannot be decoded, or if no WAL space can be reserved for it. The
     // leader then opens a new stream.
     let appends =
@@ -273,9 +284,6 @@ async fn serve_appends(
                 continue;
             }
             sender.send(encode(&response)?).await.map_err(|ended| ended.reason)?;
-            if let Ok(Some(last)) = response {
-                early_commit.on_local_sync(journal, &raft, last).await;
-            }
         }
     }
     sender.finish();

@@ -14,7 +14,7 @@ use adjudicator::rpc::{RpcRemoteShards, ShardService};
 use bytes::Bytes;
 use crossbar::Crossbar;
 use journal::{
-    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, StoredCommits,
+    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, Regions, StoredCommits,
     WireTransport,
 };
 use protocol::delivery::DeliverySink;
@@ -77,6 +77,7 @@ struct Startup {
     reading_nodes: watch::Sender<BTreeSet<u64>>,
     /// Those peers, and the members from which they may stream.
     prompt_nodes: watch::Sender<BTreeSet<u64>>,
+    regions: watch::Sender<Regions>,
     failure: FailureSignal,
 }
 
@@ -199,6 +200,7 @@ impl Startup {
             has_remote_readers: watch::Sender::new(false),
             reading_nodes: watch::Sender::default(),
             prompt_nodes: watch::Sender::default(),
+            regions: watch::Sender::default(),
             failure: FailureSignal::default(),
         }
     }
@@ -290,6 +292,7 @@ impl Startup {
             stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),
+            regions: Some(self.regions.subscribe()),
             ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
         });
         let awaited = self.awaited_commits.clone();
@@ -441,6 +444,7 @@ impl Startup {
     fn spawn_tasks(&self, member: &Member) {
         runtime::spawn(member.versions.clone().run());
         runtime::spawn(self.heartbeats.clone().run());
+        runtime::spawn(streams::regions::publish(self.membership.clone(), self.regions.clone()));
         runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
         runtime::spawn(Repairer::new(&member.context).run(self.clock.clone()));
