@@ -8,13 +8,14 @@
 //! ```
 //!
 //! An idle cluster sends nothing: a node stops subscribing shortly after its last transaction
-//! began, and a leader stops pushing shortly after the last subscription. A lost message is
+//! began, unless it [expects readers](ClosedTimestampPusher::expect_readers_while), and a leader
+//! stops pushing shortly after the last subscription. A lost message is
 //! superseded by the next one. Only latency depends on this module: a reader that finds the
 //! watermark too low still requests a closed timestamp.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -94,6 +95,7 @@ pub struct ClosedTimestampPusher {
     /// closed timestamps.
     has_new_readers: AtomicBool,
     reader_started: Notify,
+    expects_readers: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Notified when the delay of a leader's pushed closed timestamps has been measured for the
     /// first time, or a stream has a new source.
     measured: Notify,
@@ -132,6 +134,7 @@ impl ClosedTimestampPusher {
             delay: Mutex::default(),
             has_new_readers: AtomicBool::new(false),
             reader_started: Notify::new(),
+            expects_readers: OnceLock::new(),
             measured: Notify::new(),
             expiring: AtomicU64::new(0),
             renewal: Notify::new(),
@@ -153,6 +156,12 @@ impl ClosedTimestampPusher {
             self.reader_started.notify_one();
         }
         self.cluster.known_floor()
+    }
+
+    /// Keeps this node subscribed between transactions for as long as `condition` holds, so that the
+    /// next one need not wait for a distant leader. Only the first call counts.
+    pub fn expect_readers_while(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
+        self.expects_readers.get_or_init(|| Box::new(condition));
     }
 
     /// Sets the node from which this one streams `journal`, which is then told of its readers too.
@@ -197,8 +206,9 @@ impl ClosedTimestampPusher {
             self.reader_started.notified().await;
             let mut idle = IDLE_RENEWALS;
             loop {
-                idle =
-                    if self.has_new_readers.swap(false, Ordering::AcqRel) { 0 } else { idle + 1 };
+                let has_readers = self.has_new_readers.swap(false, Ordering::AcqRel)
+                    || self.expects_readers.get().is_some_and(|condition| condition());
+                idle = if has_readers { 0 } else { idle + 1 };
                 if idle >= IDLE_RENEWALS {
                     break;
                 }
