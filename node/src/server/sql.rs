@@ -48,6 +48,10 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
         processors.clone(),
         server.audit.log.clone(),
     )?;
+    let (membership, sessions) = (member.membership().clone(), status.sessions.clone());
+    member.pusher().expect_readers_while(move || {
+        membership::streams::regions::are_several(&membership) && !sessions.clients().is_empty()
+    });
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();
     let (access, sessions) = (status.access.clone(), status.sessions.clone());
     let replication = status.replication.clone();
