@@ -21,7 +21,7 @@ const RUN_LIMIT: Duration = Duration::from_secs(300);
 /// The notable events (coverage points) that must each occur at least once when many seeds are
 /// simulated with all fault mixes. If one never occurs, the simulations have not tested it, and the
 /// absence of violations proves little.
-pub const EXPECTED_MARKS: [&str; 25] = [
+pub const EXPECTED_MARKS: [&str; 26] = [
     "acknowledged from a delivery",
     "all lost power",
     "clock stepped",
@@ -32,6 +32,7 @@ pub const EXPECTED_MARKS: [&str; 25] = [
     "disk slow",
     "doubt settled",
     "leader changed",
+    "leader cut off with some nodes",
     "leadership handed over",
     "link slow",
     "links cut to a ring",

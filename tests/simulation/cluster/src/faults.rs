@@ -38,6 +38,10 @@ impl World {
         if self.plan.damages_wal {
             crate::damage::advance(self);
         }
+        if self.plan.regions.as_ref().is_some_and(|regions| self.random.per_mille(regions.splits)) {
+            self.trace.mark("leader cut off with some nodes");
+            crate::regions::split(self);
+        }
         let rates = self.plan.rates.clone();
         let faults: [(u64, &'static str, fn(&mut World)); 16] = [
             (rates.kills, "process killed", World::kill_one),
@@ -180,7 +184,7 @@ impl World {
         self.schedule(lasts, Action::Heal(from, to));
     }
 
-    fn cut(&mut self, from: u64, to: u64, lasts: u64) {
+    pub(crate) fn cut(&mut self, from: u64, to: u64, lasts: u64) {
         let link = Link { is_cut: true, ..self.net.link(from, to) };
         self.change(from, to, link, lasts);
     }
@@ -275,6 +279,11 @@ impl World {
     fn step_clock(&mut self) {
         let index = self.any();
         let bound = self.plan.clock_bound;
+        if self.plan.regions.is_some() {
+            let offset = crate::regions::edge_of(bound, &mut self.random);
+            self.machines[index].skew.offset.store(offset, Ordering::SeqCst);
+            return self.trace.line(format_args!("clock of node {} is {offset} ns off", index + 1));
+        }
         // The clock's offset uses at most nine tenths of its error bound, which leaves a tenth for
         // drift. Only a plan with `clocks_beyond` exceeds the bound.
         let furthest = if self.plan.clocks_beyond { bound * 20 } else { bound * 9 / 10 };

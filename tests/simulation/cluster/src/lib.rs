@@ -49,6 +49,7 @@ pub mod operator;
 mod placement;
 pub mod plan;
 mod platform;
+pub mod regions;
 mod repair;
 mod session;
 mod sick_leader;

@@ -51,6 +51,7 @@ impl Mutant {
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
             Mutant::Commit(_) => Some("large:calm"),
+            Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
             Mutant::Journal(_) => Some("damage"),
             _ => None,
         }
@@ -244,4 +245,5 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
         "the log is not checked against storage",
         Mutant::Journal(journal::Mutation::SkipStorageCheck),
     ),
+    ("a learner counts itself towards a quorum", Mutant::Journal(journal::Mutation::CountLearner)),
 ];

@@ -56,6 +56,8 @@ struct State {
     /// The number of TCP segments per thousand that are lost.
     loss: u64,
     links: BTreeMap<(u64, u64), Link>,
+    /// The delays between nodes of different regions. They are not faults.
+    distances: BTreeMap<(u64, u64), u64>,
     pipes: BTreeMap<u64, Pipe>,
     last_pipe: u64,
     listeners: BTreeMap<(u64, Port), Listener>,
@@ -109,6 +111,7 @@ impl State {
     fn time(&mut self, from: u64, to: u64) -> u64 {
         let mut time =
             self.random.between(100 * MICRO, self.delay) + self.link(from, to).extra_delay;
+        time += self.distances.get(&(from, to)).copied().unwrap_or_default();
         let mut again = 200 * MILLI;
         while self.random.per_mille(self.loss) {
             self.trace.mark("segment sent again");
@@ -199,6 +202,7 @@ impl Net {
             delay: delay.max(200 * MICRO),
             loss,
             links: BTreeMap::new(),
+            distances: BTreeMap::new(),
             pipes: BTreeMap::new(),
             last_pipe: 0,
             listeners: BTreeMap::new(),
@@ -227,6 +231,10 @@ impl Net {
         }
         wakers.extend(self.0.lock().deliver());
         wakers.into_iter().for_each(Waker::wake);
+    }
+
+    pub fn set_distance(&self, from: u64, to: u64, delay: u64) {
+        self.0.lock().distances.insert((from, to), delay);
     }
 
     pub fn set_link(&self, from: u64, to: u64, link: Link) {

@@ -127,6 +127,7 @@ fn describe(setup: &Setup) -> JoinRequest {
     // In half of the simulations, nodes choose their own ids, as real nodes with certificates do.
     let certified = setup.plan.seed.is_multiple_of(2).then_some(setup.node as u32);
     let assigned = setup.directory.lock().identity.as_ref().map(|identity| identity.node_id);
+    let region = setup.plan.regions.as_ref().map(|regions| regions.of(setup.node).to_string());
     JoinRequest {
         format: FORMAT,
         version: "simulated".to_owned(),
@@ -137,7 +138,10 @@ fn describe(setup: &Setup) -> JoinRequest {
         // only nodes that have one.
         sql_addr: if setup.plan.has_standbys { setup.node.to_string() } else { String::new() },
         http_addr: String::new(),
-        locality: Locality { region: String::new(), zone: (setup.node % ZONES).to_string() },
+        locality: Locality {
+            region: region.unwrap_or_default(),
+            zone: (setup.node % ZONES).to_string(),
+        },
         role,
         tags: Vec::new(),
         share,
@@ -198,7 +202,10 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         min_election_timeout: Duration::ZERO,
         repair_after: Duration::from_nanos(setup.plan.repair_after),
         copy_after: Duration::from_nanos(setup.plan.repair_after * 4 / 3),
-        divide: Divide::Always,
+        divide: match &setup.plan.regions {
+            Some(regions) if !regions.divides_rows => Divide::Auto,
+            Some(_) | None => Divide::Always,
+        },
         is_ephemeral: false,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,

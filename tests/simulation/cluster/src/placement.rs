@@ -149,7 +149,9 @@ pub fn settled_slots(world: &World) -> Option<Vec<(u64, SlotSet)>> {
     let slots: Vec<(u64, SlotSet)> = slots.collect();
     let wanted = slots.len().min(world.plan.voters as usize);
     let copies = |slot| slots.iter().filter(|(_, held)| held.contains(slot)).count();
-    SlotSet::ALL.iter().all(|slot| copies(slot) == wanted).then_some(slots)
+    // Each region keeps a whole copy, and so does each node if the rows are not divided.
+    let most = if world.plan.regions.is_some() { slots.len() } else { wanted };
+    SlotSet::ALL.iter().all(|slot| (wanted..=most).contains(&copies(slot))).then_some(slots)
 }
 
 /// Whether the moves have finished, or wait for a zone that is down.

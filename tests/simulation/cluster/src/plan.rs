@@ -13,10 +13,11 @@ use simulation_core::request::Omission;
 
 pub use crate::mutants::{MUTANTS, Mutant};
 use crate::operator::Operation;
+use crate::regions::Regions;
 
 /// The built-in fault mixes (named sets of fault rates). Unless `--plan` selects one, consecutive
 /// seeds cycle through them.
-pub const MIXES: [(&str, &str); 13] = [
+pub const MIXES: [(&str, &str); 14] = [
     ("calm", include_str!("../../plans/calm.toml")),
     ("processes", include_str!("../../plans/processes.toml")),
     ("network", include_str!("../../plans/network.toml")),
@@ -30,6 +31,7 @@ pub const MIXES: [(&str, &str); 13] = [
     ("recovery", include_str!("../../plans/recovery.toml")),
     ("repair", include_str!("../../plans/repair.toml")),
     ("zones", include_str!("../../plans/zones.toml")),
+    ("regions", include_str!("../../plans/regions.toml")),
 ];
 
 /// The fault mix (a named set of fault rates) for simulations of standby clusters. It is not in
@@ -136,6 +138,12 @@ pub struct Mix {
     pub changes_placement: bool,
     /// Whether synced bytes of WALs are damaged. The seed then chooses `nodes` and `roles`.
     pub damages_wal: bool,
+    /// The number of regions. With regions, every clock is always at one edge of its bound.
+    pub regions: Option<Range>,
+    /// The delay from one region to another, in addition to `delay_ms`.
+    pub distance_ms: Range,
+    /// The rate of partitions that leave a leader with only some of the nodes. It needs `regions`.
+    pub splits: u64,
 }
 
 impl Default for Mix {
@@ -180,6 +188,9 @@ impl Default for Mix {
             standbys: false,
             changes_placement: false,
             damages_wal: false,
+            regions: None,
+            distance_ms: never,
+            splits: 0,
         }
     }
 }
@@ -203,6 +214,29 @@ pub struct Rates {
     pub resets: u64,
     pub leader_moves: u64,
     pub clock_steps: u64,
+}
+
+impl Rates {
+    fn draw(mix: &Mix, mut draw: impl FnMut(Range) -> u64) -> Rates {
+        Rates {
+            kills: draw(mix.kills),
+            power_losses: draw(mix.power_losses),
+            torn_writes: draw(mix.torn_writes),
+            all_lose_power: draw(mix.all_lose_power),
+            pauses: draw(mix.pauses),
+            failing_syncs: draw(mix.failing_syncs),
+            slow_disks: draw(mix.slow_disks),
+            one_way_cuts: draw(mix.one_way_cuts),
+            isolations: draw(mix.isolations),
+            rings: draw(mix.rings),
+            swizzles: draw(mix.swizzles),
+            full_disks: draw(mix.full_disks),
+            slow_links: draw(mix.slow_links),
+            resets: draw(mix.resets),
+            leader_moves: draw(mix.leader_moves),
+            clock_steps: draw(mix.clock_steps),
+        }
+    }
 }
 
 /// The fixed parameters of one simulation.
@@ -239,6 +273,7 @@ pub struct Plan {
     pub has_large: bool,
     pub changes_placement: bool,
     pub damages_wal: bool,
+    pub regions: Option<Regions>,
     pub rates: Rates,
     pub segment_bytes: u64,
     pub cache_bytes: u64,
@@ -310,24 +345,7 @@ impl Plan {
         }
         let mut random = Random::new(seed);
         let mut draw = |range: Range| random.between(range[0], range[1].max(range[0]));
-        let rates = Rates {
-            kills: draw(mix.kills),
-            power_losses: draw(mix.power_losses),
-            torn_writes: draw(mix.torn_writes),
-            all_lose_power: draw(mix.all_lose_power),
-            pauses: draw(mix.pauses),
-            failing_syncs: draw(mix.failing_syncs),
-            slow_disks: draw(mix.slow_disks),
-            one_way_cuts: draw(mix.one_way_cuts),
-            isolations: draw(mix.isolations),
-            rings: draw(mix.rings),
-            swizzles: draw(mix.swizzles),
-            full_disks: draw(mix.full_disks),
-            slow_links: draw(mix.slow_links),
-            resets: draw(mix.resets),
-            leader_moves: draw(mix.leader_moves),
-            clock_steps: draw(mix.clock_steps),
-        };
+        let rates = Rates::draw(mix, &mut draw);
         let (initial_nodes, shards, clients) =
             (draw(mix.nodes), draw(mix.shards) as u32, draw(mix.clients) as usize);
         let (storm, delay, loss) =
@@ -389,6 +407,7 @@ impl Plan {
             has_large: false,
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
+            regions: Regions::draw(seed, mix),
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
             cache_bytes: random.pick(&[2 << 10, 1 << 20]),

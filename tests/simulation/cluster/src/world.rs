@@ -235,7 +235,10 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
     let directory = if node == 1 { first_directory(plan) } else { DataDirectory::default() };
     let bound = plan.clock_bound;
     let furthest = if plan.clocks_beyond { bound * 20 } else { bound / 2 };
-    let offset = random.below(2 * furthest + 1) as i64 - furthest as i64;
+    let offset = match plan.regions {
+        Some(_) => crate::regions::edge_of(bound, random),
+        None => random.below(2 * furthest + 1) as i64 - furthest as i64,
+    };
     let skew = Skew { offset: AtomicI64::new(offset), drift: AtomicI64::new(0), bound };
     Machine {
         node,
@@ -267,6 +270,11 @@ impl World {
         }));
         let mut random = Random::new(plan.seed ^ 0x776F_726C_6400);
         let net = Net::new(plan.seed, plan.delay, plan.loss, trace.clone());
+        if let Some(regions) = &plan.regions {
+            for from in plan.nodes() {
+                plan.nodes().for_each(|to| net.set_distance(from, to, regions.delay(from, to)));
+            }
+        }
         let plan = Arc::new(plan);
         let machines = plan.nodes().map(|node| machine(node, &plan, &mut random)).collect();
         let record = Arc::new(Mutex::new(Record::default()));

@@ -248,12 +248,23 @@ fn simulator_detects_each_omitted_rule_of_wal_recovery() {
             Mutant::Journal(journal::Mutation::ForgetLostVote) => 11,
             Mutant::Journal(journal::Mutation::TrustEndFile) => 8,
             Mutant::Journal(journal::Mutation::SkipStorageCheck) => 3,
+            Mutant::Journal(journal::Mutation::CountLearner) => continue,
             Mutant::Journal(_) => 2,
             _ => continue,
         };
         let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
         assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
     }
+}
+
+/// Checks: D1, I2
+#[test]
+fn early_commits_across_regions_are_kept_and_a_wrong_quorum_is_detected() {
+    let seeds = if is_long() { 100 } else { 4 };
+    assert_passes(&CampaignOptions { plan: Some("regions".to_owned()), ..options(seeds) });
+    let mutant = mutant("a learner counts itself towards a quorum");
+    let failed = campaign(&CampaignOptions { mutant, threads: 1, ..options(40) }, |_| {}).failed;
+    assert!(!failed.is_empty(), "undetected mutant");
 }
 
 #[test]
@@ -361,11 +372,8 @@ fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
     }
     // The leader trimmed entries that a reader on another voter still needed. That voter then had to
     // give up its own log.
-    for seed in [296, 173, 174].into_iter().take(if is_long() { 3 } else { 1 }) {
-        assert_passes(&CampaignOptions {
-            first: seed,
-            plan: Some("large".to_owned()),
-            ..options(1)
-        });
+    let seeds = [(296, "large:shards"), (173, "large:gains"), (174, "large:moves")];
+    for (first, plan) in seeds.into_iter().take(if is_long() { 3 } else { 1 }) {
+        assert_passes(&CampaignOptions { first, plan: Some(plan.to_owned()), ..options(1) });
     }
 }
