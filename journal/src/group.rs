@@ -11,6 +11,7 @@
 //! | `heartbeats` | tolerates round trips longer than the heartbeat interval |
 //! | `commit_updates` | avoids separate commit index messages to followers that have no readers |
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
+//! | [`forwarding`] | lets a learner fetch its entries within its region |
 //! | `elections` | keeps a node that has lost entries from electing a shorter log |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
 //! | `lost_voters` | restores a quorum after half of the voters are lost |
@@ -20,6 +21,7 @@ pub mod early_commit;
 pub(crate) mod elections;
 pub(crate) mod fast_failover;
 pub(crate) mod feed;
+pub mod forwarding;
 mod heartbeats;
 pub(crate) mod lost_voters;
 pub mod network;

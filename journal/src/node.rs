@@ -25,6 +25,7 @@ use crate::group::early_commit::EarlyCommit;
 use crate::group::elections::{Elections, may_lead};
 use crate::group::fast_failover::{self, Candidacy};
 use crate::group::feed::Feed;
+use crate::group::forwarding::Forwarding;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
 use crate::group::state_machine::{StateMachine, StateMachineShared};
@@ -201,6 +202,7 @@ impl Node {
         let transport = transport.unwrap_or_else(|| Arc::new(InProcessTransport::default()));
         let receiver = Receiver {
             log: log.clone(),
+            transport: transport.clone(),
             groups: Arc::new(Mutex::new(HashMap::new())),
             notices: Arc::default(),
             announced: Arc::default(),
@@ -242,11 +244,13 @@ impl Node {
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
         let lost_voters = LostVoters::default();
+        let regions = config.regions.clone().unwrap_or_else(|| watch::channel(Regions::new()).1);
         let network = GroupNetwork {
             transport: transport.clone(),
             journal,
             lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
+            forwarding: Arc::new(Forwarding::new(config.node, regions, shared.clone())),
         };
         let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
             .await

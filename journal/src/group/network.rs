@@ -29,10 +29,11 @@ use transport::{StreamReceiver, StreamSender};
 use super::commit_updates::CoalescedAppends;
 use super::early_commit::{Notices, Synced};
 use super::elections::{may_lead, may_vote_for};
+use super::forwarding::{Forwarding, Omitted, Outgoing};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
 use super::state_machine::StateMachine;
-use super::types::{JournalTypes, SnapshotMeta, Vote};
+use super::types::{Entry, JournalTypes, SnapshotMeta, Vote};
 use crate::error::Mismatch;
 use crate::log::Log;
 use crate::log::space::Reservation;
@@ -56,6 +57,8 @@ pub enum GroupRequest {
     },
     /// A leader transfer: asks the target to start an election.
     Transfer(TransferLeaderRequest<JournalTypes>),
+    /// A learner asks a member in its region for the entries that the leader has left out.
+    Fetch(Omitted),
 }
 
 /// The response to a [`GroupRequest`].
@@ -66,6 +69,7 @@ pub enum GroupResponse {
     Vote(VoteResponse<JournalTypes>),
     Snapshot(SnapshotResponse<JournalTypes>),
     Transfer(TransferLeaderResponse<JournalTypes>),
+    Fetched(Vec<Entry>),
 }
 
 /// Why an RPC got no response. The target may still have executed it.
@@ -123,6 +127,7 @@ pub struct AppendStream {
 #[derive(Clone)]
 pub struct Receiver {
     pub(crate) log: Log,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) groups: Arc<Mutex<HashMap<JournalId, Raft<JournalTypes, StateMachine>>>>,
     pub(crate) notices: Arc<Mutex<HashMap<JournalId, watch::Sender<Notices>>>>,
     /// The term and leader of the newest heartbeat received for each journal.
@@ -174,6 +179,10 @@ impl Receiver {
             GroupRequest::Transfer(request) => {
                 let response = raft.handle_transfer_leader(request).await;
                 response.map(GroupResponse::Transfer).map_err(|error| failed(error.to_string()))
+            }
+            GroupRequest::Fetch(omitted) => {
+                let read = omitted.read(&self.log, journal, &raft).await;
+                read.map(GroupResponse::Fetched).ok_or_else(|| failed("no such entries".to_owned()))
             }
         }
     }
@@ -297,6 +306,7 @@ pub(crate) struct GroupNetwork {
     pub journal: JournalId,
     pub lost_voters: LostVoters,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
+    pub forwarding: Arc<Forwarding>,
 }
 
 /// openraft's client for one target node.
@@ -425,11 +435,12 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal, lost_voters, reading_nodes } = &self.network;
+        let GroupNetwork { transport, journal, lost_voters, reading_nodes, forwarding } =
+            &self.network;
         if self.heartbeats.is_some() || lost_voters.includes(self.target) {
             return stream_append_sequential(self, input, option);
         }
-        let reading_nodes = reading_nodes.clone();
+        let (reading_nodes, forwarding) = (reading_nodes.clone(), forwarding.clone());
         match transport.open_appends(self.target, *journal, option.soft_ttl()) {
             None => stream_append_sequential(self, input, option),
             Some(opening) => Box::pin(async move {
@@ -442,7 +453,7 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
                     }
                 };
                 let input = CoalescedAppends::new(input, self.target, reading_nodes);
-                Ok(super::wire::pipeline(opened, input))
+                Ok(super::wire::pipeline(opened, input, Outgoing::new(forwarding, self.target)))
             }),
         }
     }

@@ -169,6 +169,12 @@ impl StateMachineShared {
         self.trim_points.lock().membership.clone()
     }
 
+    /// Whether `node` votes in the last applied configuration.
+    pub fn is_voter(&self, node: u64) -> bool {
+        let membership = &self.trim_points.lock().membership;
+        membership.get_joint_config().iter().any(|voters| voters.contains(&node))
+    }
+
     /// The log index of the applied configuration, if that has `node` as a voter or learner.
     pub fn member_since(&self, node: u64) -> Option<u64> {
         let membership = &self.trim_points.lock().membership;

@@ -3,6 +3,7 @@
 //! ```text
 //! request   u8 version │ u32 journal │ postcard GroupRequest      response: postcard GroupResponse
 //! appends   opened with u8 version │ u32 journal; then one postcard append per message, and postcard responses
+//! append    postcard append │ postcard Omitted, if the receiver is to fetch the entries
 //! notice    u8 version │ u32 journal │ postcard Synced │ postcard listeners, if there are any
 //! ```
 //!
@@ -32,6 +33,7 @@ use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport a
 
 use super::commit_updates::CoalescedAppends;
 use super::early_commit::Synced;
+use super::forwarding::{FETCHES_MAX, Omitted, Outgoing};
 use super::network::{
     AppendStream, GroupRequest, GroupResponse, Receiver, Transport, TransportError,
     UNREACHABLE_PAUSE,
@@ -94,6 +96,7 @@ impl WireTransport {
 fn class(request: &GroupRequest) -> Class {
     match request {
         GroupRequest::Append(append) if !append.entries.is_empty() => Class::Journal,
+        GroupRequest::Fetch(_) => Class::Journal,
         GroupRequest::Snapshot { .. } => Class::Bulk,
         _ => Class::Control,
     }
@@ -164,16 +167,25 @@ impl Drop for SendTask {
 pub(crate) fn pipeline<S>(
     appends: AppendStream,
     mut input: CoalescedAppends<S>,
+    mut outgoing: Outgoing,
 ) -> BoxStream<'static, Result<StreamAppendResult<JournalTypes>, RPCError<JournalTypes>>>
 where
     S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
 {
     let AppendStream { mut sender, receiver } = appends;
     let sending = SendTask(tokio::spawn(async move {
-        while let Some(append) = input.next().await {
-            let Ok(message) = encode(&append) else { return };
+        while let Some(mut append) = input.next().await {
+            let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
+            let message = match outgoing.omit(&mut append).await {
+                Some(omitted) => encode(&(append, omitted)),
+                None => encode(&append),
+            };
+            let Ok(message) = message else { return };
             if sender.send(message).await.is_err() {
                 return;
+            }
+            if let Some(last) = last {
+                outgoing.note_sent(last);
             }
         }
         sender.finish();
@@ -254,6 +266,20 @@ impl Service for JournalService {
     }
 }
 
+/// Decodes an append, and fetches the entries that the leader has left out.
+async fn whole_append(
+    transport: Arc<dyn Transport>,
+    journal: JournalId,
+    message: Bytes,
+) -> Option<AppendEntriesRequest<JournalTypes>> {
+    let (mut append, omitted) =
+        decode_extended::<AppendEntriesRequest<JournalTypes>, Omitted>(&message)?;
+    if let Some(omitted) = omitted {
+        append.entries = omitted.fetch(&*transport, journal).await?;
+    }
+    Some(append)
+}
+
 async fn serve_appends(
     receiver: Receiver,
     journal: JournalId,
@@ -262,15 +288,20 @@ async fn serve_appends(
     let raft = receiver.groups.lock().get(&journal).cloned();
     let raft = raft.ok_or_else(|| format!("no journal {journal} on this node"))?;
     let WireStream { mut sender, receiver: messages } = stream;
-    // End the stream if an append cannot be decoded, or if no WAL space can be reserved for it. The
-    // leader then opens a new stream.
+    // End the stream if an append cannot be decoded or completed, or if no WAL space can be reserved
+    // for it. The leader then opens a new stream.
+    let transport = receiver.transport.clone();
+    let messages = futures::stream::unfold(messages, |mut messages| async move {
+        Some((messages.next().await.ok()??, messages))
+    });
+    let whole = messages.map(move |message| whole_append(transport.clone(), journal, message));
+    let whole = Box::pin(whole.buffered(FETCHES_MAX));
     let appends =
-        futures::stream::unfold((messages, receiver), move |(mut messages, receiver)| async move {
-            let message = messages.next().await.ok()??;
-            let mut append = postcard::from_bytes(&message).ok()?;
+        futures::stream::unfold((whole, receiver), move |(mut whole, receiver)| async move {
+            let mut append = whole.next().await??;
             receiver.check_committed(journal, &append).ok()?;
             receiver.reserve_wal_space(&mut append).await.ok()?;
-            Some((append, (messages, receiver)))
+            Some((append, (whole, receiver)))
         });
     let mut responses =
         std::pin::pin!(raft.stream_append(appends).ready_chunks(RESPONSE_BATCH_MAX));

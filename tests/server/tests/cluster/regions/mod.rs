@@ -1,6 +1,7 @@
 //! What statements cost in regions that are apart, and that no region starves.
 
 mod large_commits;
+mod local_reads;
 mod migrations;
 mod needs_setup;
 mod row_locks;
