@@ -130,16 +130,12 @@ features! {
         ReplicaComparison: "Nodes compare hashes of their rows.",
         Diagnosis: "Nodes ask each other for conflicts and statement statistics; stored definitions can use their views.",
         ReaderNotices: "Voters tell every node that reads a journal which entries they have synced.",
-        PendingWrites: "A closed timestamp can list the writes that are still being replicated.",
-        CompressedFrames: "Large messages between regions are compressed.",
         MeasuredPlacement: "Nodes report their round trips, by which leaders and voters are placed.",
         StatementLocks: "One request takes a statement's locks, or chooses among the candidates of SKIP LOCKED.",
         ReleaseWithCommit: "A commit releases the locks of its transaction.",
         HomeSequences: "A sequence is served in the home region of its table.",
         AdvisoryHolders: "Each holder of a shared advisory lock has its own row.",
         ReadReservations: "A transaction that keeps failing can reserve what it reads.",
-        LocalTemporaryRows: "The rows of temporary tables stay on the session's node.",
-        Protections: "Nodes report the protections that are not in force.",
     }
 }
 
