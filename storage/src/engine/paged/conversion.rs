@@ -14,7 +14,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 
 use super::checkpoint::Checkpointing;
-use super::{PagedEngine, Stage};
+use super::{PagedEngine, Roots, Stage};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
@@ -28,6 +28,9 @@ const LAST_KEY: &[u8] = &[u8::MAX; 8];
 impl PagedEngine {
     /// Leaves the row layout. `Meta` is converted at once, because the root record replaces one of
     /// its rows. An engine with few rows is converted entirely.
+    ///
+    /// An empty engine needs no write, because its first checkpoint stores the root record. So a node
+    /// that stopped before that checkpoint can replay its journals on a full disk.
     pub(super) fn begin_conversion(&self) -> Result<(), EngineError> {
         let checkpointing = self.checkpointing.lock();
         if self.roots().stage != Stage::Rows {
@@ -35,12 +38,24 @@ impl PagedEngine {
         }
         let mut batch = WriteBatch::new();
         self.read_rows(Space::Meta, &[], usize::MAX, &mut batch)?;
+        if batch.is_empty() && self.has_no_rows() {
+            let _writer = self.writer.lock();
+            self.publish(Roots { stage: Stage::Pages, ..Roots::clone(&self.roots()) });
+            return Ok(());
+        }
         let stage = Stage::Converting { space: Space::Latest, key: Bytes::new() };
         self.write_through(&batch, stage, &checkpointing)?;
         tracing::info!("storage is converting its rows to pages");
         // A failure is left to the background steps, which meet it again.
         let _ = self.convert_step(&checkpointing);
         Ok(())
+    }
+
+    /// An unreadable key space counts as one with rows.
+    fn has_no_rows(&self) -> bool {
+        let is_empty =
+            |space| matches!(self.read_rows(space, &[], 0, &mut WriteBatch::new()), Ok(None));
+        Space::ALL.into_iter().all(is_empty)
     }
 
     /// Continues the conversion for a while. Returns whether it should be called again soon.

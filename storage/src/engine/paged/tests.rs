@@ -588,3 +588,19 @@ fn clone_engine_is_full_when_its_local_engine_is() {
     local.is_full.store(true, Ordering::Relaxed);
     assert!(matches!(clone.check_space(0), Err(EngineError::Full { .. })));
 }
+
+#[test]
+fn empty_engine_switches_to_pages_and_takes_writes_on_a_full_disk() {
+    let base = Arc::new(Recording::default());
+    base.is_full.store(true, Ordering::Relaxed);
+    let engine = PagedEngine::open(base.clone(), &PageOptions::default()).expect("opens");
+    engine.enable_pages().expect("needs no space");
+    let mut batch = WriteBatch::new();
+    batch.put(Space::Meta, b"k", &[b"v"]);
+    engine.write(&batch).expect("stays in memory");
+    base.is_full.store(false, Ordering::Relaxed);
+    engine.persist().expect("persists");
+    let reopened = PagedEngine::open(base, &PageOptions::default()).expect("opens");
+    assert!(reopened.has_pages());
+    assert_eq!(reopened.get(Space::Meta, b"k").expect("reads").as_deref(), Some(&b"v"[..]));
+}

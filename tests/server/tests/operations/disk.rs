@@ -145,6 +145,22 @@ async fn start_without_a_free_byte() {
     assert_eq!(rows(&connect(&server).await, count).await, [kept.to_string()]);
 }
 
+/// The node is killed before storage has made its first checkpoint.
+#[tokio::main(flavor = "current_thread")]
+async fn restart_a_new_node_without_a_free_byte() {
+    let disk = Disk::mount(300).expect("a tmpfs can be mounted");
+    let options = Options { folder: Some(disk.path().to_owned()), ..Options::default() };
+    let mut server = Server::start(options.with(&["--disk-reserve", "64MiB"]));
+    rows(&connect(&server).await, "create table t as select 1").await;
+    server.kill();
+    disk.fill(0);
+    server.spawn();
+    let read = poll_async(RECOVERY_LIMIT, || async {
+        try_connect(&server).await.ok()?.query_one("table t", &[]).await.ok()
+    });
+    assert_eq!(read.await.map(|row| row.get(0)), Some(1), "{}", server.log());
+}
+
 fn start_on_a_read_only_disk() {
     let disk = Disk::mount(64).expect("a tmpfs can be mounted");
     disk.make_read_only();
@@ -173,6 +189,11 @@ mod needs_setup {
     #[test]
     fn node_starts_on_a_full_disk_serves_reads_and_resumes_writes() {
         as_root(start_without_a_free_byte);
+    }
+
+    #[test]
+    fn new_node_restarts_on_a_full_disk() {
+        as_root(restart_a_new_node_without_a_free_byte);
     }
 
     #[test]
