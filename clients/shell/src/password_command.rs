@@ -36,10 +36,11 @@ async fn output(command: &str) -> Result<Vec<u8>, String> {
 }
 
 fn only_line(printed: &[u8]) -> Result<String, String> {
-    let line = str::from_utf8(printed).unwrap_or_default().trim_end_matches(['\r', '\n']);
-    match line.is_empty() || line.contains(['\n', '\0']) {
-        true => Err("it must print one line of text".to_owned()),
-        false => Ok(line.to_owned()),
+    let lines = str::from_utf8(printed).unwrap_or_default().lines();
+    let mut lines = lines.filter(|line| !line.trim().is_empty());
+    match (lines.next(), lines.next()) {
+        (Some(line), None) if !line.contains('\0') => Ok(line.trim_end_matches('\r').to_owned()),
+        _ => Err("it must print one line of text".to_owned()),
     }
 }
 
@@ -50,6 +51,7 @@ mod tests {
     #[tokio::test]
     async fn password_command_is_bounded_and_its_errors_hide_its_output() {
         assert_eq!(run(r"printf ' a b \r\n'", TIMEOUT).await.expect("a line"), " a b ");
+        assert_eq!(run(r"printf '\na\n \n'", TIMEOUT).await.expect("a line"), "a");
         for (command, limit, reason) in [
             ("echo secret; exit 3", TIMEOUT, "exit status: 3"),
             ("cat", TIMEOUT, "it must print one line of text"),
