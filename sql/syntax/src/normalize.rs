@@ -94,8 +94,9 @@ pub fn redact(sql: &str, hides_names: bool) -> String {
     normalize(&(text + &sql[copied..]))
 }
 
-/// The text with `?` for every constant, and one space for white space and comments. It ends with
-/// `…` at a lexical error, or before the token that would make it longer than `maximum_bytes`.
+/// The text with `?` for every constant but the values of `pgaudit.*` parameters, and one space for
+/// white space and comments. It ends with `…` at a lexical error, or before the token that would make
+/// it longer than `maximum_bytes`.
 pub fn mask(sql: &str, maximum_bytes: usize) -> String {
     let mut text = String::with_capacity(sql.len().min(maximum_bytes));
     let (mut scanner, mut has_gap) = (Scanner::new(sql), false);
@@ -109,20 +110,25 @@ pub fn mask(sql: &str, maximum_bytes: usize) -> String {
             }
             Err(_) => return text + "…",
         };
+        let (written, hidden) = (
+            &sql[token.start as usize..token.end as usize],
+            SettingPart::Value { is_shown: false },
+        );
         let shown = match token.kind {
+            TokenKind::String if setting == (SettingPart::Value { is_shown: true }) => written,
             TokenKind::Integer
             | TokenKind::Float
             | TokenKind::String
             | TokenKind::BitString
             | TokenKind::HexString
             | TokenKind::Invalid => "?",
-            TokenKind::Identifier | TokenKind::Keyword if setting == SettingPart::Value => "?",
+            TokenKind::Identifier | TokenKind::Keyword if setting == hidden => "?",
             TokenKind::Identifier
             | TokenKind::Keyword
             | TokenKind::Parameter
             | TokenKind::Operator
             | TokenKind::Symbol
-            | TokenKind::End => &sql[token.start as usize..token.end as usize],
+            | TokenKind::End => written,
         };
         if text.len() + shown.len() >= maximum_bytes {
             return text + "…";
@@ -134,29 +140,53 @@ pub fn mask(sql: &str, maximum_bytes: usize) -> String {
     text
 }
 
+/// The parameters whose values are shown, because they say what is audited.
+const AUDIT_PREFIX: &str = "pgaudit";
+
 /// The position in a statement that assigns a parameter, whose value needs no quotes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SettingPart {
     Start,
-    Alter,
+    /// Before the kind of object that a statement creates or alters.
+    Kind,
+    /// In the definition of an object that can have parameters.
     Owner,
-    Name,
-    Value,
+    Set,
+    Name {
+        is_shown: bool,
+    },
+    Value {
+        is_shown: bool,
+    },
+    AfterValue {
+        is_shown: bool,
+    },
     OtherStatement,
 }
 
 impl SettingPart {
     fn after(self, token: &str) -> SettingPart {
-        use SettingPart::{Alter, Name, OtherStatement, Owner, Start, Value};
+        use SettingPart::{AfterValue, Kind, Name, OtherStatement, Owner, Set, Start, Value};
+        const OWNERS: [&str; 7] =
+            ["role", "user", "database", "system", "function", "procedure", "routine"];
         let is = |words: &[&str]| words.iter().any(|word| token.eq_ignore_ascii_case(word));
         match self {
             _ if token == ";" => Start,
-            Start | Owner if is(&["set"]) => Name,
-            Start if is(&["alter"]) => Alter,
-            Alter if is(&["role", "user", "database", "system"]) => Owner,
-            Start | Alter => OtherStatement,
-            Name if is(&["=", "to"]) => Value,
-            Owner | Name | Value | OtherStatement => self,
+            Start | Owner | AfterValue { .. } | Name { .. } if is(&["set"]) => Set,
+            Start if is(&["alter", "create"]) => Kind,
+            Kind if is(&["or", "replace"]) => Kind,
+            Kind if is(&OWNERS) => Owner,
+            Start | Kind => OtherStatement,
+            Set if is(&["session", "local"]) => Set,
+            Set | Name { .. } if is(&["=", "to"]) => {
+                Value { is_shown: self == Name { is_shown: true } }
+            }
+            Set => Name { is_shown: is(&[AUDIT_PREFIX]) },
+            Name { .. } if is(&["from"]) => Name { is_shown: false },
+            Value { is_shown } => AfterValue { is_shown },
+            AfterValue { is_shown } if token == "," => Value { is_shown },
+            AfterValue { .. } => Owner,
+            Owner | Name { .. } | OtherStatement => self,
         }
     }
 }

@@ -45,6 +45,24 @@ fn mask_leaves_no_constant_or_comment() {
 }
 
 #[test]
+fn mask_hides_the_values_of_parameters_except_those_of_the_audit_log() {
+    for sql in [
+        "alter function f(int) set app.key = HUSH",
+        "alter routine f set a.b to HUSH, HUSH set c.d from current set e.f = HUSH stable",
+        "create or replace procedure p() set app.key = HUSH language sql as 'HUSH'",
+        "alter role r set pgaudit.log = 'none'",
+        "set local pgaudit.role to auditor; set app.pgaudit = HUSH; set session = HUSH",
+        "alter function f set pgaudit.log from current set app.key = HUSH",
+        "create function f() set pgaudit.log = 'all' as 'HUSH'",
+        "alter table t alter c set default d",
+    ] {
+        let expected = sql.replace("'HUSH'", "?").replace("HUSH", "?");
+        assert_eq!(mask(sql, 200), expected);
+        assert_eq!(mask(&sql.replace(" HUSH", " \"HUSH\""), 200), expected);
+    }
+}
+
+#[test]
 fn redact_hides_a_secret_in_the_wrong_quotes() {
     for sql in [
         r#"create subscription s connection "user=u password=hush" publication p"#,
