@@ -17,8 +17,8 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::copies::{LastStart, Provenance};
-use crate::origin;
 use crate::small_files::SmallFile;
+use crate::{origin, privacy};
 
 pub(crate) const IDENTITY: SmallFile<'_> = SmallFile {
     name: "quorate.json",
@@ -78,7 +78,7 @@ pub struct DirectoryLock {
 }
 
 impl DirectoryLock {
-    /// Creates the directory if it is missing, and locks it.
+    /// Creates the directory if it is missing, locks it, and makes it private.
     pub fn take(path: &Path) -> Result<DirectoryLock, Exit> {
         if path.exists() && !IDENTITY.exists(path) && !is_empty(path)? {
             if ["journal", "storage/keyspaces"].iter().all(|name| path.join(name).exists()) {
@@ -92,14 +92,16 @@ impl DirectoryLock {
             };
             return Err(Exit::new(Code::DataDirectory, format!("{} {problem}", path.display())));
         }
-        DirectoryLock::create_and_lock(path)
+        DirectoryLock::create_and_lock(path).inspect(|_| privacy::tighten(path))
     }
 
     /// Like [`DirectoryLock::take`], but also accepts an unfinished restore; see
     /// [`check_restorable`].
     pub fn take_for_restore(path: &Path) -> Result<DirectoryLock, Exit> {
         let lock = DirectoryLock::create_and_lock(path)?;
-        check_restorable(path).map(|()| lock)
+        check_restorable(path)?;
+        privacy::tighten(path);
+        Ok(lock)
     }
 
     fn create_and_lock(path: &Path) -> Result<DirectoryLock, Exit> {

@@ -16,6 +16,7 @@ const PROCESS_NAME: &str = "/proc/self/comm";
 /// accident. Returns only if that fails.
 pub fn exec(reason: &Exit) -> Exit {
     tracing::warn!("{reason}; restarting");
+    data_directory::privacy::restore_umask();
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     let error = std::process::Command::new(OWN_PROGRAM).arg0(name).args(arguments).exec();
