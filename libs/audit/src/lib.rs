@@ -4,6 +4,9 @@
 //!
 //! - A line is handed to the operating system before the action that it records takes effect. So a
 //!   killed node loses no line about an action that happened.
+//! - The exception is a write that is blocked for [`PATIENCE`]. Later lines then wait in a bounded
+//!   queue, and their actions go on or are refused, as after a failed write.
+//! - A line in a deleted file counts as lost.
 //! - Every line of a run has the next sequence number, also one that could not be written.
 //! - Users' text appears only inside JSON strings, with all line breaks escaped.
 //!
@@ -16,7 +19,9 @@ mod event;
 mod log;
 #[cfg(test)]
 mod log_tests;
+mod output;
+mod queue;
 
 pub use classes::{Class, Classes, Floor};
 pub use event::{Actor, Event, Line, Object};
-pub use log::{Config, Destination, Log, MAINTENANCE_INTERVAL, OnFailure, Unwritten};
+pub use log::{Config, Destination, Log, MAINTENANCE_INTERVAL, OnFailure, PATIENCE, Unwritten};

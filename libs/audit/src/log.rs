@@ -1,22 +1,35 @@
-//! Numbers and writes audit lines, and accounts for those that are lost.
+//! Takes a node's audit lines, and makes each caller wait for its own.
+//!
+//! A caller writes to a regular file itself, if no other line is waiting. Every other line goes
+//! through the queue to the writer thread, so that a stalled reader blocks only that thread.
 
-use std::fmt::Write as _;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use runtime::clock::counter_nanos;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::output::{Health, Output, count};
+use crate::queue::{Entry, Queue};
 use crate::{Class, Event, Floor, Line};
 
 /// How often the owner of a log calls [`Log::maintain`].
 pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest wait for a line. A write that has taken this long is *stalled*, and nobody waits
+/// behind it.
+pub const PATIENCE: Duration = Duration::from_secs(5);
+/// A longer wait first moves the thread's other tasks to another thread.
+const SHORT_WAIT: Duration = Duration::from_micros(500);
 /// The most lines about unauthenticated clients in one [`MAINTENANCE_INTERVAL`]. Without a limit,
 /// anyone who can connect could fill the disk.
 pub(crate) const MAXIMUM_REFUSALS: u64 = 100;
+const WRITER_STACK_BYTES: usize = 512 << 10;
+const QUEUE_FULL: &str = "its queue was full";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
@@ -34,8 +47,12 @@ pub enum OnFailure {
 #[derive(Clone, Debug)]
 pub struct Config {
     pub destination: Destination,
+    /// The mode of a file that the log creates.
+    pub file_mode: u32,
     pub floor: Floor,
     pub on_failure: OnFailure,
+    /// [`PATIENCE`], except in tests.
+    pub patience: Duration,
     pub node: u32,
 }
 
@@ -46,61 +63,56 @@ pub struct Unwritten;
 
 pub struct Log {
     config: Config,
-    /// Distinguishes this start of the node from all others.
-    run: u64,
-    writer: Mutex<Writer>,
-}
-
-#[derive(Default)]
-pub(crate) struct Writer {
-    /// `None` for standard error.
-    pub(crate) file: Option<Arc<File>>,
-    sequence: u64,
-    has_started: bool,
-    /// The output may end in the middle of a line.
-    has_partial_line: bool,
-    is_unsynced: bool,
-    /// The lines that were lost since the last one that was written, and the latest cause.
-    gap: Option<(u64, String)>,
+    shared: Arc<Shared>,
+    health: Arc<Mutex<Health>>,
+    has_started: AtomicBool,
     /// The lines about unauthenticated clients in this interval, written or not.
-    refusals: u64,
-    buffer: String,
+    refusals: AtomicU64,
 }
 
-/// Opens a file for appending. Also returns whether it ends in the middle of a line.
-fn open_file(path: &Path) -> io::Result<(Arc<File>, bool)> {
-    let file = OpenOptions::new().append(true).create(true).mode(0o640).open(path)?;
-    let mut last = [b'\n'];
-    if let Some(offset) = file.metadata()?.len().checked_sub(1)
-        && File::open(path).and_then(|reader| reader.read_exact_at(&mut last, offset)).is_err()
-    {
-        return Ok((Arc::new(file), true));
-    }
-    Ok((Arc::new(file), last != [b'\n']))
+/// `output` is held during a write, and is locked before `queue`.
+struct Shared {
+    output: Mutex<Output>,
+    queue: Mutex<Queue>,
+    queued: Condvar,
 }
 
-impl Writer {
-    /// Writes the buffer, and keeps track of where the output ends if that fails.
-    fn flush(&mut self) -> io::Result<()> {
-        let mut error_output = self.file.is_none().then(|| io::stderr().lock());
-        let mut rest = self.buffer.as_bytes();
-        while !rest.is_empty() {
-            let written = match (self.file.as_deref(), &mut error_output) {
-                (Some(mut file), _) => file.write(rest),
-                (None, Some(output)) => output.write(rest),
-                (None, None) => unreachable!("one of the two is set"),
-            };
-            match written {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(count) => {
-                    (self.has_partial_line, self.is_unsynced) = (rest[count - 1] != b'\n', true);
-                    rest = &rest[count..];
+impl Shared {
+    fn write_queued(&self) {
+        loop {
+            let mut queue = self.queue.lock();
+            self.queued.wait_while(&mut queue, |queue| queue.is_empty() && !queue.is_closed);
+            drop(queue);
+            // An entry is taken under this lock, so that no direct write overtakes it.
+            let mut output = self.output.lock();
+            let Some(entry) = self.queue.lock().pop() else { return };
+            match entry {
+                Entry::Line(line, receipt) => {
+                    // The caller may have stopped waiting.
+                    let _ = receipt.send(output.append(&line));
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Entry::Dropped(lines) => {
+                    if lines > 0 {
+                        output.skip(lines, QUEUE_FULL.to_owned());
+                    }
+                    drop(output.report_gap());
+                }
             }
         }
-        Ok(())
+    }
+}
+
+/// Whether the line was written within `limit`.
+fn wait_for(receipt: &Receiver<bool>, limit: Duration) -> bool {
+    match receipt.recv_timeout(limit.min(SHORT_WAIT)) {
+        Err(RecvTimeoutError::Timeout) if limit > SHORT_WAIT => {}
+        answer => return answer == Ok(true),
+    }
+    let wait = || receipt.recv_timeout(limit) == Ok(true);
+    match Handle::try_current().is_ok_and(|one| one.runtime_flavor() == RuntimeFlavor::MultiThread)
+    {
+        true => tokio::task::block_in_place(wait),
+        false => wait(),
     }
 }
 
@@ -108,31 +120,36 @@ impl Log {
     /// Opens the log. If its floor is empty and it has no file, it writes nothing until a session
     /// asks for a line.
     pub fn open(config: Config) -> io::Result<Log> {
-        let mut writer = Writer::default();
-        if let Destination::File(path) = &config.destination {
-            let (file, has_partial_line) = open_file(path)?;
-            (writer.file, writer.has_partial_line) = (Some(file), has_partial_line);
-        }
-        let is_configured = writer.file.is_some() || config.floor != Floor::default();
-        let log = Log { config, run: rand::random(), writer: Mutex::new(writer) };
+        let health = Arc::<Mutex<Health>>::default();
+        let mut output = Output::open(config.clone(), Arc::clone(&health))?;
+        let is_configured = output.file.is_some() || config.floor != Floor::default();
         if is_configured {
-            log.start(&mut log.writer.lock());
+            output.start();
         }
-        Ok(log)
+        let (queue, queued) = Default::default();
+        let shared = Arc::new(Shared { output: Mutex::new(output), queue, queued });
+        let (writer, thread) = (Arc::clone(&shared), std::thread::Builder::new());
+        let thread = thread.name("audit-log".to_owned()).stack_size(WRITER_STACK_BYTES);
+        thread.spawn(move || writer.write_queued())?;
+        Ok(Log { config, shared, health, has_started: is_configured.into(), refusals: 0.into() })
     }
 
     pub fn floor(&self) -> &Floor {
         &self.config.floor
     }
 
-    /// Whether any line was given to the log.
-    pub fn has_started(&self) -> bool {
-        self.writer.try_lock().is_none_or(|writer| writer.has_started)
+    pub fn destination(&self) -> &Destination {
+        &self.config.destination
     }
 
-    /// Writes a line. Fails only if it is lost and the log refuses unlogged actions.
+    /// Whether any line was given to the log.
+    pub fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Relaxed)
+    }
+
+    /// Writes a line. Fails only if it is lost or late, and the log refuses unlogged actions.
     pub fn write(&self, line: &Line) -> Result<(), Unwritten> {
-        match (self.append(&mut self.writer.lock(), line), self.config.on_failure) {
+        match (self.append(line), self.config.on_failure) {
             (true, _) | (false, OnFailure::Continue) => Ok(()),
             (false, OnFailure::Refuse) => Err(Unwritten),
         }
@@ -141,151 +158,138 @@ impl Log {
     /// Writes an event that cannot be refused, if the floor has its class.
     pub fn record(&self, event: &Event<'_>) {
         if self.config.floor.classes.has(event.class) {
-            self.append(&mut self.writer.lock(), &event.line());
+            self.append(&event.line());
         }
     }
 
     /// As [`Log::record`], for the refusal of a client that has not authenticated. Beyond a fixed
     /// rate, these are only counted.
     pub fn record_refusal(&self, event: &Event<'_>) {
-        if self.config.floor.classes.has(event.class) {
-            let mut writer = self.writer.lock();
-            writer.refusals += 1;
-            if writer.refusals <= MAXIMUM_REFUSALS {
-                self.append(&mut writer, &event.line());
-            }
+        if self.config.floor.classes.has(event.class)
+            && self.refusals.fetch_add(1, Ordering::Relaxed) < MAXIMUM_REFUSALS
+        {
+            self.append(&event.line());
         }
     }
 
     /// Follows a rotation of the file, reports lost lines if that is possible again, and syncs the
     /// file. It blocks.
     pub fn maintain(&self) {
-        self.follow_rotation();
-        let unsynced = {
-            let mut writer = self.writer.lock();
-            self.report_gap(&mut writer);
-            let omitted = std::mem::take(&mut writer.refusals).saturating_sub(MAXIMUM_REFUSALS);
-            if omitted > 0 {
-                let (lost, detail) = (Some(omitted), Some("too many refused clients"));
-                let event = Event { lost, detail, ..Event::new(Class::Log, "OMITTED") };
-                self.append(&mut writer, &event.line());
-            }
-            std::mem::take(&mut writer.is_unsynced).then(|| writer.file.clone()).flatten()
+        let omitted = self.refusals.swap(0, Ordering::Relaxed).saturating_sub(MAXIMUM_REFUSALS);
+        if omitted > 0 {
+            let (lost, detail) = (Some(omitted), Some("too many refused clients"));
+            self.append(&Event { lost, detail, ..Event::new(Class::Log, "OMITTED") }.line());
+        }
+        let Some(mut output) = self.shared.output.try_lock_for(MAINTENANCE_INTERVAL) else {
+            return;
         };
-        if let Some(file) = unsynced {
-            self.sync(&file);
+        output.follow_rotation();
+        if self.health.lock().gap.is_some() {
+            self.shared.queue.lock().push_dropped(0);
+            self.shared.queued.notify_one();
+        }
+        let unsynced = output.take_unsynced();
+        drop(output);
+        for error in unsynced.iter().flatten().filter_map(|file| file.sync_data().err()) {
+            // Pipes and devices cannot be synced, and report that as invalid input.
+            if error.kind() != io::ErrorKind::InvalidInput {
+                tracing::error!(%error, "could not sync the audit log");
+                let cause = format!("earlier lines may not be on disk: {error}");
+                self.shared.output.lock().skip(0, cause);
+            }
         }
     }
 
-    /// Ends the run. The lack of this line shows that a node was killed, or could not write.
+    /// Ends the run, after the queued lines unless the output is stalled. The lack of this line shows
+    /// that a node was killed, or could not write.
     pub fn stop(&self) {
-        if self.has_started() {
-            self.maintain();
-            self.append(&mut self.writer.lock(), &Event::new(Class::Log, "STOP").line());
-            self.maintain();
+        if !self.has_started() {
+            return;
         }
+        self.maintain();
+        if let Some(receipt) = self.enqueue(&Event::new(Class::Log, "STOP").line()) {
+            while receipt.recv_timeout(self.config.patience / 10) == Err(RecvTimeoutError::Timeout)
+                && self.writing_for() < self.config.patience
+            {}
+        }
+        self.maintain();
     }
 
-    /// A message for the node's status, while lines are being lost.
+    /// A message for the node's status, while lines are lost, late or in the wrong file.
     pub fn warning(&self) -> Option<String> {
-        let writer = self.writer.try_lock_for(MAINTENANCE_INTERVAL / 10)?;
-        let (lost, cause) = writer.gap.as_ref()?;
+        let (dropped, stalled) = (self.shared.queue.lock().dropped, self.writing_for());
+        let health = self.health.lock();
+        let lost = dropped + health.gap.as_ref().map_or(0, |(lost, _)| *lost);
+        let (cause, remedy) = match (&health.gap, &health.reopen_error) {
+            _ if stalled >= self.config.patience => (
+                format!("a write has been blocked for {} s", stalled.as_secs()),
+                "Check its reader or its disk",
+            ),
+            (Some((_, cause)), None) => (cause.clone(), "Make room for it, or restart its reader"),
+            (Some((_, cause)), Some(_)) => (cause.clone(), "Let the node's user create the file"),
+            (None, Some(error)) => {
+                return Some(format!(
+                    "The audit log was renamed or deleted, and cannot be opened again ({error}). Let the node's user create and write the file."
+                ));
+            }
+            (None, None) if dropped > 0 => (QUEUE_FULL.to_owned(), "Check its reader or its disk"),
+            (None, None) => return None,
+        };
         let effect = match self.config.on_failure {
             OnFailure::Continue => "",
             OnFailure::Refuse => ", and audited logins and statements are refused",
         };
-        Some(format!("The audit log cannot be written ({cause}): {lost} lines are lost{effect}."))
+        Some(format!(
+            "The audit log cannot be written ({cause}): {lost} lines are lost{effect}. {remedy}."
+        ))
     }
 
     #[cfg(test)]
-    pub(crate) fn writer(&self) -> parking_lot::MutexGuard<'_, Writer> {
-        self.writer.lock()
+    pub(crate) fn output(&self) -> MutexGuard<'_, Output> {
+        self.shared.output.lock()
     }
 
-    fn start(&self, writer: &mut Writer) {
-        writer.has_started = true;
-        // An alert sees the first loss only if the counter exists before it.
-        metrics::counter!("quorate_audit_lines_total", "outcome" => "lost").increment(0);
-        let Floor { classes, role } = &self.config.floor;
-        let detail = classes.names().join(",");
-        let (role, detail) = (role.as_deref(), Some(detail.as_str()));
-        self.append(writer, &Event { role, detail, ..Event::new(Class::Log, "START") }.line());
+    /// How long the running write has taken; zero if there is none.
+    fn writing_for(&self) -> Duration {
+        let since = self.health.lock().writing_since;
+        let nanos = since.and_then(|since| u64::try_from(counter_nanos() - since).ok());
+        Duration::from_nanos(nanos.unwrap_or(0))
     }
 
-    /// Gives the line the next sequence number. Returns whether it was written.
-    fn append(&self, writer: &mut Writer, line: &Line) -> bool {
-        if !writer.has_started {
-            self.start(writer);
+    /// The output, if the caller may write to it itself.
+    fn direct_output(&self) -> Option<MutexGuard<'_, Output>> {
+        if self.config.destination == Destination::StandardError {
+            return None;
         }
-        let written = match self.report_gap(writer) {
-            true => self.put(writer, line).map_err(Some),
-            false => Err(None),
-        };
-        let outcome = if written.is_ok() { "written" } else { "lost" };
-        metrics::counter!("quorate_audit_lines_total", "outcome" => outcome).increment(1);
-        let Err(cause) = written else { return true };
-        writer.sequence += 1;
-        if let Some(error) = cause {
-            tracing::error!(%error, "could not write the audit log");
-            writer.gap = Some((0, error.to_string()));
-        }
-        writer.gap.iter_mut().for_each(|(lost, _)| *lost += 1);
-        false
+        let output = &self.shared.output;
+        let wait = || output.try_lock_for(SHORT_WAIT.saturating_sub(self.writing_for()));
+        let output = output.try_lock().or_else(wait)?;
+        (output.is_regular && self.shared.queue.lock().is_empty()).then_some(output)
     }
 
-    /// Writes the line that ends a gap, if there is one. Returns whether no gap remains.
-    fn report_gap(&self, writer: &mut Writer) -> bool {
-        let Some((lost, cause)) = &writer.gap else { return true };
-        let (lost, detail) = (Some(*lost), Some(cause.as_str()));
-        let line = Event { lost, detail, ..Event::new(Class::Log, "GAP") }.line();
-        if self.put(writer, &line).is_ok() {
-            writer.gap = None;
+    /// Returns whether the line was written in time. A late line stays in the queue.
+    fn append(&self, line: &Line) -> bool {
+        if let Some(mut output) = self.direct_output() {
+            return output.append(line);
         }
-        writer.gap.is_none()
+        let limit = self.config.patience.saturating_sub(self.writing_for());
+        self.enqueue(line).is_some_and(|receipt| wait_for(&receipt, limit))
     }
 
-    /// Uses up a sequence number only if it succeeds.
-    fn put(&self, writer: &mut Writer, line: &Line) -> io::Result<()> {
-        let nanos = runtime::clock::machine_time().0;
-        let time = jiff::Timestamp::from_nanosecond(nanos.into()).unwrap_or_default();
-        let (node, run, sequence) = (self.config.node, self.run, writer.sequence + 1);
-        // A partial line may lack only its line break. The mark keeps it from being valid JSON.
-        let start = if writer.has_partial_line { "!\n" } else { "" };
-        writer.buffer.clear();
-        let _ = writeln!(
-            writer.buffer,
-            r#"{start}{{"time":"{time:.6}","node":{node},"run":"{run:016x}","sequence":{sequence},{}"#,
-            line.fields()
-        );
-        writer.flush().map(|()| writer.sequence = sequence)
+    fn enqueue(&self, line: &Line) -> Option<Receiver<bool>> {
+        self.has_started.store(true, Ordering::Relaxed);
+        let receipt = self.shared.queue.lock().push(line);
+        self.shared.queued.notify_one();
+        if receipt.is_none() {
+            count("lost", 1);
+        }
+        receipt
     }
+}
 
-    /// Opens the path again if it no longer names the open file.
-    fn follow_rotation(&self) {
-        let Destination::File(path) = &self.config.destination else { return };
-        let Some(current) = self.writer.lock().file.clone() else { return };
-        let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
-        if std::fs::metadata(path).map(identity).ok() == current.metadata().map(identity).ok() {
-            return;
-        }
-        // If the new file cannot be opened, the old one is still better than none.
-        let Ok((file, has_partial_line)) = open_file(path) else { return };
-        {
-            let mut writer = self.writer.lock();
-            (writer.file, writer.has_partial_line) = (Some(file), has_partial_line);
-            self.append(&mut writer, &Event::new(Class::Log, "REOPEN").line());
-        }
-        self.sync(&current);
-    }
-
-    fn sync(&self, file: &File) {
-        // Pipes and devices cannot be synced, and report that as invalid input.
-        if let Err(error) = file.sync_data()
-            && error.kind() != io::ErrorKind::InvalidInput
-        {
-            tracing::error!(%error, "could not sync the audit log");
-            let cause = format!("earlier lines may not be on disk: {error}");
-            self.writer.lock().gap.get_or_insert((0, cause));
-        }
+impl Drop for Log {
+    fn drop(&mut self) {
+        self.shared.queue.lock().is_closed = true;
+        self.shared.queued.notify_one();
     }
 }

@@ -1,18 +1,27 @@
 //! Tests of the audit log's file: escaping, gaps, rotation and the limit on refusals.
 
 use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::log::MAXIMUM_REFUSALS;
-use crate::{Class, Classes, Config, Destination, Event, Floor, Line, Log, OnFailure};
+use crate::queue::MAXIMUM_QUEUED_BYTES;
+use crate::{Class, Classes, Config, Destination, Event, Floor, Line, Log, OnFailure, PATIENCE};
 
 fn open(path: &Path, on_failure: OnFailure) -> Log {
+    open_with(path, on_failure, PATIENCE)
+}
+
+fn open_with(path: &Path, on_failure: OnFailure, patience: Duration) -> Log {
     let floor = Floor { classes: Classes::OF_NODES, role: None };
     let destination = Destination::File(path.to_owned());
-    Log::open(Config { destination, floor, on_failure, node: 3 }).unwrap()
+    Log::open(Config { destination, file_mode: 0o640, floor, on_failure, patience, node: 3 })
+        .unwrap()
 }
 
 fn read(statement: &str) -> Line {
@@ -50,12 +59,12 @@ fn audit_log_reports_the_lines_that_a_full_disk_lost() {
         let path = folder.path().join("audit");
         let log = open(&path, on_failure);
         let full = File::options().write(true).open("/dev/full").unwrap();
-        let file = log.writer().file.replace(Arc::new(full));
+        let file = log.output().file.replace(Arc::new(full));
         for _ in 0..3 {
             assert_eq!(log.write(&read("lost")).is_ok(), on_failure == OnFailure::Continue);
         }
         assert!(log.warning().unwrap().contains("3 lines are lost"));
-        log.writer().file = file;
+        log.output().file = file;
         log.write(&read("kept")).unwrap();
         assert_eq!(log.warning(), None);
         log.stop();
@@ -87,4 +96,56 @@ fn audit_log_counts_the_refusals_beyond_its_limit() {
     log.maintain();
     log.record_refusal(&refusal);
     assert_eq!(summary(&path)[100..], ["101 REFUSED", "102 OMITTED 7", "103 REFUSED"]);
+}
+
+#[test]
+fn audit_log_never_counts_a_line_in_a_deleted_file_as_written() {
+    let parent = tempfile::tempdir().unwrap();
+    let folder = parent.path().join("logs");
+    let path = folder.join("audit");
+    fs::create_dir(&folder).unwrap();
+    let log = open(&path, OnFailure::Refuse);
+    fs::remove_file(&path).unwrap();
+    log.write(&read("kept")).unwrap();
+    assert_eq!(summary(&path), ["2 REOPEN", "3 SELECT"]);
+
+    let rotated = parent.path().join("audit.1");
+    fs::rename(&path, &rotated).unwrap();
+    fs::remove_dir(&folder).unwrap();
+    log.maintain();
+    assert!(log.warning().unwrap().contains("cannot be opened again"));
+    log.write(&read("still readable")).unwrap();
+    assert_eq!(summary(&rotated).len(), 3);
+    fs::remove_file(&rotated).unwrap();
+    assert!(log.write(&read("lost")).is_err());
+    assert!(log.warning().unwrap().contains("1 lines are lost"));
+
+    fs::create_dir(&folder).unwrap();
+    log.write(&read("kept")).unwrap();
+    assert_eq!(log.warning(), None);
+    assert_eq!(summary(&path), ["6 GAP 1", "7 REOPEN", "8 SELECT"]);
+}
+
+#[test]
+fn audit_log_accounts_for_every_line_behind_a_stalled_reader() {
+    const LINE_BYTES: usize = 256 << 10;
+    const LINES: usize = MAXIMUM_QUEUED_BYTES / LINE_BYTES + 20;
+    for on_failure in [OnFailure::Continue, OnFailure::Refuse] {
+        let folder = tempfile::tempdir().unwrap();
+        let log = open_with(&folder.path().join("audit"), on_failure, Duration::from_millis(50));
+        let (reader, writer) = std::io::pipe().unwrap();
+        log.output().file = Some(Arc::new(OwnedFd::from(writer).into()));
+        log.output().is_regular = false;
+        let line = read(&"x".repeat(LINE_BYTES));
+        for _ in 0..LINES {
+            assert_eq!(log.write(&line).is_ok(), on_failure == OnFailure::Continue);
+        }
+        assert!(!log.warning().unwrap().contains(" 0 lines are lost"));
+        let mut lines = BufReader::new(reader).lines().map(Result::unwrap).enumerate();
+        let (written, gap) = lines.find(|(_, line)| line.len() < LINE_BYTES).unwrap();
+        let gap: Value = serde_json::from_str(&gap).unwrap();
+        assert!(written < LINES, "the queue is bounded");
+        assert_eq!(gap["lost"], LINES - written, "{gap}");
+        assert_eq!(gap["sequence"], LINES + 2, "{gap}");
+    }
 }

@@ -25,6 +25,8 @@ use super::CommandLine;
 
 const CONFIG: &str = "config";
 const PRINT_CONFIG: &str = "print-config";
+/// The value of `--audit-log` that is not a path.
+pub const STANDARD_ERROR: &str = "stderr";
 const START: &str = "start";
 
 /// The complete command line, as help, completions and manual pages show it.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ArgAction, Command, ValueHint};
 use toml::de::{DeTable, DeValue};
 
-use super::{CONFIG, START, option, options, parse_boolean};
+use super::{CONFIG, STANDARD_ERROR, START, option, options, parse_boolean};
 
 const MAXIMUM_BYTES: u64 = 1 << 20;
 
@@ -149,6 +149,10 @@ impl ConfigFile {
             (DeValue::Array(items), ArgAction::Append) => {
                 items.iter().map(|item| scalar(item.get_ref())).collect::<Result<_, _>>()?
             }
+            (DeValue::Array(items), _) if takes_list(option) => {
+                let items = items.iter().map(|item| scalar(item.get_ref()));
+                vec![items.collect::<Result<Vec<_>, String>>()?.join(",")]
+            }
             (DeValue::Table(pairs), _) if takes_pairs(option) => {
                 let pairs = pairs.iter().map(|(key, value)| {
                     Ok(format!("{}={}", key.get_ref(), scalar(value.get_ref())?))
@@ -163,8 +167,10 @@ impl ConfigFile {
         };
         let flag = |text: String| {
             let mut flag = OsString::from(format!("--{name}="));
+            let is_path =
+                !text.is_empty() && (name, text.as_str()) != ("audit-log", STANDARD_ERROR);
             match option.get_value_hint() {
-                ValueHint::AnyPath if !text.is_empty() => flag.push(self.resolve(&text)),
+                ValueHint::AnyPath if is_path => flag.push(self.resolve(&text)),
                 _ => flag.push(text),
             }
             validate(name, option, &flag).map(|()| flag)
@@ -235,6 +241,11 @@ fn unknown(key: String, value: &DeValue<'_>, command: &Command) -> Problem {
 /// Whether the option's value has the form `NAME=VALUE,...`.
 fn takes_pairs(option: &Arg) -> bool {
     option.get_value_names().into_iter().flatten().any(|name| name.contains('='))
+}
+
+/// Whether the option's value has the form `ITEM,...`.
+fn takes_list(option: &Arg) -> bool {
+    option.get_value_names().into_iter().flatten().any(|name| name.ends_with(",..."))
 }
 
 fn scalar(value: &DeValue<'_>) -> Result<String, String> {

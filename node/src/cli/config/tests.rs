@@ -125,3 +125,12 @@ fn print_config_output_is_a_valid_config_file() {
     let options = start(printed.as_bytes(), &[]);
     assert_eq!(format!("{options:?}"), format!("{:?}", start(b"", &flags[1..])));
 }
+
+#[test]
+fn config_file_names_standard_error_and_lists_audit_classes() {
+    let config = |file: &[u8], flags: &[&str]| start(file, flags).audit.config(1);
+    let of_file = config(b"audit-log = 'stderr'\naudit = ['ddl', 'role']", &[]);
+    assert_eq!(of_file.destination, audit::Destination::StandardError);
+    assert_eq!(of_file.floor, config(b"", &["--audit", "ddl,role"]).floor);
+    assert_ne!(config(b"audit-log = './stderr'", &[]).destination, of_file.destination);
+}

@@ -2,12 +2,17 @@
 
 use std::path::PathBuf;
 
-use audit::{Classes, Config, Destination, Floor, OnFailure};
+use audit::{Classes, Config, Destination, Floor, OnFailure, PATIENCE};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use data_directory::privacy::inherited_umask;
+
+use crate::cli::config::STANDARD_ERROR;
 
 /// The classes of a node that has `--audit-log` but not `--audit`.
 const DEFAULT_CLASSES: &str = "connection,denied,role,ddl,operator";
+/// A collector can read the log through its group.
+const FILE_MODE: u32 = 0o640;
 
 /// Options of `quorate start`.
 #[derive(Clone, Debug, Args)]
@@ -49,8 +54,9 @@ impl AuditOptions {
             classes: self.audit.or(default).unwrap_or_default(),
             role: self.audit_role.clone().filter(|role| !role.is_empty()),
         };
-        let file = self.audit_log.clone().filter(|path| path.as_os_str() != "stderr");
+        let file = self.audit_log.clone().filter(|path| path.as_os_str() != STANDARD_ERROR);
         let destination = file.map_or(Destination::StandardError, Destination::File);
-        Config { destination, floor, on_failure: self.audit_on_failure, node }
+        let (file_mode, on_failure) = (FILE_MODE & !inherited_umask(), self.audit_on_failure);
+        Config { destination, file_mode, floor, on_failure, patience: PATIENCE, node }
     }
 }

@@ -243,6 +243,8 @@ impl Writer<'_> {
     /// Writes an event that a rollback does not undo.
     pub(super) fn write_outside_transaction(&mut self, event: Event<'_>) -> SqlResult<()> {
         let (services, actor) = (self.services, Some(self.actor));
+        // A refused line may still be written later, and then needs the line of its error.
+        self.state.statement_has_lines = true;
         let statement =
             if event.statement.is_some() { event.statement } else { self.masked_text() };
         let no_objects = event.objects.is_empty().then_some(event.objects);
@@ -250,7 +252,6 @@ impl Writer<'_> {
             let line = Event { actor, statement, objects, ..event }.line();
             services.node.write_audit(line).map_err(|_| unwritten())?;
         }
-        self.state.statement_has_lines = true;
         Ok(())
     }
 
