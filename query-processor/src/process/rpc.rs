@@ -372,7 +372,12 @@ impl RpcClient {
         let is_interruptible =
             request.runs_program() || request.reads_rows() && self.known.is_scattered();
         let mut stream = Retrying { stream: &socket.incoming, is_interruptible };
-        let answer = receive_from(&mut stream, &mut socket.buffer)?;
+        // A stalled audit log must not delay the other sessions of this thread.
+        let is_late = matches!(request, Request::Audit { .. })
+            && rustix::net::recv(&*socket.incoming, &mut [0; 1], rustix::net::RecvFlags::PEEK)
+                .is_err();
+        let mut receive = || receive_from(&mut stream, &mut socket.buffer);
+        let answer = if is_late { tokio::task::block_in_place(receive) } else { receive() }?;
         let answer = answer.ok_or(io::ErrorKind::UnexpectedEof)?;
         self.read(&answer)
     }
