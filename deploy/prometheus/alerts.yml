@@ -157,6 +157,14 @@ groups:
           summary: The node could not write its audit log.
           runbook_url: docs/operating/audit.md#gaps
 
+      - alert: QuorateProtectionNotInForce
+        expr: quorate_protection_in_force == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A protection is not in force. quorate status on the node gives the remedy.
+          runbook_url: docs/operating/protections.md#the-list
+
       - alert: QuorateBackupUnhealthy
         expr: quorate_backup_enabled == 1 and quorate_backup_healthy == 0
         for: 10m

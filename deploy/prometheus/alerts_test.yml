@@ -286,6 +286,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_protection_in_force{instance="good", protection="token_keys"}', values: 1+0x17 0 0 0}
+      - {series: 'quorate_protection_in_force{instance="bad", protection="token_keys"}', values: 0+0x30}
+    alert_rule_test:
+      - alertname: QuorateProtectionNotInForce
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, protection: token_keys, severity: warning}
+            exp_annotations:
+              summary: A protection is not in force. quorate status on the node gives the remedy.
+              runbook_url: docs/operating/protections.md#the-list
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_backup_enabled{instance="good"}', values: 0+0x30}
       - {series: 'quorate_backup_healthy{instance="good"}', values: 0+0x30}
       - {series: 'quorate_backup_enabled{instance="bad"}', values: 1+0x30}

@@ -73,9 +73,12 @@ pub fn check_rules<'a>(
     let Some((method, rule)) = rules.find_match(attempt) else {
         return Err(refused(format!("no pg_hba.conf entry for {}", shown())));
     };
+    // The map of a token rule is for the token.
+    let map = rule.map.as_deref().filter(|_| method == AuthMethod::Cert);
     match (rule.client_certificate, &encryption.client) {
         (ClientCertificate::NotRequired, _) | (ClientCertificate::VerifyCa, Some(_)) => {}
-        (ClientCertificate::VerifyFull, Some(Some(name))) if name == attempt.user => {}
+        (ClientCertificate::VerifyFull, Some(Some(name)))
+            if rules.may_log_in(map, name, attempt) => {}
         (_, None) => {
             return Err(refused("connection requires a valid client certificate".to_owned()));
         }

@@ -8,6 +8,7 @@
 mod identity_map;
 mod token_rule;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::str::FromStr;
@@ -17,12 +18,14 @@ use regex::Regex;
 pub use self::identity_map::{Mapping, parse_maps};
 pub use self::token_rule::TokenRule;
 
+const MAXIMUM_WARNINGS: usize = 10;
+
 /// How a client must authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthMethod {
     Trust,
     Scram,
-    /// A client certificate whose common name is the role's name.
+    /// A client certificate whose common name is the role's name, or is mapped to it.
     Cert,
     /// A token in the password message.
     Jwt,
@@ -159,6 +162,8 @@ pub struct Rule {
     pub client_certificate: ClientCertificate,
     /// Set for the methods `jwt` and `oauth`.
     pub token: Option<TokenRule>,
+    /// The identity map in `pg_ident.conf`. Without one, a token or certificate must name the role.
+    pub map: Option<String>,
     /// The options other than `clientcert`, as they are written.
     pub options: Vec<String>,
     /// The authentication method; `None` if the rule's connection type (such as `local`) can never
@@ -219,19 +224,51 @@ impl HbaRules {
         all_valid(lines).map(|mappings| self.mappings = mappings)
     }
 
-    /// The token rules that can match a connection.
+    /// The rules that can match a connection.
+    fn usable(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().filter(|rule| rule.auth_method.is_some())
+    }
+
     pub fn token_rules(&self) -> impl Iterator<Item = &TokenRule> {
-        let usable = self.rules.iter().filter(|rule| rule.auth_method.is_some());
-        usable.filter_map(|rule| rule.token.as_ref())
+        self.usable().filter_map(|rule| rule.token.as_ref())
     }
 
-    /// The identity maps that a rule names, but that have no line.
-    pub fn empty_maps(&self) -> impl Iterator<Item = &str> {
-        let named = self.token_rules().filter_map(|rule| rule.map.as_deref());
-        named.filter(|map| self.mappings.iter().all(|mapping| mapping.map != *map))
+    /// The identity maps that the rules name.
+    pub fn maps(&self) -> BTreeSet<&str> {
+        self.usable().filter_map(|rule| rule.map.as_deref()).collect()
     }
 
-    /// Whether the bearer of a token with this name may log in as the attempt's role.
+    /// Messages about what is valid, but admits more or fewer clients than it seems to.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = BTreeSet::new();
+        if self.rules.is_empty() {
+            warnings.insert(
+                "pg_hba.conf has no rule, so nobody can log in. Add one, and reload.".to_owned(),
+            );
+        }
+        for scope in self.token_rules().filter_map(|rule| rule.policy.unchecked_scope()) {
+            warnings.insert(format!(
+                "A rule in pg_hba.conf accepts tokens without its scope {scope}. Add url_scopes=require or url_scopes=ignore to it, and reload."
+            ));
+        }
+        for map in self.maps() {
+            let mut mappings = self.mappings.iter().filter(|one| one.map == map).peekable();
+            if mappings.peek().is_none() {
+                warnings.insert(format!(
+                    "pg_ident.conf has no line for the map \"{map}\", so nobody can log in by it. Add one, and reload."
+                ));
+            }
+            warnings.extend(mappings.filter(|one| one.is_unanchored()).map(|one| {
+                format!(
+                    "In the map \"{map}\" of pg_ident.conf, \"{}\" is an unanchored pattern, which also matches longer names. Write it as /^…$, and reload.",
+                    one.identity
+                )
+            }));
+        }
+        warnings.into_iter().take(MAXIMUM_WARNINGS).collect()
+    }
+
+    /// Whether the bearer of a token or certificate with this name may log in as the attempt's role.
     pub fn may_log_in(&self, map: Option<&str>, name: &str, attempt: LoginAttempt<'_>) -> bool {
         let Some(map) = map else { return name == attempt.user };
         self.mappings.iter().any(|mapping| mapping.map == map && mapping.allows(name, attempt))
@@ -287,7 +324,7 @@ pub fn parse(text: &str) -> Vec<Line> {
 }
 
 fn parse_lines<T>(text: &str, rule: fn(&[Vec<Token>]) -> Result<T, String>) -> Vec<Line<T>> {
-    let mut lines = Vec::new();
+    let (mut lines, text) = (Vec::new(), text.replace("\r\n", "\n").replace('\r', "\n"));
     let mut physical = text.lines().enumerate();
     while let Some((index, first)) = physical.next() {
         let mut whole = first.to_owned();
@@ -297,7 +334,10 @@ fn parse_lines<T>(text: &str, rule: fn(&[Vec<Token>]) -> Result<T, String>) -> V
             whole.push_str(more);
         }
         let fields = fields(&whole);
-        if !fields.is_empty() {
+        // A name that was not UTF-8 would never match, even in a rule that rejects.
+        if fields.iter().flatten().any(|token| token.text.contains(char::REPLACEMENT_CHARACTER)) {
+            lines.push(Line { number: index + 1, rule: Err("the line is not UTF-8".to_owned()) });
+        } else if !fields.is_empty() {
             lines.push(Line { number: index + 1, rule: rule(&fields) });
         }
     }
@@ -398,13 +438,16 @@ fn rule(fields: &[Vec<Token>]) -> Result<Rule, String> {
         _ => ClientCertificate::NotRequired,
     };
     let token_method = auth_method.filter(|one| matches!(one, AuthMethod::Jwt | AuthMethod::OAuth));
-    let mut token_options = Vec::new();
+    let mut options = Vec::new();
     for option in rest.flatten() {
         if let Some((name, value)) = option.text.split_once('=')
-            && token_method.is_some()
-            && token_rule::is_option(name)
+            && (token_method.is_some_and(|method| token_rule::is_option(method, name))
+                || (*method, name) == ("cert", "map"))
         {
-            token_options.push((name, value));
+            if value.is_empty() && name != "scope" {
+                return Err(format!("authentication option \"{name}\" must not be empty"));
+            }
+            options.push((name, value));
             continue;
         }
         let wanted = option_value(&option.text, connection)?;
@@ -422,8 +465,9 @@ fn rule(fields: &[Vec<Token>]) -> Result<Rule, String> {
         addresses,
         method,
         client_certificate,
-        token: token_method.map(|method| TokenRule::new(method, &token_options)).transpose()?,
-        options: token_options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+        token: token_method.map(|method| TokenRule::new(method, &options)).transpose()?,
+        map: options.iter().rfind(|(name, _)| *name == "map").map(|(_, map)| (*map).to_owned()),
+        options: options.iter().map(|(name, value)| format!("{name}={value}")).collect(),
         auth_method: auth_method.filter(|_| *exists),
     })
 }

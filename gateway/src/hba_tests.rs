@@ -160,6 +160,7 @@ fn token_rules_need_keys_from_a_safe_place() {
         ("issuer=http://id.example", "must use https, unless it is a loopback address"),
         ("issuer=https://id.example audience=", "\"audience\" must not be empty"),
         ("jwks=k max_session_age=0", "invalid max_session_age: expected 1s to 365d"),
+        ("jwks=k url_scopes=yes", "invalid url_scopes: expected require or ignore"),
         ("jwks=k validator=v", "unrecognized authentication option name: \"validator\""),
     ] {
         assert!(jwt(options).ends_with(expected), "{options}: {}", jwt(options));
@@ -202,5 +203,33 @@ fn identity_maps_match_as_in_postgresql() {
     }
     for bad in ["m a", "m a b c", "m /( b", r"m /a \1", "m a,b c"] {
         assert!(rules.set_maps(parse_maps(bad)).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn hba_accepts_the_options_and_line_ends_that_postgresql_does() {
+    let text = "# caf\u{fffd}\rhostssl all a all cert map=m\r\n\
+                host all all all oauth issuer=https://a.example scope=\"\" validator=v\r";
+    assert_eq!(Vec::from_iter(parse(text).iter().map(|line| line.number)), [2, 3]);
+    assert_eq!(HbaRules::new(parse(text)).expect("valid").maps(), ["m"].into());
+    for bad in ["host all caf\u{fffd} all reject", "host all all all trust map=m"] {
+        assert!(HbaRules::new(parse(bad)).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn hba_warns_of_unanchored_patterns_in_the_maps_that_it_uses() {
+    let mut rules = HbaRules::new(parse("hostssl all all all cert map=m")).expect("valid");
+    assert!(rules.warnings()[0].contains("no line for the map"));
+    let anchored =
+        ["dba", "/^/dba$", "/^(a|b)$", "/^a$|^b$", "/(?i)^[|(]$", r"/(.*)@a\.b$", "/^a.*"];
+    let unanchored = ["/dba", "/^dba", "/dba$", "/^a|b$", r"/^a\$", r"/^\(|b$", r"/^a\.*"];
+    for identity in anchored.into_iter().chain(unanchored) {
+        rules.set_maps(parse_maps(&format!("m {identity} r\nunused /x r"))).expect("valid");
+        assert_eq!(
+            rules.warnings().len(),
+            usize::from(unanchored.contains(&identity)),
+            "{identity}"
+        );
     }
 }

@@ -28,6 +28,7 @@ pub struct TokenLogin<'a> {
     pub verifier: Option<&'a Verifier>,
     pub rules: &'a HbaRules,
     pub rule: &'a TokenRule,
+    pub map: Option<&'a str>,
     pub attempt: LoginAttempt<'a>,
 }
 
@@ -87,8 +88,8 @@ impl TokenLogin<'_> {
         let verifier = self.verifier.ok_or("the gateway has no token verifier")?;
         let identity = verifier.verify(&self.rule.policy, token).await;
         let identity = identity.map_err(|refusal| refusal.to_string())?;
-        let map = self.rule.map.as_deref();
-        match identity.names.iter().any(|name| self.rules.may_log_in(map, name, self.attempt)) {
+        let may_log_in = |name: &String| self.rules.may_log_in(self.map, name, self.attempt);
+        match identity.names.iter().any(may_log_in) {
             true => Ok(identity.subject),
             false => Err(format!("\"{}\" may not log in as this role", identity.subject)),
         }

@@ -7,6 +7,7 @@
 //! | [`http`] | health, status, metrics and admin routes |
 //! | [`sql`] | the adapters between query processors and the other roles |
 //! | [`binary`] | checks other builds of the program, and watches the installed one |
+//! | [`protections`] | warns of the protections that are not in force |
 //! | [`events`] | commits the cluster's events to `sys.events` |
 //! | [`metric_list`] | the names and meanings of all metrics |
 
@@ -16,6 +17,7 @@ mod events;
 mod http;
 mod logging;
 mod metric_list;
+mod protections;
 #[cfg(test)]
 mod reference_tests;
 mod server;

@@ -205,6 +205,7 @@ impl Server {
         }
         let launcher = status.processors.get().and_then(|all| all.launcher.clone());
         runtime::spawn(status.installed.clone().watch(launcher));
+        crate::protections::watch(status.clone()).await;
         tokio::select! {
             registered = member.register(&self.description) => registered?,
             () = stops.wait() => return Ok(Ended::Stopped),

@@ -39,7 +39,12 @@ pub enum KeySource {
 }
 
 impl KeySource {
-    fn read(&self) -> Result<Secret> {
+    pub(crate) fn read(&self) -> Result<Secret> {
+        self.read_unless(|_| false)
+    }
+
+    /// Fails if `is_refused` holds for a command's output.
+    fn read_unless(&self, is_refused: fn(&[u8]) -> bool) -> Result<Secret> {
         let limit = *KEY_BYTES.end() as u64 + 1;
         let (name, bytes) = match self {
             KeySource::File(path) => {
@@ -55,6 +60,9 @@ impl KeySource {
                 if bytes.trim_ascii().is_empty() {
                     return Err(failed("printed nothing".to_owned()));
                 }
+                if is_refused(&bytes) {
+                    return Err(failed("printed an error message, not a key".to_owned()));
+                }
                 ("the key command's output".to_owned(), bytes)
             }
         };
@@ -64,6 +72,13 @@ impl KeySource {
             ))
         })
     }
+}
+
+/// Whether this looks like the body of a failed HTTP request, which `curl` prints with status 0.
+fn is_error_message(output: &[u8]) -> bool {
+    let text = str::from_utf8(output).unwrap_or_default().trim_start().to_ascii_lowercase();
+    let words = ["error", "exception", "\"message\"", "<html"];
+    text.starts_with(['{', '<']) && words.iter().any(|word| text.contains(word))
 }
 
 fn read_file(path: &Path, limit: u64) -> std::io::Result<Vec<u8>> {
@@ -151,8 +166,12 @@ pub struct Key {
 impl Key {
     /// A key with these bytes. Returns `None` if their number is outside `KEY_BYTES`.
     pub fn new(bytes: &[u8]) -> Option<Key> {
-        let known = Known { secret: Some(Secret::extract(bytes)?), failure: None };
-        Some(Key { source: None, known: Arc::new(Mutex::new(known)) })
+        Secret::extract(bytes).map(Key::fixed)
+    }
+
+    pub(crate) fn fixed(secret: Secret) -> Key {
+        let known = Known { secret: Some(secret), failure: None };
+        Key { source: None, known: Arc::new(Mutex::new(known)) }
     }
 
     /// A key that is read when it is first needed.
@@ -165,19 +184,11 @@ impl Key {
         self.read().map(drop)
     }
 
-    /// The key's file, if it comes from one.
-    pub(crate) fn file(&self) -> Option<&Path> {
-        match self.source.as_ref()? {
-            KeySource::File(path) => Some(path),
-            KeySource::Command { .. } => None,
-        }
-    }
-
     /// The key that the source gives now. Anything new is encrypted with this one, because a key
     /// that was read earlier may no longer exist anywhere else.
     pub(crate) fn read(&self) -> Result<Secret> {
         match &self.source {
-            Some(source) => source.read(),
+            Some(source) => source.read_unless(is_error_message),
             None => Ok(self.known.lock().secret.expect("a key without a source has its bytes")),
         }
     }
@@ -201,5 +212,23 @@ impl Key {
             known.failure = Some((monotonic(), read.err()));
         }
         opened
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_message_of_a_key_service_does_not_become_a_new_key() {
+        for (printed, is_key) in [
+            (r#"{"errors":["permission denied for this token"]}"#, false),
+            ("<html><body>503 Service Unavailable</body></html>", false),
+            (r#"{"key":"0123456789abcdef0123456789abcdef"}"#, true),
+        ] {
+            let source = KeySource::Command { command: format!("echo '{printed}'") };
+            assert_eq!(Key::of(&source).read().is_ok(), is_key, "{printed}");
+            assert!(source.read().is_ok(), "an existing archive may have this key");
+        }
     }
 }

@@ -284,23 +284,6 @@ impl KeyRing {
         Ok(found)
     }
 
-    /// Fails if the key comes from a file that no longer opens the archive. The key may then exist
-    /// only in this process. Sends no request to the store.
-    pub fn check_key_file(&self) -> Result<()> {
-        let Some(path) = self.key.file() else { return Ok(()) };
-        let (key, current) = (self.key.read()?, self.current());
-        let context = context(self.archive, current.number);
-        if current.stored.unwrap_with(key, &context).is_some()
-            || current.number == 0 && key.0 == current.key.0
-        {
-            return Ok(());
-        }
-        let path = path.display();
-        Err(Error::Invalid(format!(
-            "key file {path} no longer opens the archive; put its key back"
-        )))
-    }
-
     /// Verifies both objects of the ring.
     pub fn check(&self) -> Result<()> {
         let generation = self.refresh()?.number;

@@ -7,6 +7,7 @@
 //! over. The periodic work in this file never waits for the object store.
 
 mod election;
+mod key_check;
 mod settings;
 mod status;
 mod worker;
@@ -121,6 +122,10 @@ struct State {
     /// requests while the archive is still being opened, before an archiver exists.
     opened: Option<Weak<dyn Store>>,
     maintenance_error: Option<String>,
+    /// Why this node's key file or command does not give the archive's key.
+    key_error: Option<Error>,
+    /// Set if the key should be checked before its next turn.
+    wants_key_check: bool,
     /// Whether a lack of disk space forced this node to trim journal entries that were not yet
     /// archived.
     is_over_budget: bool,
@@ -189,6 +194,7 @@ impl BackupService {
         self.tick();
         let is_first = self.config.cluster.candidates() == [self.config.node];
         runtime::spawn(worker::run(self.clone()));
+        runtime::spawn(key_check::run(self.clone()));
         if is_first {
             self.wait_started().await;
         }
@@ -257,6 +263,9 @@ impl BackupService {
         let checked = Some(archiver.checked_until()).filter(|checked| *checked > tip.watermark);
         let unchanged_until =
             checked.map(|checked| archiver.archive().manifest().wall_time(checked));
+        // An outage of the key service does not make the backup fail, but a lost key does.
+        let lost_key = state.key_error.as_ref().filter(|error| matches!(error, Error::Invalid(_)));
+        let slow_error = state.maintenance_error.clone().or(lost_key.map(Error::to_string));
         let report = Report {
             unchanged_until,
             settings: state.settings.clone(),
@@ -265,7 +274,7 @@ impl BackupService {
             tip,
             summary: Summary::of(archiver.archive()),
             is_shipping: state.error.is_none() && !is_stalled,
-            error: state.error.clone().or(activity.failure()).or(state.maintenance_error.clone()),
+            error: state.error.clone().or(activity.failure()).or(slow_error),
         };
         self.config.cluster.broadcast(serde_json::to_vec(&report).expect("plain data").into());
         state.report = Some(report);
@@ -325,6 +334,22 @@ impl BackupService {
         let ahead = u64::try_from(clock.ahead_of_wall().as_nanos()).unwrap_or(0);
         let now = WallTime::from_nanos(clock.now().latest.minus_nanos(ahead).0);
         Status::of_node(&mut self.state.lock(), self.config.node, now)
+    }
+
+    /// A message for the node's status, while its key file or command does not give the archive's key.
+    pub fn key_warning(&self) -> Option<String> {
+        let cause = match self.state.lock().key_error.clone()? {
+            Error::Unavailable(cause) => cause,
+            error => error.to_string(),
+        };
+        Some(format!(
+            "The archive's key cannot be read again ({cause}), so a restore may be impossible. Put the key back, or repair its command."
+        ))
+    }
+
+    /// Checks the key within about a second.
+    pub fn check_key_soon(&self) {
+        self.state.lock().wants_key_check = true;
     }
 
     /// Asks the archiver to advance the latest restorable time now, for callers that poll that

@@ -48,7 +48,41 @@ impl Name {
     }
 }
 
+/// The parts of a pattern between the `|` that are outside groups and classes.
+fn alternatives(pattern: &str) -> impl Iterator<Item = &str> {
+    let (mut depth, mut is_escaped, mut is_in_class) = (0, false, false);
+    pattern.split(move |letter| {
+        match letter {
+            _ if std::mem::take(&mut is_escaped) => {}
+            '\\' => is_escaped = true,
+            '[' | ']' => is_in_class = letter == '[',
+            _ if is_in_class => {}
+            '(' => depth += 1,
+            ')' => depth -= 1,
+            _ => return letter == '|' && depth == 0,
+        }
+        false
+    })
+}
+
+/// Whether a pattern without alternatives says what a name begins and ends with.
+fn is_anchored(pattern: &str) -> bool {
+    let pattern = pattern.strip_prefix("(?i)").unwrap_or(pattern);
+    let ends_with =
+        |end: &&str| pattern.strip_suffix(end).is_some_and(|rest| !rest.ends_with('\\'));
+    ["^", "\\A", ".*", ".+", "(.*)", "(.+)"].iter().any(|start| pattern.starts_with(start))
+        && ["$", "\\z", ".*", ".+", "(.*)", "(.+)"].iter().any(ends_with)
+}
+
 impl Mapping {
+    /// Whether the identity is a pattern that a part of a name can match. A name with a leading slash,
+    /// such as a group of Keycloak, is easily written as one by mistake.
+    pub(super) fn is_unanchored(&self) -> bool {
+        self.identity
+            .strip_prefix('/')
+            .is_some_and(|pattern| !alternatives(pattern).all(is_anchored))
+    }
+
     pub(super) fn allows(&self, identity: &str, attempt: LoginAttempt<'_>) -> bool {
         let Some(pattern) = &self.pattern else {
             return self.identity == identity && self.role.matches(attempt.user, attempt);

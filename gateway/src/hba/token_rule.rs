@@ -8,27 +8,34 @@ use tokens::{KeyLocation, KeySource, OWN_ISSUER, Policy};
 
 use super::AuthMethod;
 
-const OPTIONS: [&str; 9] =
-    ["issuer", "audience", "global_id", "jwks", "ca", "claim", "scope", "map", "max_session_age"];
+const OPTIONS: [&str; 10] = [
+    "issuer",
+    "audience",
+    "global_id",
+    "jwks",
+    "ca",
+    "claim",
+    "scope",
+    "url_scopes",
+    "map",
+    "max_session_age",
+];
 
 #[derive(Clone, Debug)]
 pub struct TokenRule {
     pub policy: Policy,
-    /// The identity map in `pg_ident.conf`. Without one, the token must name the role.
-    pub map: Option<String>,
     pub max_session_age: Option<Duration>,
 }
 
-pub(super) fn is_option(name: &str) -> bool {
-    OPTIONS.contains(&name)
+/// PostgreSQL's `validator` names the library that checks tokens. It is accepted, and the built-in
+/// verifier is always used.
+pub(super) fn is_option(method: AuthMethod, name: &str) -> bool {
+    OPTIONS.contains(&name) || method == AuthMethod::OAuth && name == "validator"
 }
 
 impl TokenRule {
     /// As in PostgreSQL, the last value of a repeated option counts.
     pub(super) fn new(method: AuthMethod, options: &[(&str, &str)]) -> Result<TokenRule, String> {
-        if let Some((name, _)) = options.iter().find(|(_, value)| value.is_empty()) {
-            return Err(format!("authentication option \"{name}\" must not be empty"));
-        }
         let options = BTreeMap::from_iter(options.iter().copied());
         let text = |name: &str| options.get(name).map(|value| (*value).to_owned());
         if method == AuthMethod::OAuth
@@ -48,15 +55,22 @@ impl TokenRule {
         };
         let age = text("max_session_age").map(|age| units::time_between("1s", "365d")(&age));
         let age = age.transpose().map_err(|error| format!("invalid max_session_age: {error}"))?;
+        let requires_url_scopes = match options.get("url_scopes").copied() {
+            None => None,
+            Some("require") => Some(true),
+            Some("ignore") => Some(false),
+            Some(_) => return Err("invalid url_scopes: expected require or ignore".to_owned()),
+        };
         let policy = Policy {
             issuer: text("issuer").unwrap_or_else(|| OWN_ISSUER.to_owned()),
             audience: text("audience"),
             global_id: text("global_id"),
             claim: text("claim").unwrap_or_else(|| "sub".to_owned()),
             scope: text("scope"),
+            requires_url_scopes,
             keys: KeySource { location, authorities: text("ca").map(Into::into) },
         };
-        Ok(TokenRule { policy, map: text("map"), max_session_age: age })
+        Ok(TokenRule { policy, max_session_age: age })
     }
 
     /// Makes relative paths start at `folder`.

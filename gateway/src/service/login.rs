@@ -236,7 +236,8 @@ async fn authenticate(
     let (method, rule) = authentication::check_rules(rules, attempt, encryption)?;
     record.actor.identity = if let Some(token_rule) = &rule.token {
         let verifier = shared.config.tokens.as_deref();
-        let login = TokenLogin { verifier, rules, rule: token_rule, attempt };
+        let map = rule.map.as_deref();
+        let login = TokenLogin { verifier, rules, rule: token_rule, map, attempt };
         let uses_sasl = method == AuthMethod::OAuth && origin != Origin::InProcess;
         let verdict = match uses_sasl {
             true => login.by_sasl(peer.stream()?, output).await?,
@@ -258,7 +259,8 @@ async fn authenticate(
         authentication::exchange(peer.stream()?, &server, verifier, user, output).await?;
         Some(format!("scram-sha-256:{user}"))
     } else {
-        (method == AuthMethod::Cert).then(|| format!("cert:CN={user}"))
+        let name = encryption.client.iter().flatten().next().filter(|_| method == AuthMethod::Cert);
+        name.map(|name| format!("cert:CN={name}"))
     };
     Ok(())
 }

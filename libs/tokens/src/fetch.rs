@@ -9,7 +9,7 @@ use reqwest::{Certificate, Client, redirect};
 use serde_json::Value;
 use url::Url;
 
-use crate::policy::{KeyLocation, KeySource, is_loopback, secure_url};
+use crate::policy::{KeyLocation, KeySource, is_issuer, is_loopback, secure_url};
 
 /// The limit for discovery and the key set together.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,7 +59,7 @@ fn key_set_address(json: &[u8], (issuer, document): (&str, &Url)) -> Result<Url,
     let Some(address) = fields["jwks_uri"].as_str() else {
         return Err("the discovery document has no jwks_uri".to_owned());
     };
-    if fields["issuer"] != issuer {
+    if !fields["issuer"].as_str().is_some_and(|named| is_issuer(issuer, named)) {
         let named = fields["issuer"].to_string();
         return Err(format!("the discovery document is that of issuer {named:.200}"));
     }

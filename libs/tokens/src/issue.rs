@@ -1,10 +1,11 @@
 //! Issues tokens without a provider.
 //!
 //! A folder holds the current private key, and a key set with its public half and those of earlier
-//! keys. Nodes need only the key set.
+//! keys. Nodes need only the key set. It can also have the next key, which does not sign yet.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
+use std::fs::{File, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 use crate::policy::OWN_ISSUER;
 
 pub const KEY_FILE: &str = "token.key";
+const NEXT_KEY_FILE: &str = "token-next.key";
 pub const KEY_SET_FILE: &str = "jwks.json";
 /// Precedes the seed in the encoding of RFC 8410, which OpenSSL reads too.
 const PKCS8_PREFIX: &[u8; 16] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -41,33 +43,69 @@ impl SigningKey {
     }
 
     pub fn read(folder: &Path) -> Result<SigningKey, Exit> {
-        let path = folder.join(KEY_FILE);
+        SigningKey::read_file(&folder.join(KEY_FILE))
+    }
+
+    fn read_file(path: &Path) -> Result<SigningKey, Exit> {
         let usage = |problem| Exit::new(Code::Usage, format!("{} {problem}", path.display()));
         if !path.try_exists().unwrap_or(true) {
             return Err(usage("does not exist; create it with: quorate token --new-key"));
         }
-        let pem = crate::fetch::read_file(&path).map_err(|error| from_io(&path, "read", &error))?;
+        let pem = crate::fetch::read_file(path).map_err(|error| from_io(path, "read", &error))?;
         let der = PrivatePkcs8KeyDer::from_pem_slice(&pem).ok();
         let key = der.and_then(|der| SigningKey::from_der(der.secret_pkcs8_der()));
         key.ok_or_else(|| usage("is not an Ed25519 private key in PEM format"))
     }
 
-    /// Replaces the folder's private key with a new one, and adds its public half to the key set.
+    /// Adds a new key to the folder's key set, and keeps it for the next [`SigningKey::create`].
+    pub fn prepare(folder: &Path) -> Result<SigningKey, Exit> {
+        let path = folder.join(NEXT_KEY_FILE);
+        if !path.exists() {
+            let mut seed = [0; 32];
+            SystemRandom::new()
+                .fill(&mut seed)
+                .map_err(|_| Exit::failure("could not generate a key"))?;
+            let (label, body) =
+                ("PRIVATE KEY", STANDARD.encode([&PKCS8_PREFIX[..], &seed].concat()));
+            let pem = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
+            std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
+            write_private(&path, pem.as_bytes())?;
+        }
+        let key = SigningKey::read_file(&path)?;
+        let set: Value = read_json(&folder.join(KEY_SET_FILE))?.unwrap_or_default();
+        let others = set["keys"].as_array().into_iter().flatten();
+        let others = Vec::from_iter(others.filter(|other| other["kid"] != key.id()).cloned());
+        key.write_key_set(folder, &others).map(|()| key)
+    }
+
+    /// Replaces the folder's private key with the prepared one, or else a new one. The file keeps its
+    /// owner, group and mode.
     pub fn create(folder: &Path) -> Result<SigningKey, Exit> {
-        let mut seed = [0; 32];
-        SystemRandom::new()
-            .fill(&mut seed)
-            .map_err(|_| Exit::failure("could not generate a key"))?;
-        let der = [&PKCS8_PREFIX[..], &seed].concat();
-        let key = SigningKey::from_der(&der).expect("it was just generated");
-        std::fs::create_dir_all(folder).map_err(|error| from_io(folder, "create", &error))?;
-        let set: Option<Value> = read_json(&folder.join(KEY_SET_FILE))?;
-        let older = set.as_ref().and_then(|set| set["keys"].as_array());
         // The key set comes first, so that a crash cannot leave a key that no node knows.
-        key.write_key_set(folder, older.map_or(&[], Vec::as_slice))?;
-        let (label, body) = ("PRIVATE KEY", STANDARD.encode(der));
-        let pem = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
-        write_private(&folder.join(KEY_FILE), pem.as_bytes()).map(|()| key)
+        let key = SigningKey::prepare(folder)?;
+        let (next, path) = (folder.join(NEXT_KEY_FILE), folder.join(KEY_FILE));
+        let replace = || {
+            if let Ok(old) = path.metadata() {
+                // Only root can keep another owner.
+                chown(&next, Some(old.uid()), Some(old.gid()))
+                    .or_else(|_| chown(&next, None, Some(old.gid())))?;
+                std::fs::set_permissions(&next, old.permissions())?;
+            }
+            std::fs::rename(&next, &path)?;
+            File::open(folder)?.sync_all()
+        };
+        replace().map(|()| key).map_err(|error| from_io(&path, "replace", &error))
+    }
+
+    /// Deletes the prepared key, if there is one.
+    pub fn discard_prepared(folder: &Path) -> Result<(), Exit> {
+        let path = folder.join(NEXT_KEY_FILE);
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(from_io(&path, "remove", &error))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     /// Leaves only this key in the folder's key set, so that nodes refuse the tokens of all others.

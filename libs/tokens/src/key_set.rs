@@ -20,9 +20,20 @@ struct Key {
 #[derive(Default)]
 pub(crate) struct KeySet(Vec<Key>);
 
-/// Corrects the deviations from RFC 7517 that providers are known for: empty fields, and numbers in
-/// padded or standard base64.
+/// Gives `Ed25519`, the name of RFC 9864, the older name that the library knows.
+pub(crate) fn normalize_algorithm(fields: &mut Map<String, Value>) {
+    if let Some(name) = fields.get_mut("alg").filter(|name| **name == "Ed25519") {
+        *name = "EdDSA".into();
+    }
+}
+
+/// Corrects the deviations from RFC 7517 that providers are known for: empty fields, numbers in
+/// padded or standard base64, and SPIFFE's name for a signature key.
 fn normalize(fields: &mut Map<String, Value>) {
+    normalize_algorithm(fields);
+    if let Some(purpose) = fields.get_mut("use").filter(|purpose| **purpose == "jwt-svid") {
+        *purpose = "sig".into();
+    }
     fields.retain(|_, value| *value != "" && value.as_array().is_none_or(|all| !all.is_empty()));
     for name in ["n", "e", "x", "y"] {
         if let Some(Value::String(number)) = fields.get_mut(name) {

@@ -13,6 +13,7 @@
 //! known, so its login waits for a refresh and then succeeds. If the provider is down, the login
 //! fails, and tokens of the known keys still work, also after a restart of the node.
 
+mod claims;
 mod crypto;
 mod fetch;
 mod issue;

@@ -8,6 +8,12 @@ use url::{Host, Url};
 /// The issuer of the tokens that `quorate token` signs.
 pub const OWN_ISSUER: &str = "quorate";
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
+const WELL_KNOWN: &str = "/.well-known/";
+/// Scopes that request an ID token or its claims. Access tokens need not repeat them.
+const OPENID_SCOPES: [&str; 6] =
+    ["openid", "profile", "email", "address", "phone", "offline_access"];
+/// With this ending, a client asks Microsoft Entra for all the scopes that it has been granted.
+const ALL_GRANTED: &str = "/.default";
 
 /// The audience that names one global database: a primary cluster and its standbys.
 pub fn default_audience(global_id: &str) -> String {
@@ -24,15 +30,19 @@ pub struct GlobalDatabase {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
+    /// The issuer, or the address of its discovery document.
     pub issuer: String,
     /// `None` stands for the [`default_audience`].
     pub audience: Option<String>,
     /// The only global database for which this policy accepts tokens.
     pub global_id: Option<String>,
-    /// The claim that has the name, or the names, to be mapped to a role.
+    /// The claim that has the name, or the names, to be mapped to a role. Dots can lead into nested
+    /// objects.
     pub claim: String,
     /// The scopes that a client must request, separated by spaces.
     pub scope: Option<String>,
+    /// Whether a token must have the scopes that are URLs. If `None`, it need not, and the status warns.
+    pub requires_url_scopes: Option<bool>,
     pub keys: KeySource,
 }
 
@@ -74,14 +84,54 @@ impl Policy {
         }
     }
 
+    fn scopes(&self) -> impl Iterator<Item = &str> {
+        let all = self.scope.iter().flat_map(|all| all.split_whitespace());
+        all.filter(|scope| {
+            !(OPENID_SCOPES.contains(scope) || is_url(scope) && scope.ends_with(ALL_GRANTED))
+        })
+    }
+
+    /// The first scope that the policy requires, and that `is_granted` denies.
+    pub(crate) fn missing_scope(&self, is_granted: impl Fn(&str) -> bool) -> Option<&str> {
+        self.scopes().find(|scope| match scope.rsplit_once('/').filter(|_| is_url(scope)) {
+            // Some providers put only the URL's last part into the token.
+            Some((_, last)) => {
+                self.requires_url_scopes == Some(true) && !is_granted(scope) && !is_granted(last)
+            }
+            None => !is_granted(scope),
+        })
+    }
+
+    /// A scope that is not required, although the operator has not said so.
+    pub fn unchecked_scope(&self) -> Option<&str> {
+        self.scopes().find(|scope| is_url(scope) && self.requires_url_scopes.is_none())
+    }
+
     /// The address of the issuer's OpenID Connect discovery document.
     pub fn discovery_address(&self) -> String {
         discovery_address(&self.issuer)
     }
 }
 
+fn is_url(scope: &str) -> bool {
+    scope.contains("://")
+}
+
 fn discovery_address(issuer: &str) -> String {
-    format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'))
+    match issuer.contains(WELL_KNOWN) {
+        true => issuer.to_owned(),
+        false => format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/')),
+    }
+}
+
+/// Whether `named` is the issuer of a rule. If the rule has the address of a discovery document, the
+/// issuer is that address without `/.well-known/NAME`, which RFC 8414 puts before the issuer's path.
+pub(crate) fn is_issuer(of_rule: &str, named: &str) -> bool {
+    named == of_rule
+        || of_rule.split_once(WELL_KNOWN).is_some_and(|(before, after)| {
+            let path = after.find('/').map_or("", |start| &after[start..]);
+            named.strip_suffix('/').unwrap_or(named).strip_prefix(before) == Some(path)
+        })
 }
 
 impl KeyLocation {

@@ -107,11 +107,11 @@ impl Keys {
         let (location, count) = (&self.source.location, self.current().len());
         match (&*self.failure.lock(), count) {
             (Some(cause), _) => Some(format!(
-                "The token keys of {location} cannot be refreshed ({cause}); {count} known keys stay in use."
+                "The token keys of {location} cannot be refreshed ({cause}); {count} known keys stay in use. Restore access to the key set."
             )),
-            (None, 0) if *self.ended.borrow() > 0 => {
-                Some(format!("{location} has no usable token key, so its tokens are refused."))
-            }
+            (None, 0) if *self.ended.borrow() > 0 => Some(format!(
+                "{location} has no usable token key, so its tokens are refused. Add a key, or remove its rule from pg_hba.conf."
+            )),
             (None, _) => None,
         }
     }

@@ -4,24 +4,15 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{AlgorithmFamily, Header, Validation};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use crate::key_set::KeySet;
+use crate::claims::{Signed, identity};
 use crate::policy::{GlobalDatabase, KeySource, Policy};
 use crate::refresh::Keys;
 
 pub const MAXIMUM_TOKEN_BYTES: usize = 16 << 10;
-const MAXIMUM_NAME_BYTES: usize = 1_024;
-/// How far the issuer's clock may differ from this machine's.
-const SKEW_SECONDS: u64 = 60;
-/// Scopes that request an ID token or its claims. Access tokens need not repeat them.
-const OPENID_SCOPES: [&str; 6] =
-    ["openid", "profile", "email", "address", "phone", "offline_access"];
 
 /// Why a token is refused. The reason is for the operator, and must not be sent to the client.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -139,98 +130,19 @@ impl Verifier {
             return Err(Refusal::Configuration("the rule is no longer in force".to_owned()));
         };
         let audience = policy.audience_in(&database()).map_err(Refusal::Configuration)?;
-        let header = jsonwebtoken::decode_header(token).map_err(|_| Refusal::Malformed)?;
-        if header.alg.family() == AlgorithmFamily::Hmac || header.crit.is_some() {
-            return Err(Refusal::Malformed);
-        }
+        let signed = Signed::parse(token).ok_or(Refusal::Malformed)?;
         keys.first_fetch().await;
-        let check = |set: &KeySet| decode(token, &header, set, (&policy.issuer, &audience));
         let known = keys.current();
-        let mut claims = check(&known);
+        let mut claims = signed.claims(&known);
         let may_need_key = matches!(claims, Err(Refusal::UnknownKey | Refusal::WrongSignature));
-        if may_need_key && !known.has_id(&header) {
-            keys.refresh_until(|set| set.has_id(&header)).await;
-            claims = check(&keys.current());
+        if may_need_key && !known.has_id(&signed.header) {
+            keys.refresh_until(|set| set.has_id(&signed.header)).await;
+            claims = signed.claims(&keys.current());
         }
         // The issuer may have replaced a key without changing its id.
         if claims == Err(Refusal::WrongSignature) {
             keys.request_refresh();
         }
-        identity(policy, &claims?)
-    }
-}
-
-/// Checks the signature and the registered claims, and returns all claims.
-fn decode(
-    token: &[u8],
-    header: &Header,
-    keys: &KeySet,
-    (issuer, audience): (&str, &str),
-) -> Result<Value, Refusal> {
-    let mut validation = Validation::new(header.alg);
-    (validation.leeway, validation.validate_nbf) = (SKEW_SECONDS, true);
-    validation.set_required_spec_claims(&["exp", "iss", "aud"]);
-    validation.set_issuer(&[issuer]);
-    validation.set_audience(&[audience]);
-    let mut refusal = Refusal::UnknownKey;
-    for key in keys.candidates(header) {
-        let error = match jsonwebtoken::decode::<Value>(token, key, &validation) {
-            Ok(decoded) => return Ok(decoded.claims),
-            Err(error) => error,
-        };
-        refusal = match error.kind() {
-            ErrorKind::InvalidSignature => Refusal::WrongSignature,
-            ErrorKind::ExpiredSignature => Refusal::Expired,
-            ErrorKind::ImmatureSignature => Refusal::NotYetValid,
-            ErrorKind::InvalidIssuer => Refusal::WrongIssuer(issuer.to_owned()),
-            ErrorKind::InvalidAudience => Refusal::WrongAudience(audience.to_owned()),
-            ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
-                Refusal::InvalidClaim(name.clone())
-            }
-            _ => Refusal::Malformed,
-        };
-        if refusal != Refusal::WrongSignature {
-            break;
-        }
-    }
-    Err(refusal)
-}
-
-/// The strings of a claim that is a string or a list.
-fn strings(claim: &Value) -> impl Iterator<Item = &str> {
-    let values = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
-    values.iter().filter_map(Value::as_str)
-}
-
-fn identity(policy: &Policy, claims: &Value) -> Result<Identity, Refusal> {
-    // The library also accepts a list that contains the issuer.
-    if !claims["iss"].is_string() {
-        return Err(Refusal::InvalidClaim("iss".to_owned()));
-    }
-    let granted = || strings(&claims["scope"]).chain(strings(&claims["scp"]));
-    for scope in policy.scope.iter().flat_map(|all| all.split_whitespace()) {
-        // A scope that is a URL selects the audience, and providers shorten it in the token.
-        let is_optional = OPENID_SCOPES.contains(&scope) || scope.contains("://");
-        if !is_optional && !granted().flat_map(str::split_whitespace).any(|one| one == scope) {
-            return Err(Refusal::MissingScope(scope.to_owned()));
-        }
-    }
-    // Some providers let their users enter any address.
-    let verified = &claims["email_verified"];
-    if policy.claim == "email" && !(verified.is_null() || *verified == true || *verified == "true")
-    {
-        return Err(Refusal::InvalidClaim("email_verified".to_owned()));
-    }
-    let is_name = |name: &&str| {
-        (1..=MAXIMUM_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
-    };
-    let claim = &claims[policy.claim.as_str()];
-    let subject = if claim.is_array() { "sub" } else { &policy.claim };
-    match claims[subject].as_str().filter(is_name) {
-        Some(subject) => Ok(Identity {
-            subject: subject.to_owned(),
-            names: strings(claim).filter(is_name).map(str::to_owned).collect(),
-        }),
-        None => Err(Refusal::InvalidClaim(subject.to_owned())),
+        identity(policy, &audience, &claims?)
     }
 }

@@ -1,17 +1,19 @@
 //! Tests of token verification, and of following an issuer's keys.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::{
-    GlobalDatabase, KEY_SET_FILE, KeyLocation, KeySource, OWN_ISSUER, Policy, Refusal, SigningKey,
-    Verifier,
+    GlobalDatabase, KEY_FILE, KEY_SET_FILE, KeyLocation, KeySource, OWN_ISSUER, Policy, Refusal,
+    SigningKey, Verifier,
 };
 
 const AUDIENCE: &str = "urn:quorate:first";
@@ -24,6 +26,7 @@ fn policy(location: KeyLocation) -> Policy {
         global_id: None,
         claim: "sub".to_owned(),
         scope: None,
+        requires_url_scopes: None,
         keys: KeySource { location, authorities: None },
     }
 }
@@ -65,6 +68,9 @@ async fn token_needs_its_issuer_audience_subject_and_times() {
         (json!({ "aud": ["other", AUDIENCE], "exp": now - 20, "nbf": now + 20 }), ann()),
         (json!({ "exp": now - 100 }), Err(Refusal::Expired)),
         (json!({ "nbf": now + 1_000 }), Err(Refusal::NotYetValid)),
+        (json!({ "exp": now as f64 + 0.5 }), ann()),
+        (json!({ "exp": -1 }), Err(Refusal::Expired)),
+        (json!({ "nbf": "later" }), Err(invalid("nbf"))),
         (json!({ "exp": null }), Err(invalid("exp"))),
         (json!({ "exp": "never" }), Err(invalid("exp"))),
         (json!({ "aud": null }), Err(invalid("aud"))),
@@ -218,7 +224,7 @@ async fn provider_keys_outlast_an_outage_and_a_restart() {
     while restarted.warnings().is_empty() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    assert!(restarted.warnings()[0].ends_with("1 known keys stay in use."));
+    assert!(restarted.warnings()[0].contains("1 known keys stay in use."));
     assert!(subject(&restarted, &policy, &token).await.is_ok());
 }
 
@@ -232,4 +238,102 @@ fn keys_are_fetched_only_over_https_or_loopback() {
     {
         assert!(KeyLocation::named(url).is_err(), "{url}");
     }
+}
+
+#[tokio::test]
+async fn claim_can_be_nested_in_objects_whose_names_have_dots() {
+    let folder = tempfile::tempdir().unwrap();
+    let (key, plain) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &plain, "first");
+    let token = key.sign(&claims(json!({
+        "realm_access": { "roles": ["a", "b"] },
+        "kubernetes.io": { "serviceaccount": { "name": "c" } },
+        "x.y": "flat",
+        "x": { "y": "nested" },
+    })));
+    for (claim, expected) in [
+        ("realm_access.roles", Some("ann a,b")),
+        ("kubernetes.io.serviceaccount.name", Some("c c")),
+        ("x.y", Some("flat flat")),
+        ("realm_access", None),
+        ("realm_access.roles.0", None),
+    ] {
+        let policy = Policy { claim: claim.to_owned(), ..plain.clone() };
+        let found = verifier.verify(&policy, token.as_bytes()).await.ok();
+        let found = found.map(|one| format!("{} {}", one.subject, one.names.join(",")));
+        assert_eq!(found.as_deref(), expected, "{claim}");
+    }
+}
+
+#[tokio::test]
+async fn scope_that_is_a_url_is_required_only_if_the_rule_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let (key, plain) = (SigningKey::create(folder.path()).unwrap(), local(folder.path()));
+    let verifier = verifier(folder.path(), &plain, "first");
+    let scope = Some("openid api://db/.default api://db/Sql.Login".to_owned());
+    for requires_url_scopes in [None, Some(false), Some(true)] {
+        let policy = Policy { scope: scope.clone(), requires_url_scopes, ..plain.clone() };
+        let unchecked = requires_url_scopes.is_none().then_some("api://db/Sql.Login");
+        assert_eq!(policy.unchecked_scope(), unchecked);
+        for (granted, fits) in
+            [("a Sql.Login", true), ("api://db/Sql.Login", true), ("Login", false), ("", false)]
+        {
+            let token = key.sign(&claims(json!({ "scp": granted })));
+            let is_accepted = subject(&verifier, &policy, &token).await.is_ok();
+            assert_eq!(is_accepted, fits || requires_url_scopes != Some(true), "{granted}");
+        }
+    }
+}
+
+#[test]
+fn issuer_can_be_given_as_its_discovery_document() {
+    for (document, issuer) in [
+        ("https://a.example/t/.well-known/openid-configuration", "https://a.example/t"),
+        ("https://a.example/.well-known/openid-configuration", "https://a.example/"),
+        ("https://a.example/.well-known/oauth-authorization-server/t", "https://a.example/t"),
+    ] {
+        let policy = Policy {
+            issuer: document.to_owned(),
+            ..policy(KeyLocation::of_issuer(document).unwrap())
+        };
+        assert_eq!(policy.discovery_address(), document);
+        assert!(crate::policy::is_issuer(document, issuer), "{document}");
+        for other in ["https://a.example/u", "https://a.example.org", "https://a.example/tt", ""] {
+            assert!(!crate::policy::is_issuer(document, other), "{document} {other}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn key_and_token_can_name_ed25519_and_spiffe_usage() {
+    let folder = tempfile::tempdir().unwrap();
+    let (pair, policy) =
+        (Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap(), local(folder.path()));
+    let x = URL_SAFE_NO_PAD.encode(pair.public_key());
+    let key =
+        json!({ "kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "use": "jwt-svid", "x": x });
+    std::fs::write(folder.path().join(KEY_SET_FILE), json!({ "keys": [key] }).to_string()).unwrap();
+    let verifier = verifier(folder.path(), &policy, "first");
+    for algorithm in ["Ed25519", "EdDSA"] {
+        let parts = [json!({ "alg": algorithm }), claims(json!({}))];
+        let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let token = format!("{message}.{}", URL_SAFE_NO_PAD.encode(pair.sign(message.as_bytes())));
+        assert_eq!(subject(&verifier, &policy, &token).await, Ok("ann".to_owned()));
+    }
+}
+
+#[test]
+fn prepared_key_is_published_before_it_signs_and_the_file_keeps_its_mode() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, path) = (folder.path(), folder.path().join(KEY_FILE));
+    let first = SigningKey::create(folder).unwrap().id();
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
+    let next = SigningKey::prepare(folder).unwrap().id();
+    let published = std::fs::read_to_string(folder.join(KEY_SET_FILE)).unwrap();
+    assert!(published.contains(&first) && published.contains(&next));
+    assert_eq!(SigningKey::read(folder).unwrap().id(), first);
+    SigningKey::create(folder).unwrap();
+    assert_eq!(SigningKey::read(folder).unwrap().id(), next);
+    assert_eq!(std::fs::read_to_string(folder.join(KEY_SET_FILE)).unwrap(), published);
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o640);
 }

@@ -120,9 +120,22 @@ impl Installed {
         Some(self.found.lock().as_ref()?.runs.as_ref()?.1)
     }
 
-    /// The part of the status document, and the message for the operator if something is left to do.
+    /// A message for the operator, if the file is refused.
+    pub fn warning(&self) -> Option<String> {
+        let Found { seen, runs, problem, .. } = self.found.lock().clone()?;
+        // Where patches have a volume of their own, there is usually no file.
+        let (problem, path) = (seen.and(problem)?, self.path.display());
+        Some(match runs.filter(|(_, build)| *build != Build::Own) {
+            Some((version, _)) => format!(
+                "Another build, of version {version}, is installed, but query processors cannot run it ({problem}): restart the node with it."
+            ),
+            None => format!("The installed binary {path} is refused: {problem}. Install it again."),
+        })
+    }
+
+    /// The part of the status document, and a message if a valid file does not run yet.
     pub fn status(&self, processors: &[ProcessorEntry]) -> (InstalledBinary, Option<String>) {
-        let Found { seen, runs, problem, .. } = self.found.lock().clone().unwrap_or_default();
+        let Found { runs, problem, .. } = self.found.lock().clone().unwrap_or_default();
         let path = self.path.display().to_string();
         let restart_needed = runs.as_ref().is_some_and(|(_, build)| *build != Build::Own);
         let version = runs.map(|(version, _)| version);
@@ -132,12 +145,7 @@ impl Installed {
         );
         let others = || processors.iter().filter(|one| !one.runs_installed);
         let message = match &problem {
-            // Where patches have a volume of their own, there is usually none.
-            Some(_) if seen.is_none() => None,
-            Some(problem) if restart_needed => Some(format!(
-                "{build}, but query processors cannot run it ({problem}): restart the node with it."
-            )),
-            Some(problem) => Some(format!("The installed binary {path} is refused: {problem}.")),
+            Some(_) => None,
             None if !restart_needed => None,
             None if !self.is_for_processors || processors.is_empty() => {
                 Some(format!("{build}: restart the node to run it."))

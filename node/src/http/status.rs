@@ -34,6 +34,7 @@ use storage::Condition;
 pub use self::disk::DiskSamples;
 use self::disk::is_unusable;
 use crate::binary::installed::Installed;
+use crate::protections::{self, Protections};
 use crate::server::access::Access;
 use crate::sql::processors::Processors;
 use crate::sql::slots::SlotKeeper;
@@ -82,6 +83,7 @@ pub struct NodeStatus {
     /// Set when the node starts to serve SQL.
     pub processors: OnceLock<Arc<Processors>>,
     pub installed: Arc<Installed>,
+    pub protections: Protections,
     pub prometheus: PrometheusHandle,
     pub process: metrics_process::Collector,
 }
@@ -350,7 +352,9 @@ impl NodeStatus {
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let (unreachable_slots, message) = self.unreachable_slots();
         messages.extend(message);
-        messages.extend(self.access.warnings());
+        messages.extend(self.access.certificate_warnings());
+        let protection_warnings = protections::warnings(self);
+        messages.extend(protection_warnings.iter().map(|warning| warning.message.clone()));
         messages
             .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
         messages.extend(self.damage_messages());
@@ -419,6 +423,7 @@ impl NodeStatus {
             placement_waits,
             nodes,
             journals,
+            protection_warnings,
             messages,
         }
     }

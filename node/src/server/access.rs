@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use replication::Replication;
 use tokens::{GlobalDatabase, Verifier};
 use tokio::signal::unix::Signal;
+use tokio::sync::Notify;
 use transport::Security;
 
 use self::rule_files::RuleFiles;
@@ -38,6 +39,10 @@ pub struct Access {
     /// This lock serializes reloads. It is held during file I/O.
     reloading: Mutex<()>,
     active: Mutex<Active>,
+    /// The warnings about the active rules, and why the last reload has failed.
+    rule_warnings: Mutex<(Vec<String>, Option<String>)>,
+    /// Notified at each reload.
+    pub reloaded: Notify,
 }
 
 #[derive(Default)]
@@ -68,8 +73,10 @@ impl Access {
             gateway: Mutex::default(),
             reloading: Mutex::default(),
             active: Mutex::default(),
+            rule_warnings: Mutex::default(),
+            reloaded: Notify::new(),
         };
-        access.load_rules()?;
+        access.load_rules(false)?;
         Ok(access)
     }
 
@@ -85,8 +92,9 @@ impl Access {
         });
     }
 
-    fn load_rules(&self) -> Result<(), Exit> {
-        let rules = self.rule_files.load()?;
+    fn load_rules(&self, is_reload: bool) -> Result<(), Exit> {
+        let rules = self.rule_files.load(is_reload)?;
+        let warnings = rules.warnings();
         let policies =
             |rules: &HbaRules| Vec::from_iter(rules.token_rules().map(|one| one.policy.clone()));
         let active = || policies(&self.active.lock().rules);
@@ -94,7 +102,7 @@ impl Access {
         self.tokens.configure([active(), policies(&rules)].concat());
         let enforced = self.enforce(rules);
         self.tokens.configure(active());
-        enforced
+        enforced.map(|()| *self.rule_warnings.lock() = (warnings, None))
     }
 
     /// Applies these rules and the current certificates to the SQL and HTTPS listeners.
@@ -124,10 +132,16 @@ impl Access {
         ClientAccess { tls: active.sql.clone(), rules: active.rules.clone() }
     }
 
-    /// Warnings about the node's certificates, the keys of tokens and the audit log.
-    pub fn warnings(&self) -> Vec<String> {
-        let of_certificates = self.credentials.iter().flat_map(Credentials::warnings);
-        of_certificates.chain(self.tokens.warnings()).chain(self.audit.warning()).collect()
+    pub fn certificate_warnings(&self) -> Vec<String> {
+        self.credentials.iter().flat_map(Credentials::warnings).collect()
+    }
+
+    pub fn rule_warnings(&self) -> Vec<String> {
+        let (warnings, failure) = self.rule_warnings.lock().clone();
+        let failure = failure.map(|error| {
+            format!("The last reload failed ({error}), so the previous access rules apply. Correct that, and reload.")
+        });
+        failure.into_iter().chain(warnings).collect()
     }
 
     /// The seconds until the node's certificate or its CA expires, whichever is first. `None`
@@ -159,13 +173,15 @@ impl Access {
     /// Reloads the certificates and rules, and returns whether both succeeded. A part that fails is
     /// logged and keeps its previous state.
     pub fn reload(&self) -> bool {
+        self.reloaded.notify_one();
         let Some(credentials) = &self.credentials else { return true };
         let _reloading = self.reloading.lock();
         let has_certificates = credentials.reload();
-        let loaded = self.load_rules();
+        let loaded = self.load_rules(true);
         let detail = loaded.as_ref().err().map(|error| error.message.as_str());
         self.audit.record(&Event { detail, ..Event::new(Class::Operator, "RELOAD") });
         if let Err(error) = loaded {
+            self.rule_warnings.lock().1 = Some(error.message.clone());
             tracing::error!(%error, "reload failed; keeping the previous settings for client connections");
             self.apply_certificates();
             return false;

@@ -84,11 +84,15 @@ impl Service for Reports {
 
 /// Fails if the archive's URL or key file is invalid, or its credentials are missing. Called before
 /// the data directory is touched. A key command is not run here, so that the node also starts while
-/// its key service is down.
+/// its key service is down. Nor is a key file read that this start does not apply: `quorate cluster
+/// set` may have replaced it.
 pub fn check_options(options: &StartOptions, role: Role) -> Result<(), Exit> {
     let change = options.backup.change()?;
     if role.serves_sql() {
-        if let Some(file @ KeySource::File(_)) = options.backup.key()? {
+        let last = ARCHIVE_OPTIONS.read_json(&options.data_dir).ok().flatten().unwrap_or_default();
+        if let Some(file @ KeySource::File(_)) = options.backup.key()?
+            && change.since(&last).key_file.is_some()
+        {
             Key::of(&file).check()?;
         }
         change.location.map(|location| location.connect()).transpose()?;

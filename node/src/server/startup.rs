@@ -28,6 +28,7 @@ use crate::binary::installed::Installed;
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase, token};
+use crate::protections::Protections;
 use crate::sql::slots::{SlotConfig, SlotKeeper};
 
 impl Server {
@@ -109,6 +110,7 @@ impl Server {
             files_verified_at: Default::default(),
             processors: std::sync::OnceLock::new(),
             installed: Installed::new(options.qp_binary.as_deref()),
+            protections: Protections::new(&options),
             prometheus,
             process: metrics_process::Collector::default(),
         });

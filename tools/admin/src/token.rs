@@ -17,7 +17,7 @@ use crate::local_node::LocalNode;
 #[derive(Debug, Args)]
 pub struct TokenOptions {
     /// The token's subject: a role, or a name that an identity map maps to roles.
-    #[arg(required_unless_present_any = ["new_key", "forget_old_keys"], value_name = "ROLE")]
+    #[arg(required_unless_present_any = ["new_key", "prepare_key", "forget_old_keys"], value_name = "ROLE")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// How long the token can be used to log in; at most 7d.
@@ -30,10 +30,13 @@ pub struct TokenOptions {
     /// Directory with the private key, token.key, and the public keys, jwks.json.
     #[arg(long, env = "QUORATE_TOKEN_DIR", default_value = "quorate-tokens", value_name = "DIR")]
     token_dir: PathBuf,
-    /// Create the first key, or a new one. The tokens of earlier keys stay valid.
+    /// Add the next key to jwks.json without signing with it, so that nodes can get it first.
+    #[arg(long, conflicts_with_all = ["subject", "new_key", "forget_old_keys"])]
+    prepare_key: bool,
+    /// Sign with the prepared key, or else with a new one. The tokens of earlier keys stay valid.
     #[arg(long, conflicts_with = "subject")]
     new_key: bool,
-    /// Remove all keys but the newest from jwks.json, which revokes their tokens.
+    /// Remove all keys but the one that signs from jwks.json, which revokes their tokens.
     #[arg(long, conflicts_with = "subject")]
     forget_old_keys: bool,
     #[command(flatten)]
@@ -46,14 +49,25 @@ fn print(line: &str) -> Result<(), Exit> {
 
 pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     let folder = &options.token_dir;
+    let key_set = folder.join(KEY_SET_FILE);
+    let key_set = std::path::absolute(&key_set).unwrap_or(key_set);
+    let key_set = key_set.display();
+    if options.prepare_key {
+        let id = SigningKey::prepare(folder)?.id();
+        return print(&format!(
+            "Key {id} is prepared. Copy {key_set} to every node, then run --new-key."
+        ));
+    }
+    if options.forget_old_keys {
+        // Whoever has the old key may have the prepared one too.
+        SigningKey::discard_prepared(folder)?;
+    }
     let key = if options.new_key { SigningKey::create(folder) } else { SigningKey::read(folder) }?;
     if options.forget_old_keys {
         key.forget_others(folder)?;
     }
     let Some(subject) = &options.subject else {
-        let key_set = folder.join(KEY_SET_FILE);
-        let key_set = std::path::absolute(&key_set).unwrap_or(key_set);
-        let (id, key_set) = (key.id(), key_set.display());
+        let id = key.id();
         return print(&format!("Tokens are signed with key {id}. Every node needs {key_set}."));
     };
     let audience = match options.audience {

@@ -102,6 +102,8 @@ export interface Status {
   is_rebalancing?: boolean;
   nodes: NodeEntry[];
   journals: Journal[];
+  /** Nodes of earlier releases send none. */
+  protection_warnings?: { protection: string; message: string }[];
   messages: string[];
 }
 

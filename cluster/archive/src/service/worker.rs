@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use super::settings::Settings;
 use super::{BackupService, State, blocking, monotonic};
-use crate::key_ring::KeyRing;
 use crate::{Archiver, Error, ExpiryClock, Location, OnGap, Result, Scrubber, Tuning};
 
 const SHIP_INTERVAL: Duration = Duration::from_secs(1);
@@ -213,13 +212,10 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
         if archiver.epoch().is_err() {
             return;
         }
-        let objects = archiver.archive().objects().clone();
-        let key =
-            blocking(move || objects.key_ring().map_or(Ok(()), KeyRing::check_key_file)).await;
         {
             let mut state = service.state.lock();
             if result.is_err() || !archiver.has_failed_job() {
-                let error = result.as_ref().err().or(scrub_error.as_ref()).or(key.as_ref().err());
+                let error = result.as_ref().err().or(scrub_error.as_ref());
                 note(&mut state.maintenance_error, error);
             }
             if result != Ok(false) {

@@ -35,6 +35,7 @@ fn register_counters() {
 /// Updates the gauges for a scrape.
 pub fn update(status: &NodeStatus, document: &StatusDocument) {
     register_counters();
+    crate::protections::record_metrics(&document.protection_warnings);
     gauge!("quorate_ready").set(f64::from(document.state == "ready"));
     let tolerated = document.fault_tolerance.max_node_failures_without_losing_availability;
     gauge!("quorate_cluster_tolerated_failures").set(tolerated as f64);

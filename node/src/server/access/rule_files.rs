@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use exit::{Code, Exit, from_io};
 use gateway::HbaRules;
@@ -18,8 +19,8 @@ const MAX_RULES_BYTES: u64 = 4 << 20;
 
 pub struct RuleFiles {
     rules: PathBuf,
-    /// Whether `--hba-file` was given. Otherwise the file is optional.
-    is_named: bool,
+    /// Whether `--hba-file` was given, or the file has been loaded. Until then the file is optional.
+    is_required: AtomicBool,
     is_insecure: bool,
 }
 
@@ -29,8 +30,8 @@ fn read_limited(file: &Path) -> io::Result<String> {
     if bytes.len() as u64 > MAX_RULES_BYTES {
         return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
     }
-    let text = String::from_utf8(bytes).map_err(io::Error::other)?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    // Comments can have any encoding. The parser refuses such bytes elsewhere.
+    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
 }
 
 fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
@@ -47,36 +48,49 @@ impl RuleFiles {
                 format!("--insecure disables authentication and cannot be combined with {file}");
             return Err(Exit::new(Code::Usage, message));
         }
-        Ok(RuleFiles { rules, is_named, is_insecure: options.insecure })
+        Ok(RuleFiles { rules, is_required: is_named.into(), is_insecure: options.insecure })
     }
 
-    /// The lines of `pg_hba.conf`. `None` if the file does not exist and no option named it.
+    /// The lines of `pg_hba.conf`. `None` if the file does not exist and is optional.
     fn read_rules(&self) -> Result<Option<Vec<Line>>, Exit> {
         if self.is_insecure {
             return Ok(None);
         }
+        let is_required = self.is_required.load(Ordering::Relaxed);
         match read_limited(&self.rules) {
             Ok(text) => Ok(Some(parse(&text))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_named => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => Ok(None),
             Err(error) => Err(from_io(&self.rules, "read", &error)),
         }
     }
 
-    pub(super) fn load(&self) -> Result<HbaRules, Exit> {
+    /// The paths of `pg_hba.conf` and `pg_ident.conf`.
+    pub fn paths(&self) -> [PathBuf; 2] {
+        [self.rules.clone(), self.rules.with_file_name(MAPS_FILE)]
+    }
+
+    /// A message if the file of the active rules is gone. It blocks.
+    pub fn missing_warning(&self) -> Option<String> {
+        (self.is_required.load(Ordering::Relaxed) && !self.rules.exists()).then(|| {
+            let file = self.rules.display();
+            format!("{file} is missing, so its rules will not survive a restart. Put it back.")
+        })
+    }
+
+    /// At a reload, a file without rules is an error, because it may be half written.
+    pub(super) fn load(&self, is_reload: bool) -> Result<HbaRules, Exit> {
         let Some(lines) = self.read_rules()? else { return Ok(HbaRules::default()) };
+        if is_reload && lines.is_empty() {
+            return Err(Exit::new(Code::Usage, format!("{} has no rule", self.rules.display())));
+        }
         let mut rules = HbaRules::new(lines).map_err(invalid(&self.rules))?;
         rules.resolve_paths(self.rules.parent().unwrap_or(Path::new("")));
-        if rules.token_rules().any(|rule| rule.map.is_some()) {
+        if !rules.maps().is_empty() {
             let file = self.rules.with_file_name(MAPS_FILE);
             let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
             rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
-            for map in rules.empty_maps() {
-                tracing::warn!(
-                    map,
-                    "pg_ident.conf has no line for a map, so nobody can log in by it"
-                );
-            }
         }
+        self.is_required.store(true, Ordering::Relaxed);
         Ok(rules)
     }
 

@@ -19,6 +19,7 @@ mod isolation;
 mod open_files;
 mod outcome_retention;
 mod patching;
+mod protections;
 mod recycle;
 mod recycled_sessions;
 mod spill_files;

@@ -85,7 +85,17 @@ pub struct StatusDocument {
     /// This node's view of the membership table.
     pub nodes: Vec<NodeEntry>,
     pub journals: Vec<JournalEntry>,
+    /// The protections of this node that are not in force. Their messages are also in `messages`.
+    #[serde(default)]
+    pub protection_warnings: Vec<ProtectionWarning>,
     pub messages: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProtectionWarning {
+    pub protection: String,
+    /// What is wrong, and how to mend it.
+    pub message: String,
 }
 
 /// One node of the membership table.

@@ -57,7 +57,9 @@ function verdictBox(snapshot, cluster) {
     spare > 0 ? `Committed data survives the loss of ${format.plural(spare, "running node")}.` : "Losing a running node's disk could lose committed data.",
     replicationSummary(snapshot, cluster),
   ];
-  const messages = status.messages.map((message) => h("li", {}, message));
+  const others = cluster.members.filter((node) => node.report !== cluster.view);
+  const ofOthers = others.flatMap(({ number, report }) => (report?.status.protection_warnings ?? []).map((one) => `Node ${number}: ${one.message}`));
+  const messages = [...status.messages, ...ofOthers].map((message) => h("li", {}, message));
   return h(
     "div",
     { class: `verdict ${tone === "good" && (messages.length > 0 || up < cluster.members.length) ? "warning" : tone}` },
