@@ -1,12 +1,15 @@
 //! A re-entrant lock with session and transaction scope, like PostgreSQL's advisory locks.
 //!
-//! In a cluster, the lock is stored in a row that nodes of different versions share. The types here
-//! are that row's format, so fields and variants must keep their order.
+//! In a cluster, the lock is stored in rows that nodes of different versions share. The types here
+//! are the format of those rows, so fields and variants must keep their order.
 //!
 //! A release does not pass the lock to a waiter: each waiter retries [`ReentrantLock::try_acquire`]
 //! itself. This must not change, because all versions expect a waiter to move itself from the queue
 //! to the holders.
 
+use std::collections::BTreeMap;
+
+use protocol::transaction::ConflictClass;
 use serde::{Deserialize, Serialize};
 
 use crate::lock::{Claimant, Lock};
@@ -209,6 +212,56 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         self.0.queue.retain(|waiter| keep(waiter.owner));
     }
 
+    /// Queues `waiter` with a start time after those of all present waiters. A queue that
+    /// [`ReentrantLock::append`] has ordered by time then keeps its order, even if clocks differ.
+    pub fn enqueue_last(&mut self, waiter: Waiter<O>) {
+        let after = self.0.queue.iter().map(|ahead| ahead.since.saturating_add(1));
+        let since = after.fold(waiter.since, i64::max);
+        self.enqueue(Waiter { since, ..waiter });
+    }
+
+    /// Splits the lock into one part for each owner, with that owner's entries.
+    pub fn by_owner(&self) -> BTreeMap<O, ReentrantLock<O>> {
+        let mut parts = BTreeMap::<O, ReentrantLock<O>>::new();
+        for held in self.holders() {
+            parts.entry(held.owner).or_default().0.holders.push(*held);
+        }
+        for waiter in self.waiters() {
+            parts.entry(waiter.owner).or_default().0.queue.push(*waiter);
+        }
+        parts
+    }
+
+    /// Adds the parts of other owners. Their waiters queue behind the present ones, in the order of
+    /// their start times.
+    pub fn append<'a>(&mut self, parts: impl IntoIterator<Item = &'a ReentrantLock<O>>)
+    where
+        O: 'a,
+    {
+        let present = self.0.queue.len();
+        for part in parts {
+            self.0.holders.extend(part.holders().iter().copied());
+            self.0.queue.extend(part.waiters());
+        }
+        self.0.queue[present..].sort_by_key(|waiter| (waiter.since, waiter.owner));
+    }
+
+    /// The strongest mode in which the lock is held, as a conflict class.
+    fn held_class(&self) -> Option<ConflictClass> {
+        let class = |held: &Holder<O>| match held.mode {
+            Mode::Shared => ConflictClass::KeyShare,
+            Mode::Exclusive => ConflictClass::Exclusive,
+        };
+        self.holders().iter().map(class).min()
+    }
+
+    /// The class in which a commit must check the lock's key, if it replaces one owner's part
+    /// `before` with this one. Only a grant of a stronger mode depends on the parts of other owners,
+    /// and shared grants do not conflict with each other.
+    pub fn grant_class(&self, before: &ReentrantLock<O>) -> Option<ConflictClass> {
+        self.held_class().filter(|class| before.held_class().is_none_or(|held| *class < held))
+    }
+
     /// Removes and returns all holders of this lock, so that [`ReentrantLock::adopt`] can install
     /// them in another instance that represents the same advisory lock.
     pub fn take_holders(&mut self) -> Vec<Holder<O>> {
@@ -258,6 +311,18 @@ mod tests {
         lock.release_scopes(1, &[Session]);
         assert!(!lock.release(1, Exclusive, Session) && lock.is_held_by(1));
         assert!(lock.release(1, Exclusive, Transaction) && lock.is_unused());
+    }
+
+    #[test]
+    fn advisory_lock_keeps_its_queue_when_split_by_owner_even_if_a_clock_is_behind() {
+        let mut lock = ReentrantLock::default();
+        assert!(lock.try_acquire(1, Shared, Session));
+        for (owner, since) in [(3, 50), (2, 10), (1, 70)] {
+            lock.enqueue_last(Waiter { owner, mode: Exclusive, since });
+        }
+        let mut joined = ReentrantLock::default();
+        joined.append(lock.by_owner().values());
+        assert_eq!(joined, lock);
     }
 
     #[test]

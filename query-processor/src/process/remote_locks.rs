@@ -7,14 +7,14 @@ use std::time::Duration;
 use catalog::AdvisoryLock;
 use locks::advisory::Scope;
 use protocol::journal::BoxFuture;
-use protocol::transaction::{Check, Refusal};
+use protocol::transaction::Refusal;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{AsyncRequest, Request, WireError, WireLock, WireLockRow};
 use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
-use crate::services::advisory::{LockRequest, LockService, Mode, Waiter};
+use crate::services::advisory::{CommitTerms, LockRequest, LockService, Mode, Waiter};
 
 /// How often a waiter checks for an interrupt.
 const WAITING_TICK: Duration = Duration::from_millis(50);
@@ -90,7 +90,7 @@ impl LockService for RemoteLocks {
 
     /// Does nothing in this process. When the node receives the commit request, the node itself
     /// adds the checks that the session still holds its advisory locks.
-    fn commit_checks(&self, _: &Services, _: i32) -> Result<Option<[Check; 2]>, Refusal> {
+    fn commit_terms(&self, _: &Services, _: i32) -> Result<Option<CommitTerms>, Refusal> {
         Ok(None)
     }
 

@@ -1,8 +1,10 @@
 //! Cluster-wide advisory locks, stored as system rows and held under the node's lease.
 //!
 //! 1. Taking a lock, queueing for it and releasing it are small transactions on its
-//!    [row](super::rows). Of two concurrent ones, one loses the conflict and retries.
-//! 2. A waiter polls the row in local storage, and commits again once nothing blocks it.
+//!    [rows](super::rows). Only grants of conflicting modes conflict. The loser then queues, which
+//!    conflicts with nothing, so a distant session gets its turn. A transaction that writes releases
+//!    its locks in its own commit.
+//! 2. A waiter polls the rows in local storage, and commits again once nothing blocks it.
 //! 3. A session's entries are valid as long as its node's lease, which is renewed while any session
 //!    has locks. A lease counts as expired only when the clock's bounds make that certain.
 //! 4. A node that cannot renew its lease terminates its lock holders before other nodes may revoke
@@ -11,8 +13,8 @@
 //!    [`LockOwner`] in the cycle.
 //!
 //! Example with a crash: node 2 is killed while one of its sessions holds lock 7. Its lease
-//! expires. A waiter on node 1 then finds the lock free, and writes the row without the dead
-//! session.
+//! expires. A waiter on node 1 then finds the lock free, and its grant deletes the dead
+//! session's row.
 //!
 //! A session that has lost its locks cannot commit: see [`super::lease`].
 
@@ -21,19 +23,21 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use catalog::AdvisoryLock;
+use commit::{CommitFailure, new_commit_id, request_at};
 use locks::advisory::{Holder, Scope};
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::key::LOCK_TABLE;
-use protocol::transaction::{Check, Refusal};
+use protocol::transaction::{Refusal, Write};
+use protocol::{Feature, Timestamp};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::services::advisory::lease::{self, Lease, Leases};
 use crate::services::advisory::report::{find_deadlock, pg_locks_rows};
+use crate::services::advisory::rows::LockRows;
 use crate::services::advisory::sessions::{LeasedSession, LeasedSessions};
 use crate::services::advisory::{
-    ALL_SCOPES, AdvisoryLocks, Lock, LockName, LockOwner, LockRequest, Waiter, rows,
+    ALL_SCOPES, AdvisoryLocks, CommitTerms, Lock, LockName, LockOwner, LockRequest, Waiter, rows,
 };
 use crate::services::{Services, interruptible};
 
@@ -119,36 +123,79 @@ impl ClusterLocks {
             .map(|session| Actor::new(services, process_id, session))
     }
 
-    /// Applies `change` to one advisory lock, and commits the lock's row if it has changed.
-    /// `change` is called again whenever that commit is retried.
+    /// Applies `change` to one advisory lock as of `tau`. Returns the writes that store the changed
+    /// lock, and the result of `change`.
+    fn prepare<T>(
+        services: &Services,
+        actor: Actor,
+        name: LockName,
+        tau: Timestamp,
+        change: impl Fn(&mut Lock) -> SqlResult<T>,
+    ) -> SqlResult<(Vec<Write>, T)> {
+        let leases = Leases::read(services, tau)?;
+        if !leases.covers(actor.owner) {
+            return Err(lease::lost());
+        }
+        let rows = LockRows::read(services, name, tau)?;
+        let before = rows.lock(|owner| leases.covers(owner));
+        let mut lock = before.clone();
+        let result = change(&mut lock)?;
+        if lock == before {
+            return Ok((Vec::new(), result));
+        }
+        let mut writes = rows.writes(name, &lock, services.has(Feature::AdvisoryHolders));
+        writes.extend(leases.revocations());
+        let fence = actor.is_in_doubt.then(|| lease::session_fence(actor.owner));
+        writes.extend(fence.map(lease::deletion));
+        Ok((writes, result))
+    }
+
+    /// Applies `change` to one advisory lock, and commits the lock if it has changed. `change` is
+    /// called again whenever that commit is retried.
     fn change<T>(
         services: &Services,
         actor: Actor,
         name: LockName,
         change: impl Fn(&mut Lock) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let make = |tau| {
-            let leases = Leases::read(services, tau)?;
-            if !leases.covers(actor.owner) {
-                return Err(lease::lost());
-            }
-            let before = rows::read(services, &leases, name, tau)?;
-            let mut lock = before.clone();
-            let result = change(&mut lock)?;
-            let mut writes = Vec::new();
-            if lock != before {
-                writes.push(rows::write(name, &lock));
-                writes.extend(leases.revocations());
-                let fence = actor.is_in_doubt.then(|| lease::session_fence(actor.owner));
-                writes.extend(fence.map(lease::deletion));
-            }
-            Ok((writes, result))
-        };
+        let make = |tau| Self::prepare(services, actor, name, tau, &change);
         let (writes, result) = make(services.storage.watermark())?;
         if writes.is_empty() {
             return Ok(result);
         }
         services.block_on(services.committer.run_internal_transaction(make))
+    }
+
+    /// Like [`ClusterLocks::change`], but returns `None` if the first commit loses to another
+    /// session's grant. A distant session would lose each retry too.
+    fn change_unless_overtaken<T>(
+        services: &Services,
+        actor: Actor,
+        name: LockName,
+        change: impl Fn(&mut Lock) -> SqlResult<T>,
+    ) -> SqlResult<Option<T>> {
+        if services.has(Feature::AdvisoryHolders) {
+            let tau = services.storage.watermark();
+            let (writes, result) = Self::prepare(services, actor, name, tau, &change)?;
+            if writes.is_empty() {
+                return Ok(Some(result));
+            }
+            let id = new_commit_id(services.clock.now().latest);
+            let request = request_at(id, tau, writes);
+            match services.block_on(async { services.committer.commit_visibly(request).await }) {
+                Ok(_) => return Ok(Some(result)),
+                Err(CommitFailure::Refused(Refusal::Data { key, .. }))
+                    if key == rows::lock_key(name) =>
+                {
+                    return Ok(None);
+                }
+                Err(CommitFailure::Refused(_)) => {}
+                Err(CommitFailure::Unknown { attempt, reason }) => {
+                    return Err(errors::outcome_unknown(attempt.unwrap_or(id), &reason));
+                }
+            }
+        }
+        Self::change(services, actor, name, change).map(Some)
     }
 
     /// Takes an advisory lock that is stored in the cluster's system rows. Arguments and result are
@@ -176,16 +223,22 @@ impl ClusterLocks {
             mode,
             since: waiter.now,
         });
-        let attempt = || {
-            Self::change(&services, actor, name, |lock| {
-                let is_taken = lock.try_acquire(owner, mode, scope);
-                if let Some(entry) = entry.filter(|_| !is_taken) {
-                    lock.enqueue(entry);
-                }
-                Ok(is_taken)
-            })
+        let enqueue = |lock: &mut Lock| {
+            entry.into_iter().for_each(|entry| lock.enqueue_last(entry));
+            Ok(false)
         };
-        let taken = match (attempt(), waiter) {
+        let take = |lock: &mut Lock| match lock.try_acquire(owner, mode, scope) {
+            true => Ok(true),
+            false => enqueue(lock),
+        };
+        let attempt = || Self::change(&services, actor, name, take);
+        let first = match Self::change_unless_overtaken(&services, actor, name, take) {
+            Ok(Some(is_taken)) => Ok(is_taken),
+            // Another session got the lock during this call, so a request that does not wait fails.
+            Ok(None) => Self::change(&services, actor, name, enqueue),
+            Err(error) => Err(error),
+        };
+        let taken = match (first, waiter) {
             (Ok(false), Some(waiter)) => {
                 wait(&services, owner, name, &waiter, attempt).map(|()| true)
             }
@@ -231,10 +284,14 @@ impl ClusterLocks {
                     .update(wanted.process_id, |session| session.undecided_commits = 0);
                 self.count_release(wanted.process_id, scope);
             }
+            // The transaction's commit has released the lock already.
+            Ok(false) if scope == Scope::Transaction => {
+                self.count_release(wanted.process_id, scope)
+            }
             Ok(false) => {}
             Err(error) => terminate(&services, wanted.process_id, error),
         }
-        released.unwrap_or(false)
+        released.is_ok_and(|was_stored| was_stored || scope == Scope::Transaction)
     }
 
     /// Releases a session's locks in these scopes, and removes it from all queues.
@@ -267,24 +324,29 @@ impl ClusterLocks {
         }
     }
 
-    /// See [`super::LockService::commit_checks`].
-    pub fn commit_checks(
+    /// See [`super::LockService::commit_terms`]. `ending` lists the locks that the commit releases.
+    pub fn commit_terms(
         &self,
         services: &Services,
         process_id: i32,
-    ) -> Result<Option<[Check; 2]>, Refusal> {
+        ending: impl FnOnce() -> Vec<LockName>,
+    ) -> Result<Option<CommitTerms>, Refusal> {
         let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(None) };
         // Check whether the node's advisory lock lease was revoked. Reading the leases at the
         // watermark finds any revocation up to the transaction's snapshot. The conflict checks
         // returned below find any later one.
-        let leases = Leases::read(services, services.storage.watermark())
-            .map_err(|error| Refusal::unavailable(error.to_string()))?;
+        let unavailable = |error: SqlError| Refusal::unavailable(error.to_string());
+        let leases = Leases::read(services, services.storage.watermark()).map_err(unavailable)?;
         if !leases.covers(owner) {
             let key = lease::session_fence(owner);
             return Err(Refusal::Data { table: LOCK_TABLE, key, winner: None });
         }
+        let mut releases = Vec::new();
+        for name in ending() {
+            releases.extend(rows::release_with_commit(services, name, owner).map_err(unavailable)?);
+        }
         self.sessions.lock().update(process_id, |session| session.undecided_commits += 1);
-        Ok(Some(lease::fence_checks(owner)))
+        Ok(Some(CommitTerms { checks: lease::fence_checks(owner), releases }))
     }
 
     pub fn commit_decided(&self, process_id: i32) {
@@ -473,7 +535,8 @@ fn wait(
             return Err(errors::lock_timeout());
         }
         let tau = services.storage.watermark();
-        let lock = rows::read(services, &Leases::read(services, tau)?, name, tau)?;
+        let leases = Leases::read(services, tau)?;
+        let lock = LockRows::read(services, name, tau)?.lock(|owner| leases.covers(owner));
         // Try to take the lock if this session has no blockers. A session that is missing from the
         // queue also has none. In that case `attempt` takes the lock or queues the session again.
         if lock.blockers_of(owner).is_empty() && attempt()? {

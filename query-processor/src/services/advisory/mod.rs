@@ -23,7 +23,7 @@ use std::time::Duration;
 use catalog::{AdvisoryKey, AdvisoryLock};
 use locks::advisory::{ReentrantLock, Scope};
 use parking_lot::Mutex;
-use protocol::transaction::{Check, Refusal};
+use protocol::transaction::{Check, Refusal, Write};
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
 use types::{Oid, SqlResult};
@@ -40,6 +40,8 @@ pub use quotas::Quota;
 /// How often a single node checks whether other nodes have joined. It checks only while advisory
 /// locks are held in memory.
 const JOIN_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The most locks that a commit releases. Further ones are released after it, one by one.
+const RELEASES_PER_COMMIT: usize = 256;
 const ALL_SCOPES: &[Scope] = &[Scope::Session, Scope::Transaction];
 
 type Lock = ReentrantLock<LockOwner>;
@@ -88,6 +90,14 @@ pub struct Waiter<'a> {
     pub now: i64,
 }
 
+/// What a session's advisory locks add to its commit.
+pub struct CommitTerms {
+    /// The checks that make the commit fail if the node has lost the lease on the locks.
+    pub checks: [Check; 2],
+    /// The writes that release the transaction-level locks.
+    pub releases: Vec<Write>,
+}
+
 /// The interface to the node's advisory locks. A call that takes or releases a lock may block the
 /// thread.
 pub trait LockService: Send + Sync {
@@ -121,14 +131,13 @@ pub trait LockService: Send + Sync {
     /// The rows of `pg_locks`.
     fn shown(&self) -> Vec<AdvisoryLock>;
 
-    /// If the session holds advisory locks, returns the conflict checks that make its commit
-    /// fail if the node has lost the lease on those locks. If there are checks, the
-    /// caller must call [`LockService::commit_decided`] once the commit's outcome is known.
-    fn commit_checks(
+    /// Returns `None` unless the session holds advisory locks in a cluster. Otherwise the caller must
+    /// call [`LockService::commit_decided`] once the commit's outcome is known.
+    fn commit_terms(
         &self,
         services: &Services,
         process_id: i32,
-    ) -> Result<Option<[Check; 2]>, Refusal>;
+    ) -> Result<Option<CommitTerms>, Refusal>;
 
     fn commit_decided(&self, process_id: i32);
 
@@ -353,14 +362,14 @@ impl LockService for AdvisoryLocks {
         locks
     }
 
-    fn commit_checks(
+    fn commit_terms(
         &self,
         services: &Services,
         process_id: i32,
-    ) -> Result<Option<[Check; 2]>, Refusal> {
-        self.cluster
-            .as_ref()
-            .map_or(Ok(None), |cluster| cluster.commit_checks(services, process_id))
+    ) -> Result<Option<CommitTerms>, Refusal> {
+        let Some(cluster) = &self.cluster else { return Ok(None) };
+        let ending = || self.quotas.lock().transaction_locks(process_id, RELEASES_PER_COMMIT);
+        cluster.commit_terms(services, process_id, ending)
     }
 
     fn commit_decided(&self, process_id: i32) {

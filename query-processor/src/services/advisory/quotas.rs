@@ -68,6 +68,13 @@ impl Quotas {
         Ok(())
     }
 
+    /// The locks that a session holds for its transaction, at most `limit` of them.
+    pub fn transaction_locks(&self, process_id: i32, limit: usize) -> Vec<LockName> {
+        let locks = self.sessions.get(&process_id).into_iter().flat_map(|session| &session.locks);
+        let held = locks.filter(|(_, counts)| counts.transaction > 0);
+        held.map(|(name, _)| *name).take(limit).collect()
+    }
+
     /// Applies `release` to a session's locks, and uncounts those that it removes.
     fn shrink(&mut self, process_id: i32, release: impl FnOnce(&mut HashMap<LockName, Counts>)) {
         let Some(session) = self.sessions.get_mut(&process_id) else { return };

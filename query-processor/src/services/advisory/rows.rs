@@ -1,16 +1,30 @@
 //! The system rows in which a cluster stores its advisory locks.
 //!
 //! ```text
-//!  locks ‖ 1 ‖ database ‖ key    a [`Lock`]: the holders with their counts, then the wait queue
+//!  locks ‖ 1 ‖ database ‖ key                       the combined row: a [`Lock`] with several owners
+//!  locks ‖ 1 ‖ database ‖ key ‖ node ‖ epoch ‖ pid  an owner's row: a [`Lock`] with one owner
 //! ```
 //!
-//! A lock without holders and waiters has no row. Reads leave out the sessions whose lease is no
-//! longer valid.
+//! Before [`Feature::AdvisoryHolders`], a lock has only its combined row, and all its changes
+//! conflict. Afterwards an owner's entries move to the owner's row when they next change, and the key
+//! of the combined row orders the grants:
+//!
+//! | change | conflict class on that key |
+//! | --- | --- |
+//! | an exclusive grant, or any change of the combined row | exclusive |
+//! | a shared grant | key share |
+//! | queueing, a release, or a grant of a mode that the owner already has | none |
+//!
+//! A lock is the union of its rows, so locks that were taken before an upgrade still exclude. Reads
+//! leave out the sessions whose lease is no longer valid, and the next change deletes their entries.
+//!
+//! [`Feature::AdvisoryHolders`]: protocol::Feature::AdvisoryHolders
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use catalog::AdvisoryKey;
+use locks::advisory::Scope;
 use protocol::Timestamp;
 use protocol::key::PREFIX_BYTES;
 use protocol::transaction::{ConflictClass, Write};
@@ -20,7 +34,10 @@ use crate::services::Services;
 use crate::services::advisory::lease::{LOCK_ROW, Leases, corrupt, key};
 use crate::services::advisory::{Lock, LockName, LockOwner};
 
-fn lock_key(name: LockName) -> Bytes {
+/// The length of the key of a combined row.
+const LOCK_KEY_BYTES: usize = PREFIX_BYTES + 15;
+
+pub fn lock_key(name: LockName) -> Bytes {
     let AdvisoryKey { class, object, part } = name.key;
     key(&[
         &[LOCK_ROW],
@@ -31,55 +48,129 @@ fn lock_key(name: LockName) -> Bytes {
     ])
 }
 
+fn owner_key(name: LockName, LockOwner { node, epoch, process_id }: LockOwner) -> Bytes {
+    let lock = lock_key(name);
+    [&lock[..], &node.to_be_bytes(), &epoch.to_be_bytes(), &process_id.to_be_bytes()]
+        .concat()
+        .into()
+}
+
 fn name_of(key: &[u8]) -> Option<LockName> {
     let number = |at: usize| -> Option<u32> {
         let at = PREFIX_BYTES + 1 + at;
         Some(u32::from_be_bytes(key.get(at..at + 4)?.try_into().ok()?))
     };
-    let part = i16::from_be_bytes(key.get(PREFIX_BYTES + 13..)?.try_into().ok()?);
+    let part = i16::from_be_bytes(key.get(PREFIX_BYTES + 13..LOCK_KEY_BYTES)?.try_into().ok()?);
     let key = AdvisoryKey { class: number(4)?, object: number(8)?, part };
     Some(LockName { database: number(0)?, key })
 }
 
-fn decode(value: &[u8], has_lease: impl Fn(LockOwner) -> bool) -> SqlResult<Lock> {
-    let mut lock: Lock = postcard::from_bytes(value).map_err(|_| corrupt())?;
-    lock.retain_holders(&has_lease);
-    lock.retain_waiters(&has_lease);
-    Ok(lock)
+fn decode(value: &[u8]) -> SqlResult<Lock> {
+    postcard::from_bytes(value).map_err(|_| corrupt())
 }
 
-/// The write that stores a lock, or deletes its row if it is unused.
-pub fn write(name: LockName, lock: &Lock) -> Write {
+/// The write that stores `lock` under `key`, or deletes the row if the lock is unused.
+fn write(key: Bytes, lock: &Lock, class: Option<ConflictClass>) -> Write {
     let encode = || postcard::to_stdvec(lock).expect("plain numbers always serialize").into();
-    let value = (!lock.is_unused()).then(encode);
-    Write { key: lock_key(name), value, class: Some(ConflictClass::Exclusive) }
+    Write { key, value: (!lock.is_unused()).then(encode), class }
 }
 
-/// Reads one advisory lock as of `tau`. `leases` must have been read at the same timestamp.
-pub fn read(
-    services: &Services,
-    leases: &Leases,
-    name: LockName,
-    tau: Timestamp,
-) -> SqlResult<Lock> {
-    match services.read_row(&lock_key(name), tau)? {
-        Some(value) => decode(&value, |owner| leases.covers(owner)),
-        None => Ok(Lock::default()),
+fn retain(lock: &mut Lock, keep: impl Fn(LockOwner) -> bool) {
+    lock.retain_holders(&keep);
+    lock.retain_waiters(&keep);
+}
+
+/// The rows of one lock. An owner's entries are either all in the combined row or all in its own.
+#[derive(Default)]
+pub struct LockRows {
+    combined: Lock,
+    by_owner: BTreeMap<LockOwner, Lock>,
+}
+
+impl LockRows {
+    pub fn read(services: &Services, name: LockName, tau: Timestamp) -> SqlResult<LockRows> {
+        let mut rows = LockRows::default();
+        for row in services.rows_with_prefix(lock_key(name).to_vec(), tau)? {
+            rows.add(&row.key, &row.value)?;
+        }
+        Ok(rows)
+    }
+
+    fn add(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
+        let lock = decode(value)?;
+        match key.len() == LOCK_KEY_BYTES {
+            true => self.combined = lock,
+            false => self.by_owner.extend(lock.by_owner()),
+        }
+        Ok(())
+    }
+
+    /// The lock, with the entries of the owners that have a lease.
+    pub fn lock(&self, has_lease: impl Fn(LockOwner) -> bool) -> Lock {
+        let mut lock = self.combined.clone();
+        lock.append(self.by_owner.values());
+        retain(&mut lock, has_lease);
+        lock
+    }
+
+    /// The writes that store `lock` in place of these rows. An owner's row proves that the cluster
+    /// has the feature, even if this node does not know that yet.
+    pub fn writes(&self, name: LockName, lock: &Lock, has_feature: bool) -> Vec<Write> {
+        let exclusive = Some(ConflictClass::Exclusive);
+        if !has_feature && self.by_owner.is_empty() {
+            return vec![write(lock_key(name), lock, exclusive)];
+        }
+        let (before, after) = (self.lock(|_| true).by_owner(), lock.by_owner());
+        let mut changed: BTreeSet<LockOwner> = before.keys().chain(after.keys()).copied().collect();
+        changed.retain(|owner| before.get(owner) != after.get(owner));
+        let mut combined = self.combined.clone();
+        retain(&mut combined, |owner| !changed.contains(&owner));
+        let mut class = exclusive.filter(|_| combined != self.combined);
+        let (unused, mut writes) = (Lock::default(), Vec::new());
+        for owner in changed {
+            let part = after.get(&owner).unwrap_or(&unused);
+            let granted = part.grant_class(before.get(&owner).unwrap_or(&unused));
+            class = class.into_iter().chain(granted).min();
+            // The check keeps every change of a lock on the lock's shard.
+            writes.push(write(owner_key(name, owner), part, exclusive));
+        }
+        if class.is_some() {
+            writes.insert(0, write(lock_key(name), &combined, class));
+        }
+        writes
     }
 }
 
-/// Reads all advisory locks as of `tau`, as [`read`] does for one.
+/// The write with which a transaction's own commit ends its acquisitions of a lock. It has no conflict
+/// check, because the transaction's snapshot may be older than the grant. `None` if the owner's entries
+/// are in the combined row, which cannot be written without a check.
+pub fn release_with_commit(
+    services: &Services,
+    name: LockName,
+    owner: LockOwner,
+) -> SqlResult<Option<Write>> {
+    let key = owner_key(name, owner);
+    let Some(value) = services.read_row(&key, services.storage.watermark())? else {
+        return Ok(None);
+    };
+    let mut lock = decode(&value)?;
+    lock.release_scopes(owner, &[Scope::Transaction]);
+    Ok(Some(write(key, &lock, None)))
+}
+
+/// Reads all advisory locks as of `tau`. `leases` must have been read at the same timestamp.
 pub fn read_all(
     services: &Services,
     leases: &Leases,
     tau: Timestamp,
 ) -> SqlResult<BTreeMap<LockName, Lock>> {
-    let mut locks = BTreeMap::new();
+    let mut locks = BTreeMap::<LockName, LockRows>::new();
     for row in services.rows_with_prefix(key(&[&[LOCK_ROW]]).to_vec(), tau)? {
         let name = name_of(&row.key).ok_or_else(corrupt)?;
-        locks.insert(name, decode(&row.value, |owner| leases.covers(owner))?);
+        locks.entry(name).or_default().add(&row.key, &row.value)?;
     }
-    Ok(locks)
+    let lock = |(name, rows): (LockName, LockRows)| (name, rows.lock(|owner| leases.covers(owner)));
+    Ok(locks.into_iter().map(lock).collect())
 }
 
 #[cfg(test)]
@@ -96,16 +187,79 @@ mod tests {
         LockName { database: 5, key: AdvisoryKey { class: 3, object: 7, part: 1 } };
 
     fn stored(lock: &Lock) -> Bytes {
-        write(NAME, lock).value.expect("the lock is in use")
+        write(lock_key(NAME), lock, None).value.expect("the lock is in use")
     }
 
     fn loaded(value: &[u8], has_lease: impl Fn(LockOwner) -> bool) -> Lock {
-        decode(value, has_lease).expect("written by the test")
+        let mut rows = LockRows::default();
+        rows.add(&lock_key(NAME), value).expect("written by the test");
+        rows.lock(has_lease)
+    }
+
+    /// Changes the lock in `table`. Returns the conflict class of that change on the lock's key.
+    fn change(
+        table: &mut BTreeMap<Bytes, Bytes>,
+        has_feature: bool,
+        change: impl FnOnce(&mut Lock),
+    ) -> Option<ConflictClass> {
+        let mut rows = LockRows::default();
+        table.iter().for_each(|(key, value)| rows.add(key, value).expect("written by the test"));
+        let mut lock = rows.lock(|_| true);
+        change(&mut lock);
+        let writes = rows.writes(NAME, &lock, has_feature);
+        for Write { key, value, .. } in writes.clone() {
+            match value {
+                Some(value) => table.insert(key, value),
+                None => table.remove(&key),
+            };
+        }
+        writes.iter().find(|write| write.key == lock_key(NAME)).and_then(|write| write.class)
+    }
+
+    #[test]
+    fn only_new_grants_of_an_advisory_lock_are_checked_against_other_owners() {
+        let table = &mut BTreeMap::new();
+        let take =
+            |owner, mode| move |lock: &mut Lock| assert!(lock.try_acquire(owner, mode, Session));
+        let release = |owner| move |lock: &mut Lock| lock.release_scopes(owner, &[Session]);
+        assert_eq!(change(table, true, take(ONE, Shared)), Some(ConflictClass::KeyShare));
+        assert_eq!(change(table, true, take(TWO, Shared)), Some(ConflictClass::KeyShare));
+        assert_eq!(change(table, true, take(TWO, Shared)), None);
+        let waiter = Waiter { owner: ONE, mode: Exclusive, since: 1 };
+        assert_eq!(change(table, true, |lock| lock.enqueue(waiter)), None);
+        assert_eq!(change(table, true, release(TWO)), None);
+        assert_eq!(change(table, true, take(ONE, Exclusive)), Some(ConflictClass::Exclusive));
+        assert_eq!(change(table, true, release(ONE)), None);
+        assert!(table.is_empty());
+    }
+
+    #[test]
+    fn advisory_lock_excludes_between_nodes_that_write_different_formats() {
+        for (holder_has_feature, waiter_has_feature) in [(false, true), (true, false)] {
+            let table = &mut BTreeMap::new();
+            change(table, holder_has_feature, |lock| {
+                assert!(lock.try_acquire(ONE, Shared, Session));
+            });
+            change(table, waiter_has_feature, |lock| {
+                assert!(!lock.try_acquire(TWO, Exclusive, Session));
+                lock.enqueue(Waiter { owner: TWO, mode: Exclusive, since: 1 });
+            });
+            change(table, true, |lock| {
+                assert_eq!(lock.blockers_of(TWO), [ONE]);
+                assert!(lock.release(ONE, Shared, Session));
+            });
+            let class = change(table, waiter_has_feature, |lock| {
+                assert!(lock.try_acquire(TWO, Exclusive, Session));
+            });
+            assert_eq!(class, Some(ConflictClass::Exclusive));
+            assert_eq!(table.keys().collect::<Vec<_>>(), [&owner_key(NAME, TWO)]);
+        }
     }
 
     #[test]
     fn advisory_lock_row_key_round_trips() {
         assert_eq!(name_of(&lock_key(NAME)), Some(NAME));
+        assert_eq!(name_of(&owner_key(NAME, ONE)), Some(NAME));
     }
 
     #[test]
@@ -148,6 +302,6 @@ mod tests {
         let mut lock = loaded(&value, |owner| owner.node != 1);
         assert!(lock.try_acquire(TWO, Exclusive, Transaction));
         assert!(lock.release(TWO, Exclusive, Transaction));
-        assert_eq!(write(NAME, &lock).value, None, "a free lock has no row");
+        assert_eq!(write(lock_key(NAME), &lock, None).value, None, "a free lock has no row");
     }
 }

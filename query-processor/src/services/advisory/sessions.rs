@@ -28,6 +28,8 @@ pub struct LeasedSessions {
     lease: Option<Lease>,
     sessions: HashMap<i32, LeasedSession>,
     has_renewer: bool,
+    /// Whether a session has registered since the last renewal.
+    was_used: bool,
 }
 
 impl LeasedSessions {
@@ -55,6 +57,7 @@ impl LeasedSessions {
         epoch: u64,
         count: impl FnOnce(&mut LeasedSession),
     ) -> LeasedSession {
+        self.was_used = true;
         let holder = self
             .sessions
             .entry(process_id)
@@ -91,9 +94,10 @@ impl LeasedSessions {
     }
 
     /// Whether the task that renews the lease must continue. It must continue while any session is
-    /// registered. After it has stopped, the next session to register starts a new task.
+    /// registered. It also continues between short locks, so that they need not wait for a renewal.
+    /// After it has stopped, the next session to register starts a new task.
     pub fn keeps_renewer(&mut self) -> bool {
-        self.has_renewer = !self.sessions.is_empty();
+        self.has_renewer = std::mem::take(&mut self.was_used) || !self.sessions.is_empty();
         self.has_renewer
     }
 }

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use types::Oid;
 
 use crate::services::Services;
+use crate::services::advisory::CommitTerms;
 use crate::services::monitor::Monitor;
 use crate::session::distance::blocking;
 use crate::statistics::trace::Origin;
@@ -37,19 +38,21 @@ pub fn relation_of(id: TableId) -> Oid {
 }
 
 impl Services {
-    /// Submits a commit that fails if its session has lost its advisory locks, and records the
-    /// outcome for `sys.transactions`.
+    /// Submits a commit that releases the transaction's advisory locks, and fails if its session has
+    /// lost any. Records the outcome for `sys.transactions`.
     pub(crate) fn commit_for(
         &self,
         mut commit: SessionCommit,
         additions: Additions<'_>,
         origin: Origin,
     ) -> Acknowledgement {
-        let checks = commit.session.map(|session| self.shared.locks.commit_checks(self, session));
-        let lock_checks = match checks.transpose() {
-            Ok(checks) => checks.flatten(),
+        let terms = commit.session.map(|session| self.shared.locks.commit_terms(self, session));
+        let (lock_checks, releases) = match terms.transpose().map(Option::flatten) {
+            Ok(Some(CommitTerms { checks, releases })) => (Some(checks), releases),
+            Ok(None) => (None, Vec::new()),
             Err(refusal) => return Acknowledgement::failed(CommitFailure::Refused(refusal)),
         };
+        releases.iter().for_each(|release| commit.request.writes.insert(release));
         let locks = lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
         amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
         let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use tests::connect::{connect, failure, rows, sqlstate};
+use tests::golden::Deployment;
 use tests::{Options, forming};
 use tokio_postgres::Client;
 
@@ -89,6 +90,33 @@ async fn advisory_lock_blocks_sessions_on_nodes_that_join_later() {
     assert_eq!(rows(&late, "select pg_try_advisory_lock(7)").await, ["f"]);
     assert_eq!(rows(&holder, "select pg_advisory_unlock(7)").await, ["t"]);
     assert_eq!(rows(&late, "select pg_try_advisory_lock(7)").await, ["t"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advisory_locks_and_their_waiters_outlast_the_finalization_of_an_upgrade() {
+    let deployment = Deployment::unpack("0.2.0-cluster", &[]);
+    let nodes = deployment.open(["one", "two", "three"]);
+    deployment.run(&nodes[0], &["cluster", "hold"]);
+    let (holder, waiter) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
+    let take = "select pg_advisory_lock(7), pg_advisory_lock_shared(8);
+                begin; select pg_advisory_xact_lock(9); create table held ()";
+    holder.batch_execute(take).await.expect("free");
+    let waits =
+        tokio::spawn(async move { waiter.batch_execute("select pg_advisory_lock(7)").await });
+    let late = connect(&nodes[2]).await;
+    let queued = "select count(*) from pg_locks where locktype = 'advisory' and not granted";
+    while rows(&late, queued).await != ["1"] {
+        tokio::task::yield_now().await;
+    }
+    deployment.run(&nodes[0], &["cluster", "finalize"]);
+
+    let tries = "select pg_try_advisory_xact_lock(8), pg_try_advisory_xact_lock_shared(8),
+                        pg_try_advisory_xact_lock_shared(9)";
+    assert_eq!(rows(&late, tries).await, ["f|t|f"]);
+    assert!(!waits.is_finished());
+    holder.batch_execute("commit; select pg_advisory_unlock_all()").await.expect("released");
+    waits.await.expect("no panic").expect("the lock is free");
+    assert_eq!(rows(&late, tries).await, ["t|t|t"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@
 //! delivery that changes nothing is not explored, because it is equivalent to losing the message.
 //!
 //! Separate models cover the choice of rows that are committed ahead of their transaction ([`ahead`]),
-//! row locks ([`locks`]) and validation in storage ([`read_committed`]).
+//! row locks ([`locks`]), advisory locks ([`advisory`]) and validation in storage ([`read_committed`]).
 //!
 //! # Limits
 //!
@@ -30,6 +30,7 @@
 //! `TooOld` then apply to one copy only, so guarantee A1 (an abort is distinguishable from an
 //! unknown outcome) is not checked for them. The coordinator's own retries are covered.
 
+pub mod advisory;
 pub mod ahead;
 mod digest;
 pub mod locks;

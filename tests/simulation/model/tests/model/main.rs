@@ -1,6 +1,7 @@
 //! Model checks of the commit protocol.
 
 mod acknowledgements;
+mod advisory;
 mod ahead;
 mod exhaustive;
 mod locks;
