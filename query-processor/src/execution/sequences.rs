@@ -8,6 +8,9 @@
 //! its own block.
 
 use catalog::{Catalog, Relation, Sequence};
+use executor::Environment;
+use protocol::key::home_of;
+use protocol::{Feature, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflict_errors::changed_concurrently;
@@ -74,6 +77,13 @@ fn newest_definition(
     Ok(newest.clone())
 }
 
+/// The table that owns the sequence, if that table has a home region.
+fn home_table(environment: &StatementEnvironment, definition: &Sequence) -> Option<TableId> {
+    let (owner, _) = definition.owned_by?;
+    let table = environment.catalog.relation(owner)?.table_id;
+    (home_of(table).is_some() && environment.services.has(Feature::HomeSequences)).then_some(table)
+}
+
 pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlResult<i64> {
     let (relation, definition) = find_sequence(&environment.catalog, oid)?;
     let name = &relation.name;
@@ -93,9 +103,10 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
             &environment.services,
             newest_definition(&environment.services, &environment.catalog, oid, definition)?,
         );
-        let value = if environment.transaction.is_locking() && services.node.others_commit() {
-            let drawn = environment.usage.count_draw(oid);
-            environment.session.fetched_values.next(services, oid, name, &newest, drawn)?
+        let value = if environment.draws_remotely() {
+            let (draws, home) =
+                (environment.usage.count_draw(oid), home_table(environment, &newest));
+            environment.session.fetched_values.next(services, oid, name, &newest, home, draws)?
         } else {
             services.shared.sequences.next_value(services, oid, name, &newest)?
         };

@@ -120,6 +120,14 @@ pub trait Environment: EvalContext {
         scan_loaded(self, request, true)
     }
 
+    /// Whether `nextval` may need a request to another node.
+    fn draws_remotely(&self) -> bool {
+        false
+    }
+
+    /// Hints that the statement will draw at least `count` more values from the sequence.
+    fn expect_sequence_values(&self, _sequence: types::Oid, _count: usize) {}
+
     /// Whether each storage read needs a request to another process or node.
     fn reads_remotely(&self) -> bool {
         false

@@ -35,6 +35,7 @@ pub mod operators;
 pub mod ranges;
 mod row_versions;
 pub mod rows;
+pub mod sequence_demand;
 pub mod spill;
 mod tids;
 mod trivial;

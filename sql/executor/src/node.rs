@@ -39,6 +39,7 @@ use crate::operators::sort::SortState;
 use crate::operators::top_n::TopNState;
 use crate::operators::virtual_scan::VirtualScanState;
 use crate::operators::window::WindowState;
+use crate::sequence_demand;
 
 /// The number of rows in a full batch, the unit in which operators pass rows to each other.
 pub const BATCH_ROWS: Threshold = Threshold::new(256, 1..=16);
@@ -373,6 +374,19 @@ impl Node {
         }
     }
 
+    /// A lower bound on the number of rows that this node has yet to return.
+    fn rows_left(&self, plan: &Plan) -> usize {
+        match (&self.state, &plan.operator) {
+            (State::Values(state), Operator::Values { rows }) => state.rows_left(rows),
+            (State::FunctionScan(state), _) => state.rows_left(),
+            (State::Project(rows), Operator::Project { input, .. }) => {
+                limits::check();
+                rows.node.rows_left(input)
+            }
+            _ => 0,
+        }
+    }
+
     /// Guesses the next rows of a projection that computes its rows one at a time, from the input that
     /// it has at hand. A value that cannot be computed twice is NULL.
     pub(crate) fn expected_rows(&self, plan: &Plan, context: &Context) -> Vec<Row> {
@@ -583,6 +597,10 @@ impl Input {
             match self.node.next(plan, context)? {
                 Some(batch) if batch.len() > 1 && expressions.iter().any(is_lazy) => {
                     lookahead::subqueries(expressions.iter(), batch.iter(), context)?;
+                    if !may_stop && context.env().draws_remotely() {
+                        let rows = batch.len().saturating_add(self.node.rows_left(plan));
+                        sequence_demand::expect(context.env(), expressions.iter(), rows);
+                    }
                     if self.is_eager {
                         return Ok(Some(batch));
                     }

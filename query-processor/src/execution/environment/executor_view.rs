@@ -40,6 +40,14 @@ impl Environment for StatementEnvironment {
         self.session.epoch()
     }
 
+    fn draws_remotely(&self) -> bool {
+        self.transaction.is_locking() && self.services.node.others_commit()
+    }
+
+    fn expect_sequence_values(&self, sequence: Oid, count: usize) {
+        self.usage.expect_draws(sequence, i64::try_from(count).unwrap_or(i64::MAX));
+    }
+
     fn get_stored(&self, key: &[u8], latest: bool) -> SqlResult<Option<Bytes>> {
         let found = match latest {
             true => self.transaction.get_latest(key),

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use types::{Oid, Row};
 
+use crate::services::sequences::Draws;
+
 #[derive(Default)]
 pub struct StatementUsage {
     /// The tables that the statement has already locked, and that it has registered with its
@@ -18,7 +20,7 @@ pub struct StatementUsage {
     /// locking mode, and only while other nodes commit too. In that case a sequence hands out its
     /// values in one cluster-wide order, through the session's `fetched_values`, which needs this
     /// count.
-    sequence_draws: Mutex<HashMap<Oid, i64>>,
+    sequence_draws: Mutex<HashMap<Oid, Draws>>,
     /// The rows of the views that ask all nodes, by view and role. A subquery may scan one many times.
     cluster_views: Mutex<Vec<((Oid, Oid), Vec<Row>)>>,
 }
@@ -61,10 +63,15 @@ impl StatementUsage {
         self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts a value drawn from `sequence`, and returns how many were drawn before it.
-    pub fn count_draw(&self, sequence: Oid) -> i64 {
-        let mut draws = self.sequence_draws.lock();
-        let count = draws.entry(sequence).or_default();
-        std::mem::replace(count, *count + 1)
+    pub fn expect_draws(&self, sequence: Oid, count: i64) {
+        self.sequence_draws.lock().entry(sequence).or_default().expected = count;
+    }
+
+    /// Counts a value drawn from `sequence`, and returns the counts from before it.
+    pub fn count_draw(&self, sequence: Oid) -> Draws {
+        let mut all = self.sequence_draws.lock();
+        let draws = all.entry(sequence).or_default();
+        let after = Draws { made: draws.made + 1, expected: (draws.expected - 1).max(0) };
+        std::mem::replace(draws, after)
     }
 }

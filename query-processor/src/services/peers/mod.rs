@@ -22,7 +22,7 @@ use crate::admission::UsageByRole;
 use crate::services::Services;
 use crate::services::diagnosis::{self, Question, Report};
 use crate::services::pressure::Pressure;
-use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange};
+use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange, ValuesRequest};
 
 pub use sessions::{SessionFilter, Signal};
 
@@ -38,7 +38,7 @@ pub enum Request {
     SequenceBlocks(Vec<Oid>),
     /// Requests sequence values that are ordered across nodes. Sent only to the node that allocates
     /// the sequence's values.
-    OrderedValues(OrderedRequest),
+    OrderedValues(ValuesRequest),
     /// Asks all nodes but the `skipped` ones for conflicts or statistics.
     Diagnosis {
         question: Question,
@@ -85,8 +85,8 @@ pub trait PeerNetwork: Send + Sync {
     /// This node's region.
     fn region(&self) -> String;
 
-    /// The node, possibly this one, that allocates values in cluster-wide order for the sequence
-    /// stored under `key`.
+    /// The node, possibly this one, that allocates values in cluster-wide order for the sequences
+    /// that the shard of `key` serves.
     fn sequence_allocator(&self, key: &[u8]) -> u32;
 
     /// Runs [`answer`] on another node. The future completes within a bounded time, and yields
@@ -167,7 +167,8 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             let report = move || Box::new(diagnosis::answer(&services, &question));
             Response::Diagnosis(runtime::spawn_blocking(report).await.ok()?)
         }
-        Request::OrderedValues(request) => {
+        Request::OrderedValues(values) => {
+            let request = OrderedRequest { values, home: None };
             let serve = move || services.shared.sequences.serve_ordered(&services, request);
             // On an error, send no response. The requesting node then reserves a block of values
             // itself, and reports the error if it recurs there.

@@ -1,7 +1,11 @@
 //! The blocks of sequence values that a node has reserved.
+//!
+//! In a cluster, a block is [refilled](super::refill) when half of it is used. The new values extend
+//! the block, unless another node has reserved some in between. Then they wait until the block is empty.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use catalog::Sequence;
@@ -14,7 +18,8 @@ use types::{Oid, SqlResult};
 use crate::services::peers::{Request, Response};
 use crate::services::sequences::SequenceAllocator;
 use crate::services::sequences::counter::{Counter, limit_error, reserve};
-use crate::services::sequences::ordered::{self, OrderedRequest};
+use crate::services::sequences::ordered::{self, OrderedRequest, ValuesRequest};
+use crate::services::sequences::refill::{self, Reserved};
 use crate::services::sequences::rows::Stored;
 use crate::services::{Services, interruptible};
 
@@ -24,6 +29,8 @@ const SMALLEST_BLOCK: i64 = 32;
 const LARGEST_BLOCK: i64 = 8_192;
 /// If a block of sequence values is used up within this time, the next block is twice as large.
 const BLOCK_TIME: Duration = Duration::from_secs(1);
+/// How long a report of `last_value` waits for a running refill.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A run of consecutive unused sequence values, all from one reserved block.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -65,8 +72,16 @@ pub struct BlockPosition {
     last_value: i64,
 }
 
-/// A block of sequence values that this node has reserved. At least one of its values has been
-/// used.
+/// The state of the reservation that follows a block.
+enum Refill {
+    NotStarted,
+    Running(Receiver<Reserved>),
+    /// The new values do not adjoin the block.
+    Apart(Reserved),
+    Failed,
+}
+
+/// A block of sequence values that this node has reserved.
 struct Block {
     unused: ValueRange,
     definition: Sequence,
@@ -80,6 +95,7 @@ struct Block {
     primary_epoch: u64,
     size: i64,
     reserved_at: Instant,
+    refill: Refill,
 }
 
 impl Block {
@@ -100,6 +116,7 @@ impl Block {
             primary_epoch: services.node.epoch(),
             size,
             reserved_at: Instant::now(),
+            refill: Refill::NotStarted,
         }
     }
 
@@ -128,6 +145,75 @@ impl Block {
             false => self.size,
         }
     }
+
+    /// Takes at most `wanted` values, and starts a refill if few are left.
+    fn take(&mut self, services: &Services, oid: Oid, wanted: i64) -> ValueRange {
+        let taken = self.unused.take(wanted);
+        if self.unused.count < self.size / 2
+            && matches!(self.refill, Refill::NotStarted)
+            && services.node.others_commit()
+        {
+            self.size = self.next_size().max(size_for(wanted));
+            let (definition, stored) = (self.definition.clone(), self.stored.clone());
+            let size = self.size.max(definition.cache);
+            self.refill = Refill::Running(refill::start(services, oid, definition, stored, size));
+        }
+        taken
+    }
+
+    /// Takes the result of a running refill, if it arrives within `timeout`. Returns `false` if the
+    /// refill is still running.
+    fn finish_refill(&mut self, timeout: Duration) -> bool {
+        let Refill::Running(receiver) = &self.refill else { return true };
+        let received = match receiver.try_recv() {
+            Err(TryRecvError::Empty) if timeout.is_zero() => Err(RecvTimeoutError::Timeout),
+            Err(_) => tokio::task::block_in_place(|| receiver.recv_timeout(timeout)),
+            Ok(reserved) => Ok(reserved),
+        };
+        match received {
+            Ok(reserved) if reserved.first == self.unused.end() => self.extend(reserved),
+            Ok(reserved) => self.refill = Refill::Apart(reserved),
+            Err(RecvTimeoutError::Disconnected) => self.refill = Refill::Failed,
+            Err(RecvTimeoutError::Timeout) => return false,
+        }
+        true
+    }
+
+    fn wait_for_refill(&mut self) -> SqlResult<()> {
+        while !self.finish_refill(interruptible::POLL_INTERVAL) {
+            interruptible::check_thread()?;
+        }
+        Ok(())
+    }
+
+    fn extend(&mut self, Reserved { stored, count, .. }: Reserved) {
+        self.unused.count += count;
+        (self.stored, self.reserved_at, self.refill) = (stored, Instant::now(), Refill::NotStarted);
+    }
+
+    /// Gives up the unused values for those of a refill that does not adjoin them, if there is one.
+    fn skip_to_refill(&mut self) {
+        match std::mem::replace(&mut self.refill, Refill::NotStarted) {
+            Refill::Apart(reserved) => {
+                let (block_id, first) = (rand::random(), reserved.first);
+                self.unused = ValueRange { block_id, first, count: 0, ..self.unused };
+                self.extend(reserved);
+            }
+            other @ (Refill::NotStarted | Refill::Running(_) | Refill::Failed) => {
+                self.refill = other
+            }
+        }
+    }
+
+    /// Whether no node has reserved a later block.
+    fn is_newest(&self, services: &Services, oid: Oid) -> SqlResult<bool> {
+        Ok(self.stored == Stored::read(services, oid, services.storage.watermark())?)
+    }
+}
+
+/// The size of a block that serves a request for `wanted` values, and the next one like it.
+fn size_for(wanted: i64) -> i64 {
+    wanted.saturating_mul(2).clamp(SMALLEST_BLOCK, LARGEST_BLOCK)
 }
 
 type Slot = Mutex<Option<Block>>;
@@ -154,8 +240,15 @@ impl Blocks {
     fn drop_unless_newest(&self, services: &Services, oid: Oid) -> SqlResult<()> {
         let Some(slot) = self.existing(oid) else { return Ok(()) };
         let mut held = interruptible::lock(&slot)?;
-        let stored = Stored::read(services, oid, services.storage.watermark())?;
-        held.take_if(|block| block.stored != stored);
+        let Some(block) = &mut *held else { return Ok(()) };
+        if !block.is_newest(services, oid)? {
+            // The later block may be this node's own refill.
+            block.wait_for_refill()?;
+            block.skip_to_refill();
+            if !block.is_newest(services, oid)? {
+                *held = None;
+            }
+        }
         Ok(())
     }
 }
@@ -171,14 +264,31 @@ impl SequenceAllocator for Blocks {
     ) -> SqlResult<ValueRange> {
         let slot = Arc::clone(&self.slots.entry(oid).or_default());
         let mut held = interruptible::lock(&slot)?;
+        let wanted = wanted.min(LARGEST_BLOCK);
         let mut size = SMALLEST_BLOCK;
-        if let Some(block) = &mut *held
-            && block.is_valid(services, oid, definition)?
-        {
-            if !block.unused.is_empty() {
-                return Ok(block.unused.take(wanted));
+        if let Some(block) = &mut *held {
+            let is_valid = block.is_valid(services, oid, definition)?;
+            block.finish_refill(Duration::ZERO);
+            if !is_valid || block.unused.count < wanted {
+                block.wait_for_refill()?;
             }
-            size = block.next_size();
+            if is_valid {
+                if block.unused.is_empty() {
+                    block.skip_to_refill();
+                }
+                // Enlarge a block that is too short, to save the caller a second request.
+                let needs_more = block.unused.is_empty()
+                    || block.unused.count < wanted
+                        && services.node.others_commit()
+                        && block.is_newest(services, oid)?;
+                if !needs_more {
+                    return Ok(block.take(services, oid, wanted));
+                }
+                size = block.next_size();
+            }
+        }
+        if services.node.others_commit() {
+            size = size.max(size_for(wanted));
         }
         let block = interruptible::block_on(
             services,
@@ -202,7 +312,7 @@ impl SequenceAllocator for Blocks {
                 ))
             }),
         )?;
-        Ok(held.insert(block).unused.take(wanted))
+        Ok(held.insert(block).take(services, oid, wanted))
     }
 
     fn ordered_values(
@@ -217,7 +327,7 @@ impl SequenceAllocator for Blocks {
     }
 
     fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
-        let OrderedRequest { sequence, name, definition, left_over, wanted } = request;
+        let ValuesRequest { sequence, name, definition, left_over, wanted } = request.values;
         if let Some(values) = left_over {
             self.give_back(sequence, values);
         }
@@ -237,11 +347,18 @@ impl SequenceAllocator for Blocks {
 
     fn position(&self, sequence: Oid) -> Option<BlockPosition> {
         let slot = self.existing(sequence)?;
-        lock(&slot).as_ref().map(|Block { unused, stored, .. }| BlockPosition {
-            sequence,
-            stored: stored.clone(),
-            last_value: unused.first.wrapping_sub(unused.increment),
-        })
+        let mut held = lock(&slot);
+        let block = held.as_mut()?;
+        block.finish_refill(REPORT_TIMEOUT);
+        let (stored, next) = match &block.refill {
+            // Other nodes may have used all values up to those of the refill.
+            Refill::Apart(reserved) => (&reserved.stored, reserved.first),
+            Refill::NotStarted | Refill::Running(_) | Refill::Failed => {
+                (&block.stored, block.unused.first)
+            }
+        };
+        let last_value = next.wrapping_sub(block.unused.increment);
+        Some(BlockPosition { sequence, stored: stored.clone(), last_value })
     }
 
     fn next_value(
@@ -281,29 +398,32 @@ impl SequenceAllocator for Blocks {
         services: &Arc<Services>,
         sequences: Vec<(Oid, Sequence)>,
     ) -> SqlResult<Vec<(i64, bool)>> {
-        let tau = services.storage.watermark();
+        let read = |oid| Stored::read(services, oid, services.storage.watermark());
         let mut states = Vec::with_capacity(sequences.len());
         // `remote` collects the sequences whose most recently reserved block of values may belong
-        // to another node. It maps each of them to its index in `states`.
+        // to another node. It maps each of them to its stored state and its index in `states`.
         let mut remote = HashMap::new();
         for (oid, definition) in sequences {
-            let stored = Stored::read(services, oid, tau)?;
+            let (own, stored) = (self.position(oid), read(oid)?);
             let (mut last_value, is_called) = stored.counter(&definition)?.shown(&definition);
-            if let Some(own) = self.position(oid).filter(|own| own.stored == stored) {
+            if let Some(own) = own.filter(|own| own.stored == stored) {
                 last_value = own.last_value;
             } else if is_called {
-                remote.insert((oid, stored), states.len());
+                remote.insert(oid, (stored, states.len()));
             }
             states.push((last_value, is_called));
         }
         if remote.is_empty() || !services.node.others_commit() {
             return Ok(states);
         }
-        let request = Request::SequenceBlocks(remote.keys().map(|(oid, _)| *oid).collect());
+        let request = Request::SequenceBlocks(remote.keys().copied().collect());
         for response in services.block_on(services.ask_cluster(request))?.responses {
             let Response::SequenceBlocks(positions) = response else { continue };
             for BlockPosition { sequence, stored, last_value } in positions {
-                if let Some(place) = remote.get(&(sequence, stored)) {
+                // The other node may have refilled its block since the first read.
+                if let Some((seen, place)) = remote.get(&sequence)
+                    && (stored == *seen || stored == read(sequence)?)
+                {
                     states[*place].0 = last_value;
                 }
             }

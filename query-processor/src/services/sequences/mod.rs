@@ -14,6 +14,7 @@
 mod blocks;
 pub mod counter;
 mod ordered;
+mod refill;
 pub mod rows;
 
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use crate::services::Services;
 
 pub use blocks::{BlockPosition, Blocks, ValueRange};
 pub use counter::{Counter, decode, encode, limit_error, reserve};
-pub use ordered::{FetchedValues, OrderedRequest};
+pub use ordered::{Draws, FetchedValues, OrderedRequest, ValuesRequest};
 pub use rows::key;
 
 /// Non-transactional operations on committed sequences. All of them may block.

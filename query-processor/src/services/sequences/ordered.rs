@@ -5,12 +5,17 @@
 //! reserved block of values. If the allocator does not answer, the requesting node reserves a newer
 //! block, and the old block is no longer used. Only the order of the values depends on the
 //! allocator: blocks never overlap, so the values are unique in any case.
+//!
+//! The allocator is the leader of the shard that has the sequence's counter. If the sequence belongs to
+//! a table with a home region, it is the leader of that region's shard instead.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use catalog::Sequence;
 use parking_lot::Mutex;
+use protocol::TableId;
+use protocol::key::{PRIMARY_INDEX, prefix};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
@@ -18,15 +23,42 @@ use crate::services::peers::{Request, Response};
 use crate::services::sequences::{ValueRange, key};
 use crate::services::{Services, interruptible};
 
-/// The batch size grows with a statement's use of a sequence: a request fetches one value for every
-/// four that the statement has drawn so far, up to [`LARGEST_BATCH`].
+/// If a statement's demand is unknown, a request fetches one value for every four that the statement
+/// has drawn so far, up to [`LARGEST_BATCH`].
 const DRAWN_PER_FETCHED: i64 = 4;
 const LARGEST_BATCH: i64 = 1_024;
+
+/// One statement's use of a sequence.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Draws {
+    pub made: i64,
+    /// How many more values the statement is known to draw.
+    pub expected: i64,
+}
+
+impl Draws {
+    /// The number of values to fetch. Those beyond the expected ones may become a gap, so only a long
+    /// statement fetches them.
+    fn wanted(self) -> i64 {
+        match self.expected > 0 && self.made < LARGEST_BATCH {
+            true => self.expected,
+            false => (self.made / DRAWN_PER_FETCHED).clamp(1, LARGEST_BATCH).max(self.expected),
+        }
+    }
+}
+
+/// A request for values, and what decides the node that serves it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OrderedRequest {
+    pub values: ValuesRequest,
+    /// The table whose home region serves the sequence.
+    pub home: Option<TableId>,
+}
 
 /// A request for consecutive values of a sequence: at least one, and at most `wanted`. Across all
 /// nodes, a later request must receive later values.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct OrderedRequest {
+pub struct ValuesRequest {
     pub sequence: Oid,
     pub name: String,
     pub definition: Sequence,
@@ -43,11 +75,14 @@ pub(super) fn forward(
     request: &OrderedRequest,
 ) -> SqlResult<Option<ValueRange>> {
     let Some(network) = services.peers.network() else { return Ok(None) };
-    let allocator = network.sequence_allocator(&key(request.sequence));
+    let allocator = match request.home {
+        Some(table) => network.sequence_allocator(&prefix(table, PRIMARY_INDEX)),
+        None => network.sequence_allocator(&key(request.values.sequence)),
+    };
     if allocator == services.node.number() {
         return Ok(None);
     }
-    let sent = Arc::clone(network).send(allocator, Request::OrderedValues(request.clone()));
+    let sent = Arc::clone(network).send(allocator, Request::OrderedValues(request.values.clone()));
     Ok(match interruptible::block_on(services, async { Ok(sent.await) })? {
         Some(Response::OrderedValues(values)) => Some(values),
         _ => None,
@@ -61,29 +96,33 @@ pub(super) fn forward(
 pub struct FetchedValues(Mutex<HashMap<Oid, (ValueRange, u64)>>);
 
 impl FetchedValues {
-    /// The next value for a statement that has already drawn `drawn` values from this sequence. A
-    /// statement's first value always comes from a new request, never from values fetched earlier.
+    /// The next value of a sequence. A statement's first value always comes from a new request, never
+    /// from values fetched earlier.
     pub fn next(
         &self,
         services: &Services,
         sequence: Oid,
         name: &str,
         definition: &Sequence,
-        drawn: i64,
+        home: Option<TableId>,
+        draws: Draws,
     ) -> SqlResult<i64> {
         let generation = definition.generation;
         let fetched = self.0.lock().remove(&sequence);
         let mut values = match fetched {
-            Some((values, fetched_in)) if drawn > 0 && fetched_in == generation => values,
+            Some((values, fetched_in)) if draws.made > 0 && fetched_in == generation => values,
             _ => {
-                let request = OrderedRequest {
+                let values = ValuesRequest {
                     sequence,
                     name: name.to_owned(),
                     definition: definition.clone(),
                     left_over: fetched.map(|(values, _)| values),
-                    wanted: (drawn / DRAWN_PER_FETCHED).clamp(1, LARGEST_BATCH),
+                    wanted: draws.wanted(),
                 };
-                services.shared.sequences.ordered_values(services, request)?
+                services
+                    .shared
+                    .sequences
+                    .ordered_values(services, OrderedRequest { values, home })?
             }
         };
         let value = values.take_one();

@@ -16,11 +16,13 @@
 
 use bytes::Bytes;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
+use crate::errors;
 use crate::services::Services;
 use crate::services::sequences::counter::{Counter, decode, encode};
 
@@ -51,10 +53,21 @@ pub struct Stored {
 
 impl Stored {
     pub fn read(services: &Services, sequence: Oid, tau: Timestamp) -> SqlResult<Stored> {
-        Ok(Stored {
-            counter: services.read_row(&key(sequence), tau)?,
-            epoch: services.read_row(&suffixed(sequence, EPOCH), tau)?,
-        })
+        Stored::read_from(&*services.storage, sequence, tau)
+    }
+
+    pub fn read_from(
+        storage: &dyn ReadStorage,
+        sequence: Oid,
+        tau: Timestamp,
+    ) -> SqlResult<Stored> {
+        let read = |key: Bytes| storage.get(&key, tau).map_err(errors::from_read);
+        Ok(Stored { counter: read(key(sequence))?, epoch: read(suffixed(sequence, EPOCH))? })
+    }
+
+    /// Whether only reservations have changed the sequence since it had the state `earlier`.
+    pub fn continues(&self, earlier: &Stored) -> bool {
+        self.counter.is_some() && self.epoch == earlier.epoch
     }
 
     pub fn in_new_epoch(counter: Counter) -> Stored {

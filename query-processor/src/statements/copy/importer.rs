@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::Relation;
 use executor::inspect::calls_volatile_routine;
-use executor::{Environment, InsertPipeline};
+use executor::{Environment, InsertPipeline, sequence_demand};
 use planner::CatalogView;
 use planner::expression::Expr;
 use protocol::threshold::Threshold;
@@ -238,6 +238,10 @@ impl Importer {
 
     /// Passes each complete line to the bulk path or to the general path.
     fn read_lines(&mut self, last: bool) -> SqlResult<()> {
+        // The number of lines tells how many sequence values their defaults need.
+        let counts_lines =
+            self.loader.is_none() && self.filter.is_none() && self.environment.draws_remotely();
+        let mut counted = Vec::new();
         while let Reader::Lines(reader) = &mut self.reader {
             let (found, number) = (reader.next_line(last), reader.line_number());
             let line = match found {
@@ -245,6 +249,7 @@ impl Importer {
                 Ok(None) => break,
                 Err(error) => {
                     self.drain_loader()?;
+                    self.add_counted_lines(&mut counted)?;
                     return Err(self.at_line(error, number));
                 }
             };
@@ -258,10 +263,32 @@ impl Importer {
                 continue;
             }
             let (fields, start) = (self.syntax.parse(line), LineStart::of(line));
+            if counts_lines && !self.header_pending {
+                counted.push((number, start, fields));
+                if counted.len() >= INSERT_ROWS.get() {
+                    self.add_counted_lines(&mut counted)?;
+                }
+                continue;
+            }
             self.drain_loader()?;
             self.add_line(number, &start, fields)?;
         }
-        Ok(())
+        self.add_counted_lines(&mut counted)
+    }
+
+    /// Announces the sequence values that `lines` will draw, and moves the lines to the general path.
+    fn add_counted_lines(
+        &mut self,
+        lines: &mut Vec<(u64, LineStart, SqlResult<Vec<Field>>)>,
+    ) -> SqlResult<()> {
+        if !lines.is_empty() {
+            let omitted = &self.defaults[..self.defaults.len() - self.marker_defaults];
+            let defaults = omitted.iter().map(|(_, default)| default);
+            sequence_demand::expect(&*self.environment, defaults, lines.len());
+        }
+        lines
+            .drain(..)
+            .try_for_each(|(number, start, fields)| self.add_line(number, &start, fields))
     }
 
     /// Ends the batch of the bulk path. If that path hands the lines back, they take the general

@@ -94,6 +94,18 @@ pub struct FunctionScanState {
 }
 
 impl FunctionScanState {
+    /// The number of rows that are still to come, or 0 before the first batch.
+    pub fn rows_left(&self) -> usize {
+        let left = match &self.series {
+            Some(Series { next, stop, step, .. }) => (stop - next + step) / step,
+            None => {
+                let lengths = self.results.iter().flatten().map(|(buffer, _)| buffer.rows());
+                i128::from(lengths.max().unwrap_or(0)) - i128::from(self.ordinal)
+            }
+        };
+        usize::try_from(left).unwrap_or(0)
+    }
+
     pub fn next(
         &mut self,
         functions: &[SetCall],
@@ -156,8 +168,8 @@ impl FunctionScanState {
                     None => row.resize(row.len() + function.columns.len(), Datum::Null),
                 }
             }
+            self.ordinal += 1;
             if ordinality {
-                self.ordinal += 1;
                 row.push(Datum::Int8(self.ordinal));
             }
             batch.push_drained(&mut row);

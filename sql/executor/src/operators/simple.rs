@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::evaluate::{Scope, evaluate, is_true};
 use crate::inspect::calls_volatile_routine;
 use crate::node::{BATCH_ROWS, Input, Node, is_data_error};
+use crate::sequence_demand;
 
 #[derive(Default)]
 pub struct ValuesState {
@@ -24,9 +25,17 @@ impl ValuesState {
         self.may_stop = true;
     }
 
+    pub fn rows_left(&self, rows: &[Vec<Expr>]) -> usize {
+        rows.len().saturating_sub(self.position)
+    }
+
     pub fn next(&mut self, rows: &[Vec<Expr>], context: &Context) -> SqlResult<Option<Batch>> {
         if self.position >= rows.len() {
             return Ok(None);
+        }
+        if self.position == 0 && rows.len() > 1 && !self.may_stop && context.env().draws_remotely()
+        {
+            sequence_demand::expect(context.env(), rows.iter().flatten(), 1);
         }
         let scope = context.scope();
         let end = (self.position + BATCH_ROWS.get()).min(rows.len());

@@ -1,0 +1,58 @@
+//! Reserves a node's next block of sequence values in the background, so that `nextval` need not wait
+//! for a commit.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+
+use catalog::Sequence;
+use types::{Oid, SqlError, sqlstate};
+
+use crate::services::Services;
+use crate::services::sequences::counter::reserve;
+use crate::services::sequences::rows::Stored;
+
+/// A sequence is refilled only if it has room for this many blocks. Its last values are left to the
+/// nodes that need them.
+const SPARE_BLOCKS: i64 = 64;
+
+/// Values that are reserved, and the state that their reservation has stored.
+pub struct Reserved {
+    pub stored: Stored,
+    pub first: i64,
+    pub count: i64,
+}
+
+/// Starts to reserve `size` values. The channel closes without a result if the sequence was set or
+/// dropped since it had the state `known`, if it is near its limit, or if the commit fails. `nextval`
+/// then reserves values itself when it needs them, and reports any error.
+pub fn start(
+    services: &Services,
+    oid: Oid,
+    definition: Sequence,
+    known: Stored,
+    size: i64,
+) -> Receiver<Reserved> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let (storage, committer) = (Arc::clone(&services.storage), Arc::clone(&services.committer));
+    services.spawn(async move {
+        let make = |tau| {
+            let stored = Stored::read_from(&*storage, oid, tau)?;
+            let (from, spare) = (stored.counter(&definition)?, size.saturating_mul(SPARE_BLOCKS));
+            let has_room = reserve(from, &definition, spare).is_some_and(|all| all.1 == spare);
+            let Some((first, count, counter)) =
+                reserve(from, &definition, size).filter(|_| has_room && stored.continues(&known))
+            else {
+                let message = "the sequence has changed or is near its limit";
+                return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            };
+            let stored = stored.advanced_to(counter);
+            Ok((stored.update(oid), Reserved { stored, first, count }))
+        };
+        match committer.run_internal_transaction(make).await {
+            // The send fails only if the block was discarded in the meantime.
+            Ok(reserved) => drop(sender.try_send(reserved)),
+            Err(error) => tracing::debug!(%error, oid, "did not reserve sequence values ahead"),
+        }
+    });
+    receiver
+}
