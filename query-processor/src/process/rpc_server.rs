@@ -337,6 +337,10 @@ async fn commit(
     request: CommitRequest,
     origin: Origin,
 ) -> Outcome {
+    let _admitted = match session {
+        Some(session) => services.reservations.admit(session, &request, || Ok(())).await.ok(),
+        None => None,
+    };
     let table = NOTIFICATION_TABLE.0.to_be_bytes();
     let notified: Vec<Bytes> = (request.writes.system_writes())
         .filter(|write| write.value.is_some() && write.key.starts_with(&table))

@@ -51,6 +51,7 @@ use crate::admission::Admission;
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
+use crate::services::commit::reservations::Reservations;
 use crate::services::diagnosis::Diagnosis;
 use crate::services::hot_keys::HotKeys;
 use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
@@ -83,6 +84,7 @@ pub struct Services {
     pub(crate) plans: PlanCache,
     pub(crate) vector_lists: CentroidCache,
     pub(crate) hot_keys: Arc<HotKeys>,
+    pub(crate) reservations: Reservations,
     /// Row and table locks.
     pub(crate) locks: Arc<locks::Client>,
     pub(crate) jobs: Arc<JobSignals>,
@@ -177,6 +179,7 @@ impl Services {
                 plans: PlanCache::default(),
                 vector_lists: CentroidCache::default(),
                 hot_keys: Arc::default(),
+                reservations: Reservations::default(),
                 jobs: Arc::default(),
                 usage: Arc::default(),
                 identifiers: ObjectIdentifiers::default(),

@@ -66,6 +66,7 @@ pub async fn finish_implicit(session: &mut Session) -> SqlResult<()> {
 /// Rolls back the open block, if any.
 pub fn roll_back(session: &mut Session) {
     let Some(block) = session.block.end() else { return };
+    session.retry.losses.note_rollback();
     session.live.set_snapshot_time(None);
     session.portals.end_transaction(false, &session.cell);
     end_xid(&session.cell, &session.live);
@@ -124,6 +125,7 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
     growth.settle(session, result.is_ok());
     match &result {
         Ok(()) => {
+            session.retry.losses.note_commit();
             apply_committed_ddl(&session.services, &session.cell, &mut session.block);
             if let Some(transaction) = session.block.end().as_ref().and_then(Block::transaction) {
                 transaction.release_locks();
@@ -324,6 +326,8 @@ async fn submit(
     staged: Option<&StagedCommit>,
 ) -> SqlResult<Result<Timestamp, CommitFailure>> {
     let (services, tau_start) = (&session.services, request.tau_start);
+    let (process_id, governor) = (session.process_id(), &session.governor);
+    let _admitted = services.reservations.admit(process_id, &request, || governor.check()).await?;
     let xid = session.cell.xid();
     let xid = xid.map(|xid| outcome::check_undecided(&services.committer, xid, tau_start));
     let additions = Additions { staged, xid: xid.transpose()?, lock_checks: None };
@@ -335,7 +339,6 @@ async fn submit(
     let commit =
         SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
     let acknowledgement = services.commit_for(commit, additions, origin);
-    let governor = &session.governor;
     Ok(match services.node.others_commit() {
         true => interruptible::commit(acknowledgement, || governor.check()).await,
         false => acknowledgement.await,

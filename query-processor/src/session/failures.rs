@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use std::time::Instant;
+
 use protocol::TableId;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::Refusal;
@@ -59,7 +61,9 @@ pub fn record_conflict(
         search: finding.digest().zip(finding.snapshot).map(search),
         finding,
     };
-    services.shared.monitor.record_conflict(services, conflict);
+    let Finding { key, is_at_commit, .. } = &conflict.finding;
+    session.retry.losses.note_loss(key, *is_at_commit, at, Instant::now());
+    session.services.shared.monitor.record_conflict(&session.services, conflict);
 }
 
 /// What a refused commit says about its conflict.

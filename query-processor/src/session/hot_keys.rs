@@ -26,6 +26,10 @@ const MAXIMUM_PERMITS: usize = 16;
 /// previous holders, and runs the statement again. The client sees nothing until the statement
 /// ends.
 pub async fn run_queued(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
+    // The other writers wait for this transaction, and may hold their keys' locks meanwhile.
+    if session.retry.losses.has_reservation() {
+        return run_bound(session, bound).await;
+    }
     // An open cursor reads from the old snapshot, so the snapshot must not move.
     let has_cursors = session.portals.has_running();
     let transaction = Arc::clone(&bound.environment.transaction);

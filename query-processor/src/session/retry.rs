@@ -8,6 +8,8 @@
 //! notice the retry. Statements with non-transactional effects run only once, and an unknown
 //! outcome is never retried.
 
+pub mod losses;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +23,7 @@ use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::session::client::Client;
+use crate::session::retry::losses::Losses;
 
 /// The maximum number of retries of one transaction. Before each retry, the transaction queues for
 /// the row lock of the key that conflicted.
@@ -90,6 +93,7 @@ pub fn remember_for_retry(
 /// The cause of the last failed commit, and the statement that an automatic retry would run.
 #[derive(Default)]
 pub struct RetryState {
+    pub losses: Losses,
     /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
     /// The ids of the tables that the session's last refused DDL needed to lock, and the time of

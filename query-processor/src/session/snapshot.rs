@@ -1,7 +1,7 @@
 //! Takes the transaction's snapshot and builds the context of each statement.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use commit::snapshots::Age;
 use protocol::Feature;
@@ -21,7 +21,7 @@ use crate::session::execute::run_blocking;
 use crate::session::function_state::FunctionState;
 use crate::session::locking::{follow_catalog, move_past_concurrent_ddl, refresh_snapshot};
 use crate::session::portal::Portals;
-use crate::session::retry::may_retry_after;
+use crate::session::retry::{losses, may_retry_after};
 use crate::session::table_locks::{Wait, lease_ids, may_lease};
 use crate::settings::Concurrency;
 use crate::transaction::Transaction;
@@ -77,9 +77,15 @@ pub async fn statement_environment(session: &mut Session) -> SqlResult<Arc<State
         Box::pin(session.services.committer.wait_until_past(transaction.tau_start())).await;
     }
     let environment = new_environment(session, is_first, begins_block)?;
+    let must_reserve =
+        is_first && session.retry.losses.begin(session.block.is_explicit(), Instant::now());
+    if must_reserve {
+        Box::pin(losses::reserve(session, &environment)).await?;
+    }
     if environment.transaction.is_locking() {
         return Ok(environment);
     }
+    conflict_key.take_if(|_| session.retry.losses.has_reservation());
     // If the session's previous transaction failed with a conflict, this transaction is probably
     // its retry. So it first waits its turn among the writers of the key that conflicted.
     if let Some(key) = conflict_key.filter(|_| !environment.modes.is_read_only()) {

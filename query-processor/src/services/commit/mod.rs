@@ -1,6 +1,7 @@
 //! Connects the `commit` crate to this process: its threads, advisory locks and statistics.
 
 pub(crate) mod history;
+pub(crate) mod reservations;
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions, statistics
-//! and reserved blocks of sequence values.
+//! Requests to all nodes that serve SQL, for state that lives in their memory: sessions, statistics,
+//! reservations of rows, and reserved blocks of sequence values.
 //!
 //! A request goes to the nodes in parallel, this one included, and is never retried. A node that
 //! does not answer in time is reported as unreachable, and each caller must handle that case
@@ -20,6 +20,7 @@ use types::{Oid, SqlResult};
 
 use crate::admission::UsageByRole;
 use crate::services::Services;
+use crate::services::commit::reservations::Reservation;
 use crate::services::diagnosis::{self, Question, Report};
 use crate::services::pressure::Pressure;
 use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange, ValuesRequest};
@@ -44,6 +45,10 @@ pub enum Request {
         question: Question,
         skipped: Vec<u32>,
     },
+    /// Answered once the node's running commits have ended.
+    Reserve(Reservation),
+    /// Ends the reservation with this id.
+    Release(u64),
 }
 
 impl Request {
@@ -53,6 +58,7 @@ impl Request {
             | Request::Signal { process_id, .. } => session::process_ids(node).contains(process_id),
             Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
             Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
+            Request::Reserve(_) | Request::Release(_) => true,
             Request::OrderedValues(_) => false,
             Request::Diagnosis { skipped, .. } => !skipped.contains(&node),
         }
@@ -68,6 +74,7 @@ pub enum Response {
     SequenceBlocks(Vec<BlockPosition>),
     OrderedValues(ValueRange),
     Diagnosis(Box<Report>),
+    Done,
 }
 
 /// The outcome of one request on all nodes.
@@ -162,6 +169,14 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         Request::SequenceBlocks(oids) => {
             let blocks = &services.shared.sequences;
             Response::SequenceBlocks(oids.iter().filter_map(|oid| blocks.position(*oid)).collect())
+        }
+        Request::Reserve(reservation) => {
+            services.reservations.reserve(reservation).await;
+            Response::Done
+        }
+        Request::Release(id) => {
+            services.reservations.release(id);
+            Response::Done
         }
         Request::Diagnosis { question, .. } => {
             let report = move || Box::new(diagnosis::answer(&services, &question));
