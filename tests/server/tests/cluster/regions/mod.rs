@@ -1,5 +1,6 @@
 //! What statements cost in regions that are apart, and that no region starves.
 
+mod fairness;
 mod large_commits;
 mod local_reads;
 mod migrations;
