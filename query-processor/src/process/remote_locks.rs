@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use catalog::AdvisoryLock;
 use locks::advisory::Scope;
+use protocol::TransactionId;
 use protocol::journal::BoxFuture;
 use protocol::transaction::Refusal;
 use types::{Oid, SqlError, SqlResult};
@@ -90,7 +91,12 @@ impl LockService for RemoteLocks {
 
     /// Does nothing in this process. When the node receives the commit request, the node itself
     /// adds the checks that the session still holds its advisory locks.
-    fn commit_terms(&self, _: &Services, _: i32) -> Result<Option<CommitTerms>, Refusal> {
+    fn commit_terms(
+        &self,
+        _: &Services,
+        _: i32,
+        _: TransactionId,
+    ) -> Result<Option<CommitTerms>, Refusal> {
         Ok(None)
     }
 

@@ -334,11 +334,14 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
 async fn commit(
     services: &Arc<Services>,
     session: Option<i32>,
-    request: CommitRequest,
+    mut request: CommitRequest,
     origin: Origin,
 ) -> Outcome {
     let _admitted = match session {
-        Some(session) => services.reservations.admit(session, &request, || Ok(())).await.ok(),
+        Some(session) => match services.admit_from_child(session, &mut request).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => return Outcome::Refused(refusal),
+        },
         None => None,
     };
     let table = NOTIFICATION_TABLE.0.to_be_bytes();

@@ -28,7 +28,7 @@ use locks::advisory::{Holder, Scope};
 use parking_lot::Mutex;
 use protocol::key::LOCK_TABLE;
 use protocol::transaction::{Refusal, Write};
-use protocol::{Feature, Timestamp};
+use protocol::{Feature, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -329,6 +329,7 @@ impl ClusterLocks {
         &self,
         services: &Services,
         process_id: i32,
+        id: TransactionId,
         ending: impl FnOnce() -> Vec<LockName>,
     ) -> Result<Option<CommitTerms>, Refusal> {
         let Some(Actor { owner, .. }) = self.actor(services, process_id) else { return Ok(None) };
@@ -342,7 +343,8 @@ impl ClusterLocks {
             return Err(Refusal::Data { table: LOCK_TABLE, key, winner: None });
         }
         let mut releases = Vec::new();
-        for name in ending() {
+        let is_current = self.sessions.lock().get(process_id).is_some_and(|one| one.precedes(id));
+        for name in is_current.then(ending).unwrap_or_default() {
             releases.extend(rows::release_with_commit(services, name, owner).map_err(unavailable)?);
         }
         self.sessions.lock().update(process_id, |session| session.undecided_commits += 1);
@@ -439,7 +441,10 @@ impl ClusterLocks {
         let interval = renewal_interval(services);
         let lease = services.block_on(self.lease_valid_for(services, interval * 2))?;
         let mut sessions = self.sessions.lock();
-        let session = sessions.enter(process_id, lease.epoch, count);
+        let session = sessions.enter(process_id, lease.epoch, |session| {
+            session.requested_at = services.clock.now().latest;
+            count(session);
+        });
         if sessions.claim_renewer() {
             services.spawn(keep_lease(Arc::downgrade(services), self.parent.clone(), interval));
         }

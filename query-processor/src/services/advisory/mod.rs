@@ -23,6 +23,7 @@ use std::time::Duration;
 use catalog::{AdvisoryKey, AdvisoryLock};
 use locks::advisory::{ReentrantLock, Scope};
 use parking_lot::Mutex;
+use protocol::TransactionId;
 use protocol::transaction::{Check, Refusal, Write};
 use serde::{Deserialize, Serialize};
 use session::CancelRegistry;
@@ -137,6 +138,7 @@ pub trait LockService: Send + Sync {
         &self,
         services: &Services,
         process_id: i32,
+        id: TransactionId,
     ) -> Result<Option<CommitTerms>, Refusal>;
 
     fn commit_decided(&self, process_id: i32);
@@ -366,10 +368,11 @@ impl LockService for AdvisoryLocks {
         &self,
         services: &Services,
         process_id: i32,
+        id: TransactionId,
     ) -> Result<Option<CommitTerms>, Refusal> {
         let Some(cluster) = &self.cluster else { return Ok(None) };
         let ending = || self.quotas.lock().transaction_locks(process_id, RELEASES_PER_COMMIT);
-        cluster.commit_terms(services, process_id, ending)
+        cluster.commit_terms(services, process_id, id, ending)
     }
 
     fn commit_decided(&self, process_id: i32) {

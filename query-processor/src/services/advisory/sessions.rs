@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use locks::advisory::Counts;
-use protocol::Timestamp;
+use protocol::{Timestamp, TransactionId};
 
 use crate::services::advisory::lease::Lease;
 
@@ -20,6 +20,18 @@ pub struct LeasedSession {
     pub locks: Counts,
     /// The number of the session's commits that were submitted and may still take effect.
     pub undecided_commits: u32,
+    /// When the session last requested a lock, or its locks moved to the cluster.
+    pub requested_at: Timestamp,
+}
+
+impl LeasedSession {
+    /// Whether the commit `id` began after the session's last lock request. An earlier one belongs to a
+    /// transaction whose COMMIT was interrupted, and that a child process is still resubmitting. It
+    /// must not release the locks of a later transaction.
+    pub fn precedes(&self, id: TransactionId) -> bool {
+        // A commit id is a UUIDv7, whose first 48 bits are the cluster time in milliseconds.
+        id.0.as_u128() >> 80 >= u128::from(self.requested_at.0 / 1_000_000)
+    }
 }
 
 /// The node's advisory lock lease, and the sessions that hold locks under it, by process id.
@@ -108,6 +120,15 @@ mod tests {
 
     fn second(number: u64) -> Timestamp {
         Timestamp(number * 1_000_000_000)
+    }
+
+    #[test]
+    fn commit_that_began_before_an_advisory_lock_request_does_not_release_the_lock() {
+        let session = LeasedSession { requested_at: second(10), ..LeasedSession::default() };
+        for (began, releases) in [(9, false), (10, true), (11, true)] {
+            let mut attempts = commit::new_commit_id(second(began)).attempts();
+            assert!(attempts.all(|id| session.precedes(id) == releases), "{began}");
+        }
     }
 
     #[test]

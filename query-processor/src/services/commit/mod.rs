@@ -11,12 +11,13 @@ use commit::amend::{self, Additions};
 use commit::{CommitFailure, Host, SessionCommit, micros_of};
 use protocol::TableId;
 use protocol::journal::BoxFuture;
-use protocol::transaction::CommitRequest;
+use protocol::transaction::{CommitRequest, Refusal};
 use tokio::runtime::Handle;
 use types::Oid;
 
 use crate::services::Services;
 use crate::services::advisory::CommitTerms;
+use crate::services::commit::reservations::Admitted;
 use crate::services::monitor::Monitor;
 use crate::session::distance::blocking;
 use crate::statistics::trace::Origin;
@@ -39,6 +40,25 @@ pub fn relation_of(id: TableId) -> Oid {
 }
 
 impl Services {
+    /// Waits until no reservation holds back a commit from a child process. Meanwhile the session may
+    /// give up on the commit and release its advisory locks, which must then make the commit fail.
+    pub(crate) async fn admit_from_child(
+        &self,
+        session: i32,
+        request: &mut CommitRequest,
+    ) -> Result<Option<Admitted>, Refusal> {
+        if let Some(admitted) = self.reservations.try_admit() {
+            return Ok(Some(admitted));
+        }
+        let terms = self.shared.locks.commit_terms(self, session, request.id)?;
+        let admitted = self.reservations.admit(session, request, || Ok(())).await.ok();
+        if let Some(terms) = terms {
+            request.checks.extend(terms.checks);
+            self.shared.locks.commit_decided(session);
+        }
+        Ok(admitted)
+    }
+
     /// Submits a commit that releases the transaction's advisory locks, and fails if its session has
     /// lost any. Records the outcome for `sys.transactions`.
     pub(crate) fn commit_for(
@@ -47,7 +67,8 @@ impl Services {
         additions: Additions<'_>,
         origin: Origin,
     ) -> Acknowledgement {
-        let terms = commit.session.map(|session| self.shared.locks.commit_terms(self, session));
+        let id = commit.request.id;
+        let terms = commit.session.map(|session| self.shared.locks.commit_terms(self, session, id));
         let (lock_checks, releases) = match terms.transpose().map(Option::flatten) {
             Ok(Some(CommitTerms { checks, releases })) => (Some(checks), releases),
             Ok(None) => (None, Vec::new()),
@@ -57,7 +78,7 @@ impl Services {
         let locks = lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
         amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
         let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
-        let (monitor, id) = (Arc::clone(&self.shared.monitor), commit.request.id);
+        let monitor = Arc::clone(&self.shared.monitor);
         let tracked =
             monitor.commit_submitted(self, session, &commit.request, origin).map(|submitted| {
                 (submitted, Arc::clone(&self.diagnosis.commits), Arc::clone(&self.clock))

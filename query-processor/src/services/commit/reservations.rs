@@ -121,6 +121,12 @@ impl Reservations {
         self.released.notify_waiters();
     }
 
+    /// Admits a commit if there is no reservation at all.
+    pub fn try_admit(&self) -> Option<Admitted> {
+        let state = self.state.lock();
+        state.held.is_empty().then(|| state.admit())
+    }
+
     /// Waits until no reservation holds back the commit, or until `check` fails. The caller must keep
     /// the result until the commit has ended.
     pub async fn admit(
@@ -129,11 +135,7 @@ impl Reservations {
         request: &CommitRequest,
         check: impl Fn() -> SqlResult<()>,
     ) -> SqlResult<Admitted> {
-        let admitted = {
-            let state = self.state.lock();
-            state.held.is_empty().then(|| state.admit())
-        };
-        match admitted {
+        match self.try_admit() {
             Some(admitted) => Ok(admitted),
             None => Box::pin(self.wait(session, request, check)).await,
         }
