@@ -39,6 +39,7 @@ use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
+use crate::recent_writes::RecentWrites;
 use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, BATCH_KEYS_MIN};
@@ -115,6 +116,7 @@ pub struct Storage {
     /// Held during garbage collection. It is locked before `writer`.
     collecting: Mutex<()>,
     watches: Watches,
+    recent_writes: RecentWrites,
     condition: RwLock<Condition>,
     blocked: repair::BlockedApply,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
@@ -180,6 +182,7 @@ impl Storage {
             slot_deletion: Mutex::default(),
             collecting: Mutex::default(),
             watches: Watches::default(),
+            recent_writes: RecentWrites::after(applied.watermark),
             condition: RwLock::new(Condition::Healthy),
             blocked: Default::default(),
             writer: Mutex::new(Writer {
@@ -269,6 +272,19 @@ impl Storage {
     /// Every commit after this timestamp will arrive with the rows of [`Storage::row_filter`].
     pub fn filtered_up_to(&self) -> Timestamp {
         self.watches.filtered_up_to().unwrap_or_default()
+    }
+
+    /// An upper bound on the timestamp of the last commit in `from..=up_to` that changed what a read of
+    /// `ranges` returns, on any node. It is at most `up_to`, which the watermark must have reached.
+    pub fn last_write(
+        &self,
+        ranges: &[(Bytes, Bytes)],
+        (from, up_to): (Timestamp, Timestamp),
+    ) -> Timestamp {
+        // A large transaction is published without a write to its rows, and a commit that has arrived
+        // through a filter lacks the rows of other nodes.
+        let unknown = self.staged_changed_at().max(self.filtered_up_to()).min(up_to);
+        self.recent_writes.last_write(ranges, (from, up_to)).max(unknown)
     }
 
     /// An engine view, with the [`Applied`] record and the slots that match it.
@@ -604,6 +620,7 @@ impl Storage {
                 false => builder.add(transaction, &writer.slots)?,
             }
             self.watches.note(transaction);
+            self.recent_writes.note(transaction);
             if let Some(heads) = &mut writer.heads {
                 heads.insert(transaction.journal, tau);
             }

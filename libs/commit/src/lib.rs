@@ -18,6 +18,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | [`snapshots`] | chooses snapshots, and waits for storage |
+//! | [`uncertain_reads`] | delays a reply until the commits that it shows are past on every clock |
 //! | `committer` | starts a commit's task; small internal transactions |
 //! | [`amend`] | what is added to a request after its transaction has built it |
 //! | [`submit`] | submits a request, and again after a temporary refusal |
@@ -56,6 +57,7 @@ mod seams;
 pub mod snapshots;
 pub mod staged;
 pub mod submit;
+pub mod uncertain_reads;
 
 pub use committer::{CommitFailure, Committer, SessionCommit, micros_of, timestamp_of};
 pub use mutation::Mutation;

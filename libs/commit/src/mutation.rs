@@ -41,6 +41,9 @@ pub enum Mutation {
     // The rules of outcomes.
     ResubmitUnknown,
     AbortWithoutRecord,
+    // The rules of uncertain reads.
+    ReplyBeforeReadsArePast,
+    NoteOnlyStartOfRange,
 }
 
 thread_local! {

@@ -7,6 +7,8 @@ use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
 use protocol::{ClusterVersion, Timestamp};
 
+use crate::uncertain_reads::KeyRange;
+
 /// The node's place in its cluster.
 pub trait Node: Send + Sync {
     /// The node's number in its cluster.
@@ -32,6 +34,14 @@ pub trait Node: Send + Sync {
     /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
     /// in the node itself.
     fn refresh_clock(&self) -> BoxFuture<()>;
+
+    /// An upper bound on the timestamp of the last commit in the closed `interval` that changed a key of
+    /// `ranges`. It is at most the end of the interval, which storage has reached.
+    fn last_write(
+        &self,
+        ranges: Vec<KeyRange>,
+        interval: (Timestamp, Timestamp),
+    ) -> BoxFuture<Timestamp>;
 }
 
 /// The process that runs the protocol. A read of storage may wait for other nodes, so every task

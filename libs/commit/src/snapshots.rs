@@ -9,6 +9,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::interruptible::POLL_INTERVAL;
+use crate::uncertain_reads::UncertainReads;
 use crate::{Committer, micros_of};
 
 /// How long a starting transaction waits for local storage to apply the commits of other nodes.
@@ -34,9 +35,15 @@ pub enum Age {
 
 impl Committer {
     /// Chooses a snapshot that is as recent as `age` requires. Unless `age` is a fixed timestamp,
-    /// the snapshot includes the session's `last_commit`.
-    pub async fn snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
-        let snapshot = self.choose_snapshot(age, last_commit).await?;
+    /// the snapshot includes the session's `last_commit`. For `reads`, see
+    /// [`Committer::fresh_snapshot_for`].
+    pub async fn snapshot(
+        &self,
+        age: Age,
+        last_commit: Timestamp,
+        reads: &UncertainReads,
+    ) -> SqlResult<Timestamp> {
+        let snapshot = self.choose_snapshot(age, last_commit, reads).await?;
         // Reject the snapshot if, at its timestamp, the cluster was a standby that was still
         // copying the primary's rows. Only a current snapshot on a single-node primary can skip
         // this check. A node with peers cannot skip it: its cluster may have become a standby while
@@ -63,9 +70,14 @@ impl Committer {
         }
     }
 
-    async fn choose_snapshot(&self, age: Age, last_commit: Timestamp) -> SqlResult<Timestamp> {
+    async fn choose_snapshot(
+        &self,
+        age: Age,
+        last_commit: Timestamp,
+        reads: &UncertainReads,
+    ) -> SqlResult<Timestamp> {
         match age {
-            Age::Now => self.fresh_snapshot(last_commit).await,
+            Age::Now => self.fresh_snapshot_for(last_commit, Some(reads)).await,
             Age::At(at) => {
                 self.wait_for_storage(at).await?;
                 self.wait_until_past(at).await;
@@ -112,6 +124,17 @@ impl Committer {
     /// not use the watermark itself as the snapshot, because storage may have commits with future
     /// timestamps.
     pub async fn fresh_snapshot(&self, least: Timestamp) -> SqlResult<Timestamp> {
+        self.fresh_snapshot_for(least, None).await
+    }
+
+    /// Like [`Committer::fresh_snapshot`]. If `reads` is given, only the catalog's changes are certainly in
+    /// the past. The caller must then note its reads there, and call [`Committer::wait_for_reads`] before
+    /// it returns any result.
+    pub async fn fresh_snapshot_for(
+        &self,
+        least: Timestamp,
+        reads: Option<&UncertainReads>,
+    ) -> SqlResult<Timestamp> {
         let is_cluster = self.node.others_commit();
         if is_cluster && !self.clock.is_synchronized() {
             Box::pin(self.until_synchronized()).await?;
@@ -122,7 +145,14 @@ impl Committer {
         };
         self.wait_for_storage(least).await?;
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
-        self.wait_until_past(snapshot).await;
+        if self.node.others_commit() {
+            let mut must_pass = snapshot.min(self.storage.changed_at());
+            if let Some(reads) = reads.filter(|_| must_pass >= self.clock.now().earliest) {
+                reads.note_snapshot(must_pass);
+                must_pass = must_pass.min(self.storage.catalog_changed_at());
+            }
+            self.sleep_until_past(must_pass).await;
+        }
         debug_assert!(least <= snapshot && snapshot <= self.storage.watermark());
         Ok(snapshot)
     }
@@ -156,19 +186,21 @@ impl Committer {
     }
 
     /// Waits until every commit in a snapshot is certainly in the past. This must happen before any
-    /// result from the snapshot is returned.
+    /// result from the snapshot is returned, unless its reads are noted as [`UncertainReads`].
     ///
     /// A cluster's watermark comes from closed timestamps and may be ahead of the true time. So
     /// storage may hold an unacknowledged commit whose timestamp is still in the future. If a
     /// client saw such a commit, a later transaction on a node with a slower clock could get a
     /// snapshot without it.
     pub async fn wait_until_past(&self, snapshot: Timestamp) {
-        if !self.node.others_commit() {
-            return;
+        if self.node.others_commit() {
+            self.sleep_until_past(snapshot.min(self.storage.changed_at())).await;
         }
-        let last = snapshot.min(self.storage.changed_at());
+    }
+
+    pub(crate) async fn sleep_until_past(&self, tau: Timestamp) {
         loop {
-            match self.clock.now().until_past(last) {
+            match self.clock.now().until_past(tau) {
                 Duration::ZERO => return,
                 left if left <= CLOCK_RECHECK => tokio::time::sleep(left).await,
                 _ => {

@@ -71,6 +71,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let rows = member.rows();
     let view = View {
         storage: rows.clone(),
+        replica: member.storage().clone(),
         garbage: garbage.clone(),
         heartbeats: member.heartbeats().clone(),
         versions: member.versions().clone(),

@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
+use commit::uncertain_reads::KeyRange;
 use membership::cluster_version::Versions;
 use membership::heartbeat::Heartbeats;
 use membership::view::Membership;
@@ -29,6 +30,8 @@ use crate::sql::slots::SlotKeeper;
 /// journals.
 pub struct View {
     pub storage: Arc<dyn ReadStorage>,
+    /// This node's own replica.
+    pub replica: Arc<storage::Storage>,
     pub garbage: Arc<GarbageCollector>,
     pub membership: Arc<Membership>,
     pub heartbeats: Arc<Heartbeats>,
@@ -208,6 +211,14 @@ impl commit::Node for View {
 
     fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
         Box::pin(std::future::ready(()))
+    }
+
+    fn last_write(
+        &self,
+        ranges: Vec<KeyRange>,
+        interval: (Timestamp, Timestamp),
+    ) -> protocol::journal::BoxFuture<Timestamp> {
+        Box::pin(std::future::ready(self.replica.last_write(&ranges, interval)))
     }
 }
 

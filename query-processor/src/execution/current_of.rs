@@ -188,6 +188,9 @@ pub fn current_row(
         && transaction.is_shared(&key)
         && was_deleted(&*environment.services.storage, &key, interval)
             .map_err(errors::from_read)?;
+    if is_deleted {
+        transaction.note_unlisted_read();
+    }
     Ok((!is_deleted).then_some(key))
 }
 

@@ -466,6 +466,8 @@ pub enum AsyncRequest {
     /// Waits until storage has applied all commits up to `tau`. Response: `Result<(),
     /// RemoteReadError>`.
     Reach { tau: Timestamp },
+    /// See [`commit::Node::last_write`]. Response: `Timestamp`.
+    LastWrite { ranges: Vec<(Bytes, Bytes)>, interval: (Timestamp, Timestamp) },
     /// Adds the process's buffered metrics to the node's. Response: `()`.
     Metrics { entries: Vec<crate::process::metrics_buffer::Entry> },
     /// Adds the process's table and statement counters to the node's cumulative statistics.

@@ -86,6 +86,16 @@ impl commit::Node for RemoteNodeView {
         self.rpc.known.floor()
     }
 
+    /// Without an answer, any commit may have written the keys.
+    fn last_write(
+        &self,
+        ranges: Vec<commit::uncertain_reads::KeyRange>,
+        interval: (Timestamp, Timestamp),
+    ) -> BoxFuture<Timestamp> {
+        let (rpc, request) = (Arc::clone(&self.rpc), AsyncRequest::LastWrite { ranges, interval });
+        Box::pin(async move { rpc.call_async(&request).await.unwrap_or(interval.1) })
+    }
+
     /// Sends an empty request, because every response carries the node's clock calibration.
     fn refresh_clock(&self) -> BoxFuture<()> {
         let rpc = Arc::clone(&self.rpc);

@@ -322,6 +322,9 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
         }
         AsyncRequest::Metrics { entries } => respond(services, &metrics_buffer::add(entries)),
         AsyncRequest::Usage { counted } => respond(services, &services.usage.add_counted(counted)),
+        AsyncRequest::LastWrite { ranges, interval } => {
+            respond(services, &services.node.last_write(ranges, interval).await)
+        }
         AsyncRequest::Reach { tau } => {
             services.node.reader_begins();
             let reached = services.storage.wait_for(tau).await;

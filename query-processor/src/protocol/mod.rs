@@ -133,6 +133,7 @@ async fn close_session(mut session: Session) -> Served {
     if session.is_replication() {
         Box::pin(replication::end_session(&mut session)).await;
     }
+    session.client.wait_for_reads().await;
     let connection = session.client.take_connection();
     drop(session);
     connection.close().await;

@@ -1,10 +1,15 @@
 //! The connection to a session's client. It buffers input and output, and records why the session
 //! is ending.
+//!
+//! Every method that sends output first waits for the session's [`UncertainReads`].
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use commit::Committer;
+use commit::uncertain_reads::UncertainReads;
 use planner::plan::OutputColumn;
 use session::connection::{Exchanged, Frame, FrameError};
 use session::{ClientConnection, SessionHandle};
@@ -22,6 +27,8 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 pub struct Client {
     connection: Box<ClientConnection>,
     handle: SessionHandle,
+    committer: Arc<Committer>,
+    uncertain_reads: Arc<UncertainReads>,
     /// A copy of the settings, as of the start of the current message or statement.
     settings: ConnectionSettings,
     is_disconnected: bool,
@@ -35,10 +42,13 @@ impl Client {
         connection: Box<ClientConnection>,
         handle: SessionHandle,
         settings: ConnectionSettings,
+        committer: Arc<Committer>,
     ) -> Client {
         Client {
             connection,
             handle,
+            committer,
+            uncertain_reads: Arc::default(),
             settings,
             is_disconnected: false,
             is_terminated: false,
@@ -50,6 +60,18 @@ impl Client {
     /// The handle through which the session receives cancel and stop requests.
     pub fn handle(&self) -> &SessionHandle {
         &self.handle
+    }
+
+    /// Where the session's transactions note their reads.
+    pub fn uncertain_reads(&self) -> &Arc<UncertainReads> {
+        &self.uncertain_reads
+    }
+
+    /// Waits until the commits that the buffered output may show are past on every clock.
+    pub async fn wait_for_reads(&mut self) {
+        if self.uncertain_reads.is_uncertain() {
+            Box::pin(self.committer.wait_for_reads(&self.uncertain_reads)).await;
+        }
     }
 
     pub fn settings(&self) -> &ConnectionSettings {
@@ -88,8 +110,9 @@ impl Client {
     }
 
     /// Sends output and reads input, until one of the two completes.
-    pub fn exchange(&mut self) -> impl Future<Output = std::io::Result<Exchanged>> {
-        self.connection.exchange(true)
+    pub async fn exchange(&mut self) -> std::io::Result<Exchanged> {
+        self.wait_for_reads().await;
+        self.connection.exchange(true).await
     }
 
     /// Whether to keep reading the socket while a statement runs, in order to notice a disconnect.
@@ -143,12 +166,16 @@ impl Client {
         self.connection.discard_output_since(position)
     }
 
-    pub fn flush(&mut self) -> impl Future<Output = std::io::Result<()>> {
-        self.connection.flush()
+    pub async fn flush(&mut self) -> std::io::Result<()> {
+        self.wait_for_reads().await;
+        self.connection.flush().await
     }
 
     /// Flushes a large output buffer. A failure marks the client as disconnected.
     pub async fn flush_if_large(&mut self) {
+        if self.is_output_full() {
+            self.wait_for_reads().await;
+        }
         if self.connection.flush_if_large().await.is_err() {
             self.disconnect();
         }
@@ -204,7 +231,7 @@ impl Client {
             running.environment.check_interrupts_now()?;
             tokio::select! {
                 biased;
-                sent = self.connection.flush() => {
+                sent = self.flush() => {
                     if sent.is_err() {
                         self.disconnect();
                         return Err(SqlError::new(
@@ -250,7 +277,8 @@ impl Client {
         !std::mem::replace(&mut self.was_warned_of_drain, true)
     }
 
-    /// Takes the connection, and leaves a closed one in its place.
+    /// Takes the connection, and leaves a closed one in its place. If output is buffered, the caller must
+    /// have awaited [`Client::wait_for_reads`].
     pub fn take_connection(&mut self) -> Box<ClientConnection> {
         let closed = ClientConnection::new(Box::new(tokio::io::empty()), BytesMut::new());
         std::mem::replace(&mut self.connection, Box::new(closed))

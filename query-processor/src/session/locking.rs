@@ -58,7 +58,8 @@ pub(super) async fn refresh_snapshot(
 ) -> SqlResult<()> {
     let least =
         block.last_commit().max(transaction.tau_start()).max(transaction.lock_horizon.wanted());
-    let fresh = std::pin::pin!(services.committer.fresh_snapshot(least));
+    let reads = transaction.uncertain_reads();
+    let fresh = std::pin::pin!(services.committer.fresh_snapshot_for(least, reads));
     transaction.read_up_to(interruptible::check_on_wake(fresh, || governor.check()).await?);
     transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
     Ok(())

@@ -132,13 +132,15 @@ impl Session {
         let live = Arc::new(LiveSession::new(activity, counters, services.now()));
         services.activity.insert(state.process_id, Arc::clone(&live));
         let settings = cell.with_settings(|settings| settings.connection());
+        let client =
+            Client::new(connection, handle.clone(), settings, Arc::clone(&services.committer));
         Session {
             services,
             cell,
-            governor: Governor::new(handle.clone()),
+            governor: Governor::new(handle),
             admission: AdmissionState::new(&memory, &state),
             live,
-            client: Client::new(connection, handle, settings),
+            client,
             block: BlockState::new(state.last_commit),
             prepared: PreparedStatements::new(reporter.is_some()),
             portals: Portals::new(memory),

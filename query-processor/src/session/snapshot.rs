@@ -125,7 +125,8 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
     let cluster_version = services.node.cluster_version();
     session.cell.trace.begin_transaction();
     let began = session.begin_snapshot_wait();
-    let snapshot = std::pin::pin!(services.committer.snapshot(age, session.block.last_commit()));
+    let (last_commit, reads) = (session.block.last_commit(), session.client.uncertain_reads());
+    let snapshot = std::pin::pin!(services.committer.snapshot(age, last_commit, reads));
     let tau_start = interruptible::check_on_wake(snapshot, || session.governor.check()).await?;
     session.end_snapshot_wait(began);
 
@@ -143,6 +144,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
             },
         )
         .with_past_snapshot(age != Age::Now)
+        .with_uncertain_reads(reads)
         .with_cluster_version(cluster_version)
         .with_concurrency(concurrency),
     );

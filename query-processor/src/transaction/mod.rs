@@ -44,6 +44,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use commit::ahead::Fresh;
 use commit::new_commit_id;
+use commit::uncertain_reads::UncertainReads;
 use executor::environment::DeferredCheck;
 use parking_lot::Mutex;
 use protocol::storage::{ReadStorage, SnapshotPin};
@@ -221,6 +222,9 @@ pub struct Transaction {
     /// For each written or locked key, the timestamp after which another transaction's commit
     /// counts as a conflict. Set only under READ COMMITTED.
     timestamps: Option<Box<Mutex<ReadTimestamps>>>,
+    /// Where the reads are noted for which the session's replies must wait. `None` for an internal
+    /// transaction, whose snapshot has waited for all of its commits.
+    uncertain_reads: Option<Arc<UncertainReads>>,
     storage: Arc<dyn ReadStorage>,
     limits: TransactionLimits,
     inner: Mutex<Inner>,
@@ -251,6 +255,7 @@ impl Transaction {
             is_locking: false,
             is_past: false,
             timestamps: None,
+            uncertain_reads: None,
             storage,
             limits,
             inner: Mutex::new(Inner {

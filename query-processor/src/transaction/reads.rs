@@ -1,9 +1,11 @@
 //! A transaction's reads: its snapshot, overlaid with its own writes.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use commit::overlay::{Empty, Overlay};
+use commit::uncertain_reads::UncertainReads;
 use executor::environment::ReadRequest;
 use executor::large_values::{ReadPoint, RecordSource};
 use protocol::Timestamp;
@@ -39,6 +41,27 @@ impl Inner {
 }
 
 impl Transaction {
+    pub(crate) fn with_uncertain_reads(mut self, reads: &Arc<UncertainReads>) -> Transaction {
+        self.uncertain_reads = Some(Arc::clone(reads));
+        self
+    }
+
+    pub(crate) fn uncertain_reads(&self) -> Option<&UncertainReads> {
+        self.uncertain_reads.as_deref()
+    }
+
+    /// Makes the next reply wait for all commits of the snapshot. Code that reads storage at the
+    /// snapshot must call this, unless it reads through the transaction or only reads the catalog.
+    pub(crate) fn note_unlisted_read(&self) {
+        self.uncertain_reads().into_iter().for_each(UncertainReads::note_unlisted);
+    }
+
+    fn note_uncertain_keys<K: AsRef<[u8]>>(&self, keys: &[K]) {
+        if let Some(reads) = self.uncertain_reads().filter(|reads| reads.is_uncertain()) {
+            keys.iter().for_each(|key| reads.note_key(key.as_ref()));
+        }
+    }
+
     /// Returns the timestamp at which to read `key` from storage. The read must see the writes that
     /// this transaction made before step `below`. Steps are like PostgreSQL's command ids.
     ///
@@ -130,6 +153,9 @@ impl Transaction {
         let below = inner.visible_below(view.cursor, key, latest);
         let (tau, horizon) = self.read_at(inner, key, below, view);
         let written = inner.writes.get(key, below)?;
+        if written.is_none() {
+            self.note_uncertain_keys(&[key]);
+        }
         if let Some(horizon) = horizon {
             checked_reads::check_key(&*self.storage, key, tau, horizon)?;
         }
@@ -164,6 +190,7 @@ impl Transaction {
             keys.chunk_by(|a, b| a.get(..4) == b.get(..4))
                 .for_each(|same| self.tables.note_key(&same[0]));
             drop(inner);
+            self.note_uncertain_keys(keys);
             return self.stored_values(keys, columns, view.snapshot);
         }
         let (mut values, mut stored) = (vec![None; keys.len()], Vec::new());
@@ -374,6 +401,9 @@ impl Transaction {
         }
         inner.reads.add_range(&request.start, &request.end);
         self.tables.note_key(&request.start);
+        if let Some(reads) = self.uncertain_reads() {
+            reads.note_range(&request.start, &request.end);
+        }
         let ReadRequest { start, end, direction, filter, limit } = request;
         let below = inner.visible_below(view.cursor, &start, latest);
         let (tau, horizon) = self.read_at(&inner, &start, below, view);
@@ -416,6 +446,7 @@ impl RecordSource for Transaction {
         keys: &[Bytes],
         ReadPoint { snapshot, step }: ReadPoint,
     ) -> SqlResult<Vec<Option<Bytes>>> {
+        self.note_uncertain_keys(keys);
         let (mut values, mut stored, inner) =
             (vec![None; keys.len()], Vec::new(), self.inner.lock());
         for (position, key) in keys.iter().enumerate() {

@@ -22,6 +22,7 @@ pub fn rows(environment: &StatementEnvironment) -> Vec<Row> {
     // later than that timestamp. A read at the watermark could therefore show a job as finished
     // before a new statement can see the job's result.
     let tau = environment.services.committer.readable_up_to().max(environment.snapshot());
+    environment.transaction.note_unlisted_read();
     let jobs = job_record::all_at(&environment.services, tau).unwrap_or_else(|error| {
         tracing::warn!(%error, "could not read jobs");
         Vec::new()

@@ -68,6 +68,14 @@ impl commit::Node for View {
     fn refresh_clock(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
     }
+
+    fn last_write(
+        &self,
+        ranges: Vec<commit::uncertain_reads::KeyRange>,
+        interval: (Timestamp, Timestamp),
+    ) -> BoxFuture<Timestamp> {
+        Box::pin(std::future::ready(self.0.storage().last_write(&ranges, interval)))
+    }
 }
 
 struct Fibers(Handle);

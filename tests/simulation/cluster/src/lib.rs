@@ -56,6 +56,7 @@ mod sick_leader;
 mod streams;
 pub mod tenants;
 pub mod trace;
+pub mod uncertain_reads;
 mod verdict;
 pub mod world;
 

@@ -35,6 +35,7 @@ pub enum Mutant {
     Membership(membership::hooks::Mutation),
     Moves(storage::moves::Mutation),
     Commit(commit::Mutation),
+    Reads(commit::Mutation),
     Journal(journal::Mutation),
 }
 
@@ -52,6 +53,7 @@ impl Mutant {
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
             Mutant::Commit(_) => Some("large:calm"),
             Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
+            Mutant::Reads(_) => Some("clocks"),
             Mutant::Journal(_) => Some("damage"),
             _ => None,
         }
@@ -60,10 +62,9 @@ impl Mutant {
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// Three other mutants are tested only by the core simulator and the model checker. The first
-/// treats a lost commit decision as an abort. The second returns the result of a read while the
-/// read's snapshot timestamp may still be in the future. This simulator does not detect these two
-/// within a few hundred seeds. The third lets a deposed leader append, which openraft prevents.
+/// Two other mutants are tested only by the core simulator and the model checker. The first
+/// treats a lost commit decision as an abort, which this simulator does not detect
+/// within a few hundred seeds. The second lets a deposed leader append, which openraft prevents.
 pub const MUTANTS: &[(&str, Mutant)] = &[
     (
         "commit acknowledged before it is durable",
@@ -218,6 +219,11 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
         "a status query reports an abort without recording it",
         Mutant::Commit(Rule::AbortWithoutRecord),
     ),
+    (
+        "a reply does not wait for the writes that it shows",
+        Mutant::Reads(Rule::ReplyBeforeReadsArePast),
+    ),
+    ("a reply waits only for the first key of a range", Mutant::Reads(Rule::NoteOnlyStartOfRange)),
     (
         "a range is read only from the slot of its first key",
         Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots),

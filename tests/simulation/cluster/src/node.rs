@@ -250,6 +250,9 @@ impl Node {
             if self.plan.has_large {
                 large::start(self, setup);
             }
+            if self.plan.mix.contains("clocks") {
+                crate::uncertain_reads::start(self, setup);
+            }
             if self.plan.changes_placement {
                 crate::tenants::start(self, setup);
             }

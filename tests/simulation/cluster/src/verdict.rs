@@ -43,7 +43,7 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     if let Some(Mutant::Moves(mutation)) = plan.mutant {
         storage::moves::Mutation::inject(Some(mutation));
     }
-    if let Some(Mutant::Commit(mutation)) = plan.mutant {
+    if let Some(Mutant::Commit(mutation) | Mutant::Reads(mutation)) = plan.mutant {
         mutation.inject();
     }
     if let Some(Mutant::Journal(mutation)) = plan.mutant {

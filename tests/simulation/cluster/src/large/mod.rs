@@ -10,7 +10,7 @@
 
 mod session;
 pub mod verdict;
-mod work;
+pub(crate) mod work;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
