@@ -3,12 +3,13 @@
 //! The rules are in [`estimator`]. A node that has never had peers sends no probes and follows its
 //! wall clock.
 
+mod chrony;
 mod estimator;
 mod peer;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use runtime::{Clock, SystemClock, kernel_clock_error};
 use tokio::sync::Notify;
 use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Transport};
 
+use self::chrony::NoBound;
 use self::estimator::{CEILING_MARGIN, Estimator, Local};
 pub use self::peer::Report;
 use self::peer::{Bounds, SECOND, Source};
@@ -46,6 +48,8 @@ const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
 /// The node's status shows a warning if a wall clock differs from cluster time by more than this.
 const WARNING_NANOS: i64 = SECOND / 10;
+/// The node's status shows a warning if its clock bound is wider than this.
+const WIDE_BOUND_NANOS: i64 = SECOND / 100;
 
 /// Keeps this node's clock in agreement with the others'.
 pub struct ClockSync {
@@ -54,6 +58,10 @@ pub struct ClockSync {
     network: Network,
     journals: OnceLock<Arc<journal::Node>>,
     declared_error: Option<Duration>,
+    /// The command port of this machine's chronyd.
+    chronyd: Option<SocketAddr>,
+    /// Its last answer.
+    chrony_bound: Mutex<Option<Result<Duration, NoBound>>>,
     is_loopback: bool,
     /// The estimator of cluster time. `None` while the cluster has only this node.
     estimator: Mutex<Option<Estimator>>,
@@ -84,17 +92,18 @@ fn local() -> Local {
     // Cap the wall clock reading, so that even a wildly wrong time cannot overflow the clock report
     // that is sent to the peers.
     let wall = offset_of(|| machine_time().min(Timestamp(4_000_000_000 * SECOND.unsigned_abs())));
-    Local { wall, counter: counter_nanos(), kernel_error: None }
+    Local { wall, counter: counter_nanos(), daemon_error: None }
 }
 
 impl ClockSync {
     /// Creates the clock synchronizer. `declared_error` is the value of `--max-clock-offset`,
-    /// `is_loopback` lets the node share a hardware counter with its peers, and `watermark` is the
-    /// watermark of its storage.
+    /// `chronyd` that of `--chrony-addr`, `is_loopback` lets the node share a hardware counter with
+    /// its peers, and `watermark` is the watermark of its storage.
     pub fn new(
         membership: Arc<Membership>,
         network: Network,
         declared_error: Option<Duration>,
+        chronyd: Option<SocketAddr>,
         is_loopback: bool,
         watermark: Timestamp,
     ) -> Arc<ClockSync> {
@@ -104,6 +113,8 @@ impl ClockSync {
             network,
             journals: OnceLock::new(),
             declared_error,
+            chronyd,
+            chrony_bound: Mutex::new(None),
             is_loopback,
             estimator: Mutex::new(None),
             wake: Notify::new(),
@@ -169,17 +180,28 @@ impl ClockSync {
         }))
     }
 
-    fn update(&self) {
+    /// The error bound that a time daemon reports: the smaller of chronyd's own and the kernel's.
+    async fn daemon_error(&self) -> Option<Duration> {
+        let mut from_chrony = None;
+        if let Some(chronyd) = self.chronyd {
+            let bound = chrony::error_bound(chronyd).await;
+            *self.chrony_bound.lock() = Some(bound);
+            from_chrony = bound.ok();
+        }
         // Ignore an error, because containers may forbid the system call that reads the kernel's
         // clock error.
-        let kernel_error = kernel_clock_error().ok().flatten().map(nanos);
+        from_chrony.into_iter().chain(kernel_clock_error().ok().flatten()).min()
+    }
+
+    async fn update(&self) {
+        let daemon_error = self.daemon_error().await.map(nanos);
         let voters = self.voters();
         self.with_estimator(|estimator| {
             // Read the clock before recalibrating it, for the side effect: a read records the
             // clock's current upper bound (`latest`), so that the new calibration cannot lower it.
             // Peers rely on the upper bound that this node has reported.
             self.clock.now();
-            self.clock.calibrate(estimator.update(Local { kernel_error, ..local() }, &voters));
+            self.clock.calibrate(estimator.update(Local { daemon_error, ..local() }, &voters));
         });
     }
 
@@ -242,7 +264,7 @@ impl ClockSync {
         });
         // This timeout ends only the wait. Unfinished probes continue in the background.
         let _ = tokio::time::timeout(timeout, join_all(probes)).await;
-        self.update();
+        self.update().await;
     }
 
     fn check_declared_error(&self, own_votes: usize) -> Result<(), NodeError> {
@@ -314,7 +336,7 @@ impl ClockSync {
         self.with_estimator(|estimator| {
             estimator.observe_floor(floor.0.cast_signed(), counter_nanos())
         });
-        self.update();
+        self.update().await;
         self.wake.notify_one();
     }
 
@@ -362,6 +384,8 @@ impl ClockSync {
         let errors = report.bounds.radius() + own.bounds.radius() + SECOND / 1_000;
         let is_explained =
             own.source != Source::Wall || wall.widened(errors).contains(Bounds::exact(own.wall));
+        let is_own = node == self.membership.node_id();
+        let is_wide = is_own && estimator.is_settled() && own.bounds.radius() > WIDE_BOUND_NANOS;
         let warning = match report.source {
             Source::Unset => None,
             Source::Measured => wall_warning(node, report.wall - report.clock),
@@ -369,8 +393,44 @@ impl ClockSync {
                 format!("The clock of node {node} is {offset_ms:+.1} ms from this one's, beyond their bounds: reads may be stale.")
             }),
         };
+        let warning = warning.or_else(|| {
+            let chrony_bound = *self.chrony_bound.lock();
+            is_wide.then(|| bound_warning(own.bounds.radius(), self.declared_error, chrony_bound))
+        });
         Some(ClockStatus { offset_ms, warning })
     }
+}
+
+/// Says what a clock bound of `radius` costs, and how to narrow it.
+fn bound_warning(
+    radius: i64,
+    declared_error: Option<Duration>,
+    chrony_bound: Option<Result<Duration, NoBound>>,
+) -> String {
+    let advice = match (declared_error, chrony_bound) {
+        (Some(_), _) => {
+            "Lower --max-clock-offset, or run chrony and use --chrony-addr instead.".to_owned()
+        }
+        (None, None) => {
+            "Run chrony on every machine, and start the nodes with --chrony-addr 127.0.0.1:323."
+                .to_owned()
+        }
+        (None, Some(Err(reason))) => {
+            format!("The chronyd at --chrony-addr {}: see chronyc tracking.", reason.describe())
+        }
+        (None, Some(Ok(bound))) => {
+            let millis = bound.as_secs_f64() * 1e3;
+            format!(
+                "chronyd reports ±{millis:.1} ms: give it closer time sources, and check that all machines agree."
+            )
+        }
+    };
+    let millis = radius as f64 / 1e6;
+    format!(
+        "The clock bound of this node is ±{millis:.0} ms, so a read of rows that have just changed can wait {:.0} ms, \
+         and a commit takes at least as long. {advice}",
+        2.0 * millis
+    )
 }
 
 fn wall_warning(node: u32, offset: i64) -> Option<String> {

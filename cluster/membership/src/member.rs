@@ -71,9 +71,10 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The source of cluster time.
 pub enum ClockSource {
     /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the bound
-    /// on the wall clock's error that the operator has declared, if any. With `may_share`, nodes on
-    /// loopback addresses read one hardware counter, and need not measure their offsets.
-    System { max_offset: Option<Duration>, may_share: bool },
+    /// on the wall clock's error that the operator has declared, if any, and `chronyd` the command
+    /// port at which to ask for one. With `may_share`, nodes on loopback addresses read one hardware
+    /// counter, and need not measure their offsets.
+    System { max_offset: Option<Duration>, chronyd: Option<std::net::SocketAddr>, may_share: bool },
     /// A clock supplied by the caller. Its bounds are trusted, and not checked against other nodes.
     External(Arc<dyn Clock>),
 }

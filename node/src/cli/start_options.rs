@@ -4,6 +4,7 @@ mod audit;
 mod standby;
 mod transactions;
 
+use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -115,6 +116,10 @@ pub struct StartOptions {
     /// test cluster has the clock bound of a real one.
     #[arg(long, env = "QUORATE_MEASURE_CLOCKS", help_heading = "Cluster")]
     pub measure_clocks: bool,
+    /// Ask this machine's chronyd, usually at 127.0.0.1:323, for the clock's error bound. Between
+    /// regions, that bound is much smaller than a measured one.
+    #[arg(long, env = "QUORATE_CHRONY_ADDR", value_parser = loopback_address, value_name = "IP:PORT", help_heading = "Cluster")]
+    pub chrony_addr: Option<SocketAddr>,
     /// Minimum time without a message from a running leader before this node starts or joins an
     /// election, 300ms to 1min. Longer times tolerate longer stalls, but delay the failover from an
     /// unresponsive machine.
@@ -368,6 +373,13 @@ pub fn validate_home_regions(regions: &[String]) -> Result<Vec<String>, Exit> {
     Ok(regions.to_vec())
 }
 
+/// Another machine's chronyd knows nothing about this machine's clock.
+fn loopback_address(text: &str) -> Result<SocketAddr, String> {
+    let address = text.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
+    address
+        .ok_or_else(|| "expected a loopback address and a port, such as 127.0.0.1:323".to_owned())
+}
+
 /// Parses one `--reach` item, such as `10.0.0.7:7432=127.0.0.1:9000`.
 fn address_override(text: &str) -> Result<(String, String), String> {
     let is_address = |text: &str| {
@@ -385,6 +397,13 @@ fn address_override(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn chrony_address_must_be_on_this_machine() {
+        let accepted =
+            ["127.0.0.1:323", "[::1]:323", "192.0.2.1:323", "127.0.0.1"].map(loopback_address);
+        assert_eq!(accepted.map(|address| address.is_ok()), [true, true, false, false]);
+    }
 
     #[test]
     fn address_override_requires_two_addresses_with_ports() {

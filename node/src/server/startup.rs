@@ -188,6 +188,7 @@ fn member_config(
         clock: ClockSource::System {
             max_offset: options.max_clock_offset,
             may_share: !options.measure_clocks,
+            chronyd: options.chrony_addr,
         },
         storage: storage_options(options),
         min_election_timeout: options.min_election_timeout,

@@ -56,6 +56,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("audit-role", Class::Tuning),
     ("cache", Class::Tuning),
     ("cert-hosts", Class::Tuning),
+    ("chrony-addr", Class::Tuning),
     ("ddl-lease", Class::Tuning),
     ("disk-reserve", Class::Tuning),
     ("divide", Class::Tuning),

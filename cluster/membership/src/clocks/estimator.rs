@@ -50,7 +50,7 @@ const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
 const DEAD_BAND: i64 = MILLISECOND / 20;
-/// The kernel's error bound for the wall clock is used only if probing the peers measures cluster
+/// A time daemon's error bound for the wall clock is used only if probing the peers measures cluster
 /// time with an uncertainty greater than this. That happens when the nodes are in different
 /// regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
@@ -71,7 +71,7 @@ pub struct Local {
     /// The wall-clock time minus the reading of the machine's hardware time counter, in
     /// nanoseconds.
     pub wall: i64,
-    pub kernel_error: Option<i64>,
+    pub daemon_error: Option<i64>,
 }
 
 /// A peer's clock report, converted to offsets from this node's hardware time counter.
@@ -339,14 +339,14 @@ impl Estimator {
     }
 
     /// The error bound of this machine's wall clock: the one that the operator declared, or else
-    /// the kernel's. `None` if neither can be relied on.
+    /// a time daemon's. `None` if neither can be relied on.
     fn trusted_error(&self, local: Local, measured: Option<Bounds>) -> Option<i64> {
         if let Some(error) = self.declared_error {
             return ((local.wall - self.clock).abs() <= JUMP_LIMIT + 2 * error).then_some(error);
         }
         let measured = measured.filter(|measured| measured.radius() > POOR_MEASUREMENT)?;
         local
-            .kernel_error
+            .daemon_error
             .filter(|error| measured.contains(Bounds::exact(local.wall).widened(*error)))
     }
 

@@ -70,7 +70,7 @@ pub enum Source {
     /// The node takes its time from clock probes of other nodes.
     Measured,
     /// The node takes its time from its own wall clock, whose error bound comes from the operator
-    /// or the kernel.
+    /// or a time daemon.
     Wall,
     /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
     /// Unlike a `Wall` node, it reports the raw reading of that clock rather than the time that it

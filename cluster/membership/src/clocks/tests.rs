@@ -50,13 +50,13 @@ impl Machine {
     fn local(&self, now: i64) -> Local {
         let drift = now / 1_000_000 * self.rate_ppm;
         let counter = self.uptime + now + drift;
-        let (error, kernel_error) = match self.daemon {
+        let (error, daemon_error) = match self.daemon {
             Daemon::Timesyncd => (0, Some(now % (32 * SECOND) / 2_000)),
             Daemon::Chrony => (0, Some(MILLISECOND)),
             Daemon::Unsynchronized => (0, None),
             Daemon::Outage => (drift, Some(MILLISECOND + now / 2_000)),
         };
-        Local { counter, wall: EPOCH + now + self.wall_error + error - counter, kernel_error }
+        Local { counter, wall: EPOCH + now + self.wall_error + error - counter, daemon_error }
     }
 }
 

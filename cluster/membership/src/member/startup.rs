@@ -163,11 +163,12 @@ impl Startup {
         let membership = open_membership(&config, stored);
         let (clock, clock_sync) = match &config.clock {
             ClockSource::External(clock) => (clock.clone(), None),
-            ClockSource::System { max_offset, may_share } => {
+            ClockSource::System { max_offset, chronyd, may_share } => {
                 let sync = ClockSync::new(
                     membership.clone(),
                     network.clone(),
                     *max_offset,
+                    *chronyd,
                     *may_share && clocks::is_loopback(&config.node_addr),
                     applied.watermark,
                 );
