@@ -12,8 +12,9 @@
 //! | its view of the polling node's membership state | telling the polling node that it is being drained, even if its disk cannot apply that change |
 //! | the size of its storage, and how many slots its disk can hold | [placing slots](crate::placer) |
 //! | its write load | deciding whether to divide the rows |
+//! | its round trips to other regions, and its recent commits | placing leaders and voters by [latency](crate::placement::distances) |
 //!
-//! The last five items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! The last six items follow the [`Heartbeat`] as trailing bytes, which older releases neither
 //! send nor read.
 
 use std::collections::BTreeMap;
@@ -26,7 +27,8 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::Threshold;
-use protocol::{ServiceId, Timestamp};
+use protocol::{Feature, ServiceId, Timestamp};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use tokio::sync::Notify;
@@ -36,12 +38,16 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 use crate::clocks::ClockSync;
 use crate::disk::DiskHealth;
 use crate::disk::detector::DiskReport;
+use crate::placement::distances::{Distances, Measurements, Meter};
 use crate::placement::write_locality::WriteLocality;
 use crate::placer::{Load, LoadMeter, SlotSizes, Space};
 use crate::{Membership, NodeRecord, NodeState, wire};
 
-/// The interval between heartbeat rounds, and the timeout of a heartbeat request.
+/// The interval between heartbeat rounds, and the usual timeout of a heartbeat request.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for a node in another region is at least this many round trips, up to [`TIMEOUT_MAX`].
+const SLOWDOWN_MAX: u32 = 10;
+const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// When a node stops answering heartbeats, its oldest snapshot stays protected from garbage
 /// collection for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
@@ -63,22 +69,30 @@ pub(crate) struct Progress {
     pub caller_state: Option<NodeState>,
 }
 
-type Decoded = (Heartbeat, Option<Progress>, Option<Space>, Option<Load>, Option<SlotSizes>);
+type Decoded = (
+    Heartbeat,
+    Option<Progress>,
+    Option<Space>,
+    Option<Load>,
+    Option<SlotSizes>,
+    Option<Measurements>,
+);
+
+/// Decodes the next trailing field. If that fails, the later fields are missing too.
+fn next_field<T: DeserializeOwned>(trailing: &mut &[u8]) -> Option<T> {
+    wire::take_optional::<Option<T>>(trailing).unwrap_or_else(|_| {
+        *trailing = &[];
+        None
+    })
+}
 
 /// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
 /// still proves that the node is alive.
 fn decode(body: &[u8]) -> Option<Decoded> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
-    let Ok(progress) = wire::take_optional(&mut trailing) else {
-        return Some((heartbeat, None, None, None, None));
-    };
-    let Ok(space) = wire::take_optional(&mut trailing) else {
-        return Some((heartbeat, progress, None, None, None));
-    };
-    let Ok(load) = wire::take_optional(&mut trailing) else {
-        return Some((heartbeat, progress, space, None, None));
-    };
-    Some((heartbeat, progress, space, load, wire::take_optional(&mut trailing).unwrap_or_default()))
+    let rest = &mut trailing;
+    let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
+    Some((heartbeat, progress, space, load, next_field(rest), next_field(rest)))
 }
 
 /// A heartbeat with its measured round trip.
@@ -120,6 +134,9 @@ pub struct Heartbeats {
     responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
     pins: Mutex<BTreeMap<u32, (Instant, Option<SnapshotPin>)>>,
     write_locality: Mutex<WriteLocality>,
+    distance_meter: Mutex<Meter>,
+    /// What each peer has measured, as of its last response.
+    measurements: Mutex<BTreeMap<u32, Measurements>>,
 }
 
 impl Heartbeats {
@@ -147,6 +164,8 @@ impl Heartbeats {
             responses,
             pins,
             write_locality,
+            distance_meter: Mutex::default(),
+            measurements: Mutex::default(),
         })
     }
 
@@ -219,6 +238,48 @@ impl Heartbeats {
         self.write_locality.lock().region().cloned()
     }
 
+    /// The measurements of this node, and of the peers that answered in the last round. It is empty in a
+    /// cluster of one region.
+    pub(crate) fn distances(&self) -> Distances {
+        let mut all = self.measurements.lock().clone();
+        all.extend(self.own_measurements().map(|own| (self.membership.node_id(), own)));
+        let mut distances = Distances::default();
+        for (node, measurements) in &all {
+            if let Some(region) = self.region_of(*node) {
+                distances.add(&region, measurements);
+            }
+        }
+        distances
+    }
+
+    fn own_measurements(&self) -> Option<Measurements> {
+        let is_wanted = self.membership.version().has(Feature::MeasuredPlacement);
+        is_wanted.then(|| self.distance_meter.lock().measurements())?
+    }
+
+    fn region_of(&self, node: u32) -> Option<String> {
+        Some(self.membership.get(node)?.locality.region)
+    }
+
+    fn measure_distances(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        self.measurements.lock().retain(|node, _| responses.contains_key(node));
+        let own = self.region_of(self.membership.node_id());
+        let round_trips = responses.iter().filter_map(|(node, response)| {
+            let region = self.region_of(*node)?;
+            (region != *own.as_ref()?).then_some((region, response.round_trip))
+        });
+        let round_trips: Vec<(String, Duration)> = round_trips.collect();
+        self.distance_meter.lock().record_round(round_trips, self.commits.load(Ordering::Relaxed));
+    }
+
+    /// How long to wait for the response of `node`. A leader can leave a region whose links have become
+    /// slow only if it still hears from the other regions.
+    fn timeout(&self, node: u32) -> Duration {
+        let region = self.region_of(node);
+        let usual = region.and_then(|region| self.distance_meter.lock().round_trip(&region));
+        (usual.unwrap_or_default() * SLOWDOWN_MAX).clamp(INTERVAL, TIMEOUT_MAX)
+    }
+
     fn own(&self) -> Heartbeat {
         let (time, clock_error) = self
             .clock
@@ -243,15 +304,20 @@ impl Heartbeats {
         let route = Route { node, class: Class::Control, service: ServiceId::Heartbeat };
         // Keep Raft connections open, so that an election does not wait for handshakes.
         self.membership.connect(Route { class: Class::Journal, ..route });
-        let begun = Instant::now();
-        let body = self.network.request(route, wire::encode(&()), INTERVAL).await.ok()?;
-        let (heartbeat, progress, space, load, slot_sizes) = decode(&body)?;
+        let node = u32::try_from(node).ok()?;
+        let (timeout, begun) = (self.timeout(node), Instant::now());
+        let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
+        let (heartbeat, progress, space, load, slot_sizes, measurements) = decode(&body)?;
         let round_trip = begun.elapsed();
+        match measurements {
+            Some(measurements) => self.measurements.lock().insert(node, measurements),
+            None => self.measurements.lock().remove(&node),
+        };
         let is_lagging = progress.is_some_and(|progress| {
             progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
         });
         Some((
-            u32::try_from(node).ok()?,
+            node,
             HeartbeatResponse {
                 heartbeat,
                 round_trip,
@@ -275,6 +341,7 @@ impl Heartbeats {
         let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
         self.pin_snapshots(&responses);
         self.follow_own_state(&responses);
+        self.measure_distances(&responses);
         let before = std::mem::replace(&mut *self.responses.lock(), responses);
         self.rounds.fetch_add(1, Ordering::Release);
         for node in before.into_keys().filter(|node| self.last_response(*node).is_none()) {
@@ -329,9 +396,11 @@ impl Service for Heartbeats {
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (space, load) = (*self.space.lock(), self.meter.load());
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);
-        let body = match *self.slot_sizes.lock() {
-            None => wire::encode(&fields),
-            sizes => wire::encode(&(fields, sizes)),
+        let sizes = *self.slot_sizes.lock();
+        let body = match (sizes, self.own_measurements()) {
+            (None, None) => wire::encode(&fields),
+            (sizes, None) => wire::encode(&(fields, sizes)),
+            (sizes, measurements) => wire::encode(&(fields, sizes, measurements)),
         };
         Box::pin(std::future::ready(Ok(body)))
     }
@@ -361,7 +430,7 @@ mod tests {
         let space = Some(Space { stored_bytes: 5, capacity: Some(3) });
         let newest = wire::encode(&(heartbeat, Some(progress), space));
         assert_eq!(newest[new.len()..], [1, 5, 1, 3], "the encoding must not change");
-        let trailing = |body: &[u8]| decode(body).map(|(.., space, load, _)| (space, load));
+        let trailing = |body: &[u8]| decode(body).map(|(_, _, space, load, ..)| (space, load));
         assert_eq!(trailing(&newest), Some((space, None)));
         let load = Some(Load { apply_percent: 4, bytes_per_second: 6 });
         let with_load = wire::encode(&(heartbeat, Some(progress), space, load));
@@ -370,6 +439,16 @@ mod tests {
         let sizes = Some(SlotSizes::default());
         let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
         assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
-        assert_eq!(decode(&with_sizes).map(|(.., load, sizes)| (load, sizes)), Some((load, sizes)));
+        let decoded = decode(&with_sizes).map(|(.., load, sizes, _)| (load, sizes));
+        assert_eq!(decoded, Some((load, sizes)));
+        let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
+        let measured = Some(Measurements { round_trips, commits: 9 });
+        let all = wire::encode(&((heartbeat, Some(progress), space, load), sizes, &measured));
+        assert_eq!(
+            all[with_sizes.len()..],
+            [1, 1, 1, b'w', 1, 2, 9],
+            "the encoding must not change"
+        );
+        assert_eq!(decode(&all).map(|(.., measured)| measured), Some(measured));
     }
 }

@@ -10,15 +10,19 @@
 //! | two regions and a witness in a third | 3 | loss of a region |
 //!
 //! With fewer nodes than the configured voter count, the number of voters is the largest odd number
-//! that the nodes allow. A voter keeps its vote unless another node improves the spread. A leaving
-//! or [silent](failure_detector) node is chosen last, and keeps its vote until a replacement has
-//! caught up. One configuration change swaps the node and its replacement, so the number of voters
-//! never drops.
+//! that the nodes allow. A voter keeps its vote unless another node improves the spread, or makes
+//! commits clearly faster (`latency`). A leaving or [silent](failure_detector) node is chosen last,
+//! and keeps its vote until a replacement has caught up. One configuration change swaps the node and
+//! its replacement, so the number of voters never drops.
 //!
 //! All other nodes are learners, except those that follow by [stream](crate::streams). Such a node
 //! is a learner only while it catches up in order to vote.
 
+pub mod distances;
 pub mod failure_detector;
+mod latency;
+#[cfg(test)]
+mod latency_tests;
 pub mod reconciler;
 mod regrouping;
 #[cfg(test)]
@@ -40,6 +44,7 @@ const MAX_LAG_TO_VOTE: u64 = 1_000;
 pub const MAX_LAG_TO_LEAD: u64 = 100;
 
 /// The inputs of a placement decision. Node `own` is the journal's leader.
+#[derive(Clone, Copy)]
 pub struct Placement<'a> {
     pub own: u64,
     pub status: &'a GroupStatus,
@@ -49,8 +54,10 @@ pub struct Placement<'a> {
     /// The voters that the placer prefers for this journal. Empty for no preference.
     pub preferred: &'a [u32],
     /// The region from which this journal should be led: its home region if it has one, or else the
-    /// region that most commits come from.
+    /// region that makes commits fastest or that most commits come from.
     pub home: Option<&'a str>,
+    /// The regions that should get a voter, because they make commits faster. Usually empty.
+    pub near: &'a [String],
     /// Whether a node may be made leader. False if it is unresponsive, starting or stopping, or if
     /// its disk has recently been full, stalled or slow.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
@@ -169,6 +176,7 @@ impl Placement<'_> {
                     !self.is_at_home(record),
                     // The leader keeps its vote until it has handed over to a preferred voter.
                     (!self.is_own(record.node), !self.is_preferred(record.node.into())),
+                    !self.near.contains(&here.region),
                     !self.votes(record.node),
                     !self.answers(record.node),
                     record.node,
@@ -328,6 +336,7 @@ mod tests {
             nodes,
             settings,
             home: None,
+            near: &[],
             may_lead: &|_| true,
             liveness: &|_| Liveness::Live,
             follows_by_stream: &|_| false,
@@ -394,6 +403,7 @@ mod tests {
                 nodes: &nodes,
                 settings: &settings,
                 home: None,
+                near: &[],
                 may_lead: &|_| true,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,
@@ -478,6 +488,7 @@ mod tests {
                 nodes: &nodes,
                 settings,
                 home: None,
+                near: &[],
                 may_lead,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,
@@ -506,6 +517,7 @@ mod tests {
                 nodes: &nodes,
                 settings,
                 home,
+                near: &[],
                 may_lead: &|_| true,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,

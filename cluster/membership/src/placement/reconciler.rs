@@ -18,6 +18,7 @@ use protocol::{Feature, JournalId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
+use super::latency::Moves;
 use super::regrouping::Regrouping;
 use super::succession::Tenures;
 use super::{Placement, Step};
@@ -41,6 +42,7 @@ pub struct Reconciler {
     detector: FailureDetector,
     /// Since when each leaving node has been unreachable.
     unreachable_since: BTreeMap<u32, Instant>,
+    moves: Mutex<Moves>,
     regrouping: Mutex<Regrouping>,
     tenures: Mutex<Tenures>,
 }
@@ -58,6 +60,7 @@ impl Reconciler {
             home_regions,
             detector: FailureDetector::new(repair_after),
             unreachable_since: BTreeMap::new(),
+            moves: Mutex::default(),
             regrouping: Mutex::default(),
             tenures: Mutex::default(),
         }
@@ -177,20 +180,33 @@ impl Reconciler {
             return Ok(if status.is_changing { Step::Wait } else { Step::SetVoters(survivors) });
         }
         let settings = membership.settings();
-        let writing = heartbeats.writing_region().filter(|_| settings.leader_regions.is_empty());
         let home = shards.home_of_shard(ShardId(journal.0));
         let home = home.and_then(|home| self.home_regions.get(home as usize));
-        let placement = Placement {
+        let configured = Placement {
             own: membership.node_id().into(),
             status: &status,
             nodes: &membership.all(),
             settings: &settings,
             preferred: settings.voters.get(journal.0 as usize).map_or(&[], Vec::as_slice),
-            home: home.or(writing.as_ref()).map(String::as_str),
+            home: home.map(String::as_str),
+            near: &[],
             may_lead: &|node| heartbeats.may_lead(node),
             is_reachable: &|node| membership.is_reachable(node),
             liveness: &|node| self.detector.liveness(node),
             follows_by_stream: &|node| follows_by_stream(membership, node),
+        };
+        let distances = heartbeats.distances();
+        let faster = configured.faster_layouts(&distances);
+        let layout = self.moves.lock().choose(journal, status.term, &faster, Instant::now());
+        let writing = heartbeats.writing_region().filter(|region| {
+            settings.leader_regions.is_empty()
+                && !configured.has_faster_region_than(&distances, region)
+        });
+        let fastest = layout.as_ref().and_then(|layout| layout.leader.as_deref());
+        let placement = Placement {
+            home: configured.home.or(fastest).or(writing.as_deref()),
+            near: layout.as_ref().map_or(&[], |layout| layout.voters.as_slice()),
+            ..configured
         };
         let is_new = self.tenures.lock().is_new(journal, status.term, Instant::now());
         let may_stay = placement.leader_rank(placement.own).is_some();
@@ -203,7 +219,9 @@ impl Reconciler {
         // because at earlier versions open transactions lose their locks in a leader transfer.
         let may_regroup = is_settled && membership.version().has(Feature::LeaderHandover);
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
-        let target = placement.group_leader(lower).filter(|_| may_regroup);
+        let target = placement
+            .group_leader(lower)
+            .filter(|node| may_regroup && !configured.is_clearly_slower_under(&distances, *node));
         let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());
         Ok(target.map_or(step, Step::TransferLeader))
     }

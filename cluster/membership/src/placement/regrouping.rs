@@ -101,6 +101,7 @@ mod tests {
             nodes: &nodes,
             settings: &ClusterSettings::default(),
             home,
+            near: &[],
             may_lead: &|node| node != sick,
             liveness: &|_| Liveness::Live,
             follows_by_stream: &|_| false,

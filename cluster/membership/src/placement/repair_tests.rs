@@ -52,6 +52,7 @@ impl Journal {
             nodes: &self.nodes,
             settings: &self.settings,
             home: self.home,
+            near: &[],
             may_lead: &|_| true,
             is_reachable: &|_| true,
             liveness: &|node| self.liveness.get(&node).copied().unwrap_or(Live),

@@ -2,7 +2,7 @@
 //! workload.
 //!
 //! The leader of a journal without a home region moves to that region, unless the operator has set
-//! leader regions. A leadership transfer stalls commits for about a second, so a region is chosen
+//! leader regions, or commits are measured to be faster from another region. A leadership transfer stalls commits for about a second, so a region is chosen
 //! only after it has made most commits for a while. All nodes see the same commit counts, and only
 //! one region can make most commits, so all leaders choose the same region.
 
