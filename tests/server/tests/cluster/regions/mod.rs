@@ -1,7 +1,9 @@
 //! What statements cost in regions that are apart, and that no region starves.
 
+mod clock_uncertainty;
 mod fairness;
 mod large_commits;
+mod leader_placement;
 mod local_reads;
 mod migrations;
 mod needs_setup;
