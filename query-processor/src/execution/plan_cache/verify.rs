@@ -99,6 +99,7 @@ fn text(plan: &Statement) -> String {
         planning_ms: None,
         execution_ms: None,
         rows_read: None,
+        cross_region_waits: None,
         remote_nodes: None,
     };
     planner::explain(plan, &options, None).join("\n")
