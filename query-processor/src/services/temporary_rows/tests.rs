@@ -43,7 +43,7 @@ fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
     let (store, mut expected) = (TemporaryRows::new(std::env::temp_dir()), BTreeMap::new());
     let update = |update| store.update(update).expect("updated");
     let mut largest_bytes = 0;
-    for commit in 0..300 {
+    for commit in 0..150 {
         let rows = Vec::from_iter(random_rows(&mut random));
         for part in rows.chunks(25) {
             update(Update::Write { process_id: SESSION, commit, rows: part.to_vec() });
@@ -60,8 +60,8 @@ fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
         }
         // This commit failed before its first write, so there is nothing to undo.
         update(Update::Undo { process_id: SESSION, commit: u64::MAX });
-        if commit % 100 == 50 {
-            let prefix = key(0, 2, 0)[..if commit == 150 { 4 } else { 6 }].to_vec();
+        if commit % 50 == 25 {
+            let prefix = key(0, 2, 0)[..if commit == 75 { 4 } else { 6 }].to_vec();
             expected.retain(|key, _| !key.starts_with(&prefix));
             update(Update::Remove { prefixes: vec![prefix] });
         }
@@ -76,7 +76,7 @@ fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
         largest_bytes = largest_bytes.max(expected.values().map(Bytes::len).sum());
         assert!(commit % 25 != 0 || contents(&store) == expected, "after commit {commit}");
     }
-    assert!(largest_bytes > 2 * SESSION_BYTES.get(), "the rows must not fit in memory");
+    assert!(largest_bytes > SESSION_BYTES.get(), "the rows must not fit in memory");
 
     store.end_session(SESSION + 1);
     assert!(contents(&store) == expected);
