@@ -36,10 +36,18 @@ enum Room {
     Unwatched(Pin<Box<Sleep>>),
 }
 
+#[allow(
+    deprecated,
+    reason = "its replacement is unsafe, for types that do not own their descriptor"
+)]
+fn register(socket: UnixStream, interest: Interest) -> io::Result<AsyncFd<UnixStream>> {
+    AsyncFd::with_interest(socket, interest)
+}
+
 /// Registers `socket` with the current runtime.
 pub fn split(socket: UnixStream) -> io::Result<(Reader, Writer)> {
     socket.set_nonblocking(true)?;
-    let socket = Arc::new(AsyncFd::with_interest(socket, Interest::READABLE)?);
+    let socket = Arc::new(register(socket, Interest::READABLE)?);
     Ok((Reader(Arc::clone(&socket)), Writer { socket, room: None }))
 }
 
@@ -75,7 +83,7 @@ impl Writer {
 
     fn watch(&self) -> Room {
         let duplicate = self.socket.get_ref().try_clone();
-        match duplicate.and_then(|socket| AsyncFd::with_interest(socket, Interest::WRITABLE)) {
+        match duplicate.and_then(|socket| register(socket, Interest::WRITABLE)) {
             Ok(watched) => Room::Watched(watched),
             Err(_) => Room::Unwatched(Box::pin(tokio::time::sleep(FULL_RETRY))),
         }
