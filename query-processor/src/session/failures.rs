@@ -30,18 +30,21 @@ pub fn record_retry(session: &mut Session, error: &SqlError) {
 pub fn record(session: &mut Session, error: &SqlError, is_retried: bool) {
     session.log.plan(&session.services, Some(error));
     session.cell.trace.fail(is_retried);
-    record_conflict(&session.services, &session.cell, error, is_retried);
+    if let Some(finding) = record_conflict(&session.services, &session.cell, error, is_retried) {
+        let at = session.services.clock.now().latest;
+        session.retry.losses.note_loss(&finding.key, finding.is_at_commit, at, Instant::now());
+    }
 }
 
-/// Records `error` if it is a serialization failure.
+/// Records `error` if it is a serialization failure, and returns what is known about it.
 pub fn record_conflict(
     services: &Arc<Services>,
     cell: &SessionCell,
     error: &SqlError,
     is_retried: bool,
-) {
+) -> Option<Finding> {
     if error.sqlstate() != sqlstate::SERIALIZATION_FAILURE {
-        return;
+        return None;
     }
     let (finding, statement) = cell.trace.blame(error, cell.current_user().0);
     // The DETAIL of a conflict on a row has its key, which needs the reader's own privileges.
@@ -59,11 +62,10 @@ pub fn record_conflict(
         loser: Party { process_id: cell.mailbox().process_id(), application, statement },
         winner: None,
         search: finding.digest().zip(finding.snapshot).map(search),
-        finding,
+        finding: finding.clone(),
     };
-    let Finding { key, is_at_commit, .. } = &conflict.finding;
-    session.retry.losses.note_loss(key, *is_at_commit, at, Instant::now());
-    session.services.shared.monitor.record_conflict(&session.services, conflict);
+    services.shared.monitor.record_conflict(services, conflict);
+    Some(finding)
 }
 
 /// What a refused commit says about its conflict.
