@@ -17,7 +17,8 @@ pub fn servers(arguments: &[&str]) -> impl Iterator<Item = Server> {
     modes.into_iter().map(|mode| Server::start(Options::default().with(mode).with(arguments)))
 }
 
-fn is_isolated(server: &Server) -> bool {
+/// Whether the query processors are child processes.
+pub fn is_isolated(server: &Server) -> bool {
     processors(server)[0] != server.process_id()
 }
 

@@ -1,7 +1,7 @@
 //! Arrays and `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
 
 use tests::connect::{connect, rows};
-use tests::recycling::{recycle, servers, wait_for_metrics};
+use tests::recycling::{is_isolated, recycle, servers, wait_for_metrics};
 use tests::server::metric;
 use tests::{Options, Server};
 
@@ -46,6 +46,11 @@ const SCANS: &[(Case, f64)] = &[
     ),
 ];
 
+/// A node runs neither subscripts nor this mix of aggregates for a child process. It sends the rows of
+/// queries that contain these texts, which takes [`SENDING`] more allocations for each.
+const SENT: [&str; 2] = ["a[20]", "count(distinct s)"];
+const SENDING: f64 = 6.0;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn scans_of_stored_values_allocate_little_for_each_row() {
     for server in servers(&[]) {
@@ -63,6 +68,8 @@ async fn check_allocations(server: &Server) {
     };
     let mut before = allocations();
     for &(case, allowed) in SCANS {
+        let is_sent = is_isolated(server) && SENT.iter().any(|text| case.0.contains(text));
+        let allowed = if is_sent { allowed + SENDING } else { allowed };
         // The margin covers planning and the metrics page. Background work can spoil a measurement.
         let (limit, mut for_each_row) = (allowed + 0.9, f64::INFINITY);
         for _ in 0..5 {
