@@ -109,8 +109,8 @@ async fn large_rows_are_deleted_and_shrunk_in_many_commits() {
         run(&client, &format!("insert into {name} {load}")).await;
         let before = applied();
         run(&client, change).await;
-        // Staging takes three commits, and the replaced rows need at least three more.
-        assert!(applied() - before >= 6.0, "{change}: {}", applied() - before);
+        // Staging and publishing take two commits, and the replaced rows need at least three more.
+        assert!(applied() - before >= 5.0, "{change}: {}", applied() - before);
         assert_eq!(value(&client, &format!("select count(*), count(big) from {name}")).await, left);
     }
 }
