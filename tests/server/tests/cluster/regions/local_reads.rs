@@ -1,53 +1,43 @@
 //! Reads are local in every region: on learners, among five voters, and after an idle time. Rows cross
 //! to a region once.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{scope, sleep};
-use std::time::{Duration, Instant};
+use std::thread::sleep;
+use std::time::Duration;
 
-use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::regions::{ROUND_TRIP, Regions};
 use tests::server::metric;
 use tests::wait::poll_with_backoff;
 use tests::wire::values;
-use tests::{Options, command, forming};
+use tests::{Options, Server, command, forming};
 
 const SCHEMA: &str = "create table log (line text); create table pages (id int primary key, hits int); \
                       insert into pages values (1, 0)";
 const READ: &str = "select hits from pages where id = 1";
 const LIMIT: Duration = Duration::from_secs(60);
-const WRITERS: u32 = 10;
+const EARLY_COMMITS: f64 = 20.0;
 /// Longer than a subscription to closed timestamps outlasts a node's last transaction.
 const IDLE: Duration = Duration::from_secs(9);
 
-/// A node that learned of commits from the leader's commit index would wait half a round trip per read.
-fn assert_reads_are_local_beside_writers(regions: &Regions, case: &str) {
-    let (is_done, began) = (&AtomicBool::new(false), Instant::now());
-    scope(|scope| {
-        for writer in 0..WRITERS {
-            let mut session = regions.session(0, "optimistic");
-            scope.spawn(move || {
-                sleep(ROUND_TRIP * writer / WRITERS);
-                while !is_done.load(Ordering::Relaxed) && began.elapsed() < LIMIT {
-                    session.run("insert into log values ('')");
-                }
-            });
-        }
-        let mut readers: Vec<_> =
-            (1..regions.nodes.len()).map(|node| regions.session(node, "optimistic")).collect();
-        // The timestamp lead follows the latency of the last appends.
-        sleep(10 * ROUND_TRIP);
-        for (reader, node) in readers.iter_mut().zip(2..) {
-            assert_round_trips(&format!("{case}: six reads on node {node}"), 1.0, |_| {
-                (0..6).for_each(|_| drop(reader.run(READ)));
-            });
-        }
-        is_done.store(true, Ordering::Relaxed);
-        let mut writer = regions.session(0, "optimistic");
+/// A node that learns of commits from the leader's commit index waits half a round trip per read. So
+/// every reading node must deliver ahead of that index, and still read the latest commit.
+fn assert_commits_arrive_early(regions: &Regions, case: &str) {
+    let early = |node: &Server| metric(node, "quorate_journal_early_total").unwrap_or_default();
+    let distant = &regions.nodes[1..];
+    let mut writer = regions.session(0, "optimistic");
+    let mut readers: Vec<_> =
+        (1..regions.nodes.len()).map(|node| regions.session(node, "optimistic")).collect();
+    let before: Vec<f64> = distant.iter().map(early).collect();
+    let risen = || -> Vec<f64> {
+        distant.iter().zip(&before).map(|(node, before)| early(node) - before).collect()
+    };
+    let are_early = poll_with_backoff(LIMIT, || {
         for reader in &mut readers {
             let hits = values(&writer.run("update pages set hits = hits + 1 returning hits"));
             assert_eq!(values(&reader.run(READ)), hits, "{case}");
         }
+        risen().iter().all(|count| *count >= EARLY_COMMITS).then_some(())
     });
+    assert!(are_early.is_some(), "{case}: {:?}", risen());
 }
 
 fn assert_rows_cross_to_the_west_once(regions: &Regions) {
@@ -84,7 +74,7 @@ fn assert_pushes_last_as_long_as_sessions(regions: &Regions) {
 fn reads_are_local_in_every_region_and_rows_cross_to_a_region_once() {
     let names = ["east", "west", "south", "north", "west"];
     let regions = Regions::apart(&names, Options::adjudicators(2), SCHEMA);
-    assert_reads_are_local_beside_writers(&regions, "three voters");
+    assert_commits_arrive_early(&regions, "three voters");
     assert_rows_cross_to_the_west_once(&regions);
     assert_pushes_last_as_long_as_sessions(&regions);
 
@@ -94,5 +84,5 @@ fn reads_are_local_in_every_region_and_rows_cross_to_a_region_once() {
     assert_eq!(set.code, Some(0), "{set:?}");
     forming::wait_formed(&regions.nodes[0], 5);
     regions.spread(ROUND_TRIP);
-    assert_reads_are_local_beside_writers(&regions, "five voters");
+    assert_commits_arrive_early(&regions, "five voters");
 }
