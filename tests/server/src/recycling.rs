@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use crate::server::{metric, processors, program, wait_for_increase};
+use crate::server::{http_get, metric, processors, program, wait_for_increase};
 use crate::wait::poll;
 use crate::wire::Wire;
 use crate::{Options, Server, command};
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// A rollback marks the report of a child process that includes all that it has counted before.
+const ROLLBACKS: &str = r#"quorate_txn_total{type="any",outcome="rolled back"}"#;
+/// A little more than the time between two such reports.
+const REPORT_PERIOD: Duration = Duration::from_millis(300);
 
 /// A node of each isolation, one after the other. No command replaces query processors that are
 /// threads, so those are recycled all the time.
@@ -47,11 +51,37 @@ pub fn wait_for_metrics(server: &Server) {
         return;
     }
     // A report may have been collected, or may be applied, while the first rollback is counted.
-    let rollbacks = || metric(server, r#"quorate_txn_total{type="any",outcome="rolled back"}"#);
+    let rollbacks = || metric(server, ROLLBACKS);
     let mut marker = Wire::start(server);
     for _ in 0..2 {
         let before = rollbacks();
         marker.run("begin; rollback");
         assert!(poll(LIMIT, || (rollbacks() > before).then_some(())).is_some());
+    }
+}
+
+/// Returns a function that gives the allocations of the node and its children so far. Each reading
+/// of the metrics allocates too, so it waits for a child's report with as few as possible.
+pub fn allocation_counter(server: &Server) -> impl FnMut() -> f64 {
+    wait_for_metrics(server);
+    let mut marker = is_isolated(server).then(|| Wire::start(server));
+    let mut rollbacks = metric(server, ROLLBACKS).unwrap_or(0.0);
+    move || {
+        if let Some(marker) = &mut marker {
+            marker.run("begin; rollback");
+            rollbacks += 1.0;
+        }
+        let reported = poll(LIMIT, || {
+            if marker.is_some() {
+                std::thread::sleep(REPORT_PERIOD);
+            }
+            let (_, page) = http_get(server.http_address(), "/metrics").ok()?;
+            let value = |name: &str| -> Option<f64> {
+                page.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok()
+            };
+            let is_complete = value(ROLLBACKS).unwrap_or(0.0) >= rollbacks;
+            value("quorate_allocations_total").filter(|_| is_complete)
+        });
+        reported.expect("the node counts allocations")
     }
 }

@@ -1,8 +1,7 @@
 //! Arrays and `jsonb`, `tsvector`, `uuid` and `numeric` values are read in their stored form.
 
 use tests::connect::{connect, rows};
-use tests::recycling::{is_isolated, recycle, servers, wait_for_metrics};
-use tests::server::metric;
+use tests::recycling::{allocation_counter, is_isolated, recycle, servers};
 use tests::{Options, Server};
 
 use crate::cases::{Case, check_cases};
@@ -62,13 +61,10 @@ async fn check_allocations(server: &Server) {
     let client = connect(server).await;
     client.batch_execute(SETUP).await.expect("setup");
     recycle(server);
-    let allocations = || {
-        wait_for_metrics(server);
-        metric(server, "quorate_allocations_total").expect("the counter")
-    };
+    let (is_isolated, mut allocations) = (is_isolated(server), allocation_counter(server));
     let mut before = allocations();
     for &(case, allowed) in SCANS {
-        let is_sent = is_isolated(server) && SENT.iter().any(|text| case.0.contains(text));
+        let is_sent = is_isolated && SENT.iter().any(|text| case.0.contains(text));
         let allowed = if is_sent { allowed + SENDING } else { allowed };
         // The margin covers planning and the metrics page. Background work can spoil a measurement.
         let (limit, mut for_each_row) = (allowed + 0.9, f64::INFINITY);
