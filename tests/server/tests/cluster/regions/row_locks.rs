@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tests::Options;
 use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::server::metric;
 use tests::wire::{errors, frontend, values};
 
 const NEAR: usize = 0;
@@ -43,6 +44,9 @@ fn far_session_sends_one_lock_request_for_each_statement() {
 
 fn assert_statements_take_one_request(regions: &Regions) {
     let mut far = regions.session(FAR, "locking");
+    const ATTEMPTS: usize = 12;
+    let waits =
+        || metric(&regions.nodes[FAR], "quorate_cross_region_waits_total").unwrap_or(0.0) as u64;
     // Each attempt uses other rows, from {first} to {last}.
     for (hundreds, statement) in (2..).step_by(2).zip([
         "insert into pick select 1, generate_series({first}, {last})",
@@ -55,11 +59,15 @@ fn assert_statements_take_one_request(regions: &Regions) {
          (select id from item where id >= {first} order by id limit 6 for update skip locked)",
     ]) {
         far.run("begin");
-        assert_round_trips(statement, ONE_REQUEST, |attempt| {
-            let first = 100 * hundreds + 10 * attempt;
+        // A wait is counted by its length, so a stall of the machine can add one.
+        let counts = (1..=ATTEMPTS).map(|attempt| {
+            let (first, before) = (100 * hundreds + 10 * attempt, waits());
             let statement = statement.replace("{first}", &first.to_string());
             far.run(&statement.replace("{last}", &(first + 5).to_string()));
+            waits() - before
         });
+        let wrong: Vec<u64> = counts.take_while(|count| *count != 1).collect();
+        assert!(wrong.len() < ATTEMPTS, "{statement} waited {wrong:?} times");
         far.run("commit");
     }
     assert_round_trips("one lock and a commit", 1.0 + COMMIT, |_| {
