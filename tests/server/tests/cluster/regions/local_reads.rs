@@ -73,7 +73,9 @@ fn assert_pushes_last_as_long_as_sessions(regions: &Regions) {
 #[test]
 fn reads_are_local_in_every_region_and_rows_cross_to_a_region_once() {
     let names = ["east", "west", "south", "north", "west"];
-    let regions = Regions::apart(&names, Options::adjudicators(2), SCHEMA);
+    // With divided rows, the second node in the west would follow by stream.
+    let options = Options::adjudicators(2).with(&["--divide=auto"]);
+    let regions = Regions::apart(&names, options, SCHEMA);
     assert_commits_arrive_early(&regions, "three voters");
     assert_rows_cross_to_the_west_once(&regions);
     assert_pushes_last_as_long_as_sessions(&regions);
