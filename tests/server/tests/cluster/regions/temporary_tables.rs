@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::regions::{ROUND_TRIP, Regions};
 use tests::server::{metric, wait_for_increase};
 use tests::wire::{Wire, errors, values};
 use tests::{Options, Server};
 
 const REGIONS: [&str; 3] = ["east", "west", "south"];
+const ATTEMPTS: u32 = 12;
+
+fn commits(leader: &Server) -> f64 {
+    metric(leader, "quorate_adjudicator_commits_total").expect("the leader has committed")
+}
 
 fn value(session: &mut Wire, sql: &str) -> String {
     values(&session.run(sql)).join(" ")
@@ -21,14 +26,18 @@ fn temporary_rows_stay_on_their_node() {
     let mut regions = Regions::apart(&REGIONS, options, schema);
     for mode in ["optimistic", "locking"] {
         let mut session = regions.session(1, mode);
-        assert_round_trips(mode, 0.9, |_| {
+        // Some attempts coincide with a background commit, or reserve a block of OIDs.
+        let commits_nothing = (0..ATTEMPTS).any(|_| {
+            let before = commits(&regions.nodes[0]);
             session.run("create temp table scratch (id serial primary key, v int unique)");
             session.run("insert into scratch (v) values (1), (2)");
             session
                 .run("begin; select from scratch for update; update scratch set v = v + 5; commit");
             assert_eq!(value(&mut session, "select sum(v) from scratch"), "13");
             session.run("drop table scratch");
+            commits(&regions.nodes[0]) == before
         });
+        assert!(commits_nothing, "{mode}");
     }
 
     regions.spread(Duration::ZERO);
