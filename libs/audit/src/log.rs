@@ -87,9 +87,9 @@ impl Shared {
             let mut output = self.output.lock();
             let Some(entry) = self.queue.lock().pop() else { return };
             match entry {
-                Entry::Line(line, receipt) => {
+                Entry::Line(line, nanos, receipt) => {
                     // The caller may have stopped waiting.
-                    let _ = receipt.send(output.append(&line));
+                    let _ = receipt.send(output.append_at(&line, nanos));
                 }
                 Entry::Dropped(lines) => {
                     if lines > 0 {

@@ -149,3 +149,20 @@ fn audit_log_accounts_for_every_line_behind_a_stalled_reader() {
         assert_eq!(gap["sequence"], LINES + 2, "{gap}");
     }
 }
+
+#[test]
+fn queued_audit_line_has_the_time_of_its_action() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit");
+    let log = open_with(&path, OnFailure::Continue, Duration::from_millis(50));
+    let stalled = log.output();
+    log.write(&read("late")).unwrap();
+    let finished = runtime::clock::machine_time().0;
+    drop(stalled);
+    log.stop();
+    let text = fs::read_to_string(&path).unwrap();
+    let line: Value = serde_json::from_str(text.lines().nth(1).unwrap()).unwrap();
+    let time: jiff::Timestamp = line["time"].as_str().unwrap().parse().unwrap();
+    assert_eq!(line["statement"], "late");
+    assert!(time.as_nanosecond() < i128::from(finished), "{line}");
+}

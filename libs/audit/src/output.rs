@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use runtime::clock::counter_nanos;
+use runtime::clock::{counter_nanos, machine_time};
 
 use crate::{Class, Config, Destination, Event, Floor, Line};
 
@@ -104,15 +104,20 @@ impl Output {
 
     /// Gives the line the next sequence number. Returns whether it was written.
     pub fn append(&mut self, line: &Line) -> bool {
+        self.append_at(line, machine_time().0)
+    }
+
+    /// As [`Output::append`], with the time of the line's action. A queued line can be much older.
+    pub fn append_at(&mut self, line: &Line, nanos: u64) -> bool {
         self.start();
         if self.is_deleted() {
             self.follow_rotation();
         }
-        self.append_to_open_file(line)
+        self.append_to_open_file(line, nanos)
     }
 
-    fn append_to_open_file(&mut self, line: &Line) -> bool {
-        let written = self.report_gap().and_then(|()| self.put(line));
+    fn append_to_open_file(&mut self, line: &Line, nanos: u64) -> bool {
+        let written = self.report_gap().and_then(|()| self.put(line, nanos));
         count(if written.is_ok() { "written" } else { "lost" }, 1);
         written.inspect_err(|error| self.skip(1, error.to_string())).is_ok()
     }
@@ -139,7 +144,7 @@ impl Output {
         let (lost, detail) = (Some(*lost), Some(cause.as_str()));
         let line = Event { lost, detail, ..Event::new(Class::Log, "GAP") }.line();
         drop(health);
-        self.put(&line).map(|()| self.health.lock().gap = None)
+        self.put(&line, machine_time().0).map(|()| self.health.lock().gap = None)
     }
 
     /// Whether the open file has no name left, so that nobody could read a line in it.
@@ -149,8 +154,7 @@ impl Output {
     }
 
     /// Uses up a sequence number only if it succeeds.
-    fn put(&mut self, line: &Line) -> io::Result<()> {
-        let nanos = runtime::clock::machine_time().0;
+    fn put(&mut self, line: &Line, nanos: u64) -> io::Result<()> {
         let time = jiff::Timestamp::from_nanosecond(nanos.into()).unwrap_or_default();
         let (node, run, sequence) = (self.config.node, self.run, self.sequence + 1);
         // A partial line may lack only its line break. The mark keeps it from being valid JSON.
@@ -209,7 +213,7 @@ impl Output {
         let opened = self.timed(Output::open_file);
         self.health.lock().reopen_error = opened.as_ref().err().map(ToString::to_string);
         if opened.is_ok() {
-            self.append_to_open_file(&Event::new(Class::Log, "REOPEN").line());
+            self.append_to_open_file(&Event::new(Class::Log, "REOPEN").line(), machine_time().0);
         }
     }
 

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use runtime::clock::machine_time;
+
 use crate::Line;
 
 /// The memory that waiting lines may use.
@@ -11,8 +13,8 @@ pub(crate) const MAXIMUM_QUEUED_BYTES: usize = 16 << 20;
 const ENTRY_BYTES: usize = 512;
 
 pub(crate) enum Entry {
-    /// A line, and where to say whether it was written.
-    Line(Line, SyncSender<bool>),
+    /// A line, when it was queued by [`machine_time`], and where to say whether it was written.
+    Line(Line, u64, SyncSender<bool>),
     /// This many lines did not fit into the queue. It also makes the writer try to end a gap.
     Dropped(u64),
 }
@@ -43,7 +45,7 @@ impl Queue {
         }
         let (sender, receipt) = sync_channel(1);
         self.bytes += size_of_entry(line);
-        self.entries.push_back(Entry::Line(line.clone(), sender));
+        self.entries.push_back(Entry::Line(line.clone(), machine_time().0, sender));
         Some(receipt)
     }
 
@@ -58,7 +60,7 @@ impl Queue {
     pub fn pop(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front()?;
         match &entry {
-            Entry::Line(line, _) => self.bytes -= size_of_entry(line),
+            Entry::Line(line, ..) => self.bytes -= size_of_entry(line),
             Entry::Dropped(lines) => self.dropped -= lines,
         }
         Some(entry)
