@@ -35,9 +35,11 @@ impl<'a> Signed<'a> {
         let (header, claims) = message.split_once('.')?;
         let mut fields = decode(header)?;
         normalize_algorithm(&mut fields);
+        // RFC 7797's unencoded claims are not for tokens.
+        let is_encoded = fields.get("b64").is_none_or(|value| *value == true);
         let header: Header = serde_json::from_value(fields.into()).ok()?;
         let is_supported = header.alg.family() != AlgorithmFamily::Hmac && header.crit.is_none();
-        is_supported.then_some(Signed { header, message, claims, signature })
+        (is_encoded && is_supported).then_some(Signed { header, message, claims, signature })
     }
 
     /// The claims, if one of the keys has signed them.

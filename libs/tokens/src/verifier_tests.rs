@@ -314,11 +314,15 @@ async fn key_and_token_can_name_ed25519_and_spiffe_usage() {
         json!({ "kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "use": "jwt-svid", "x": x });
     std::fs::write(folder.path().join(KEY_SET_FILE), json!({ "keys": [key] }).to_string()).unwrap();
     let verifier = verifier(folder.path(), &policy, "first");
-    for algorithm in ["Ed25519", "EdDSA"] {
-        let parts = [json!({ "alg": algorithm }), claims(json!({}))];
+    for (header, expected) in [
+        (json!({ "alg": "Ed25519" }), Ok("ann".to_owned())),
+        (json!({ "alg": "EdDSA" }), Ok("ann".to_owned())),
+        (json!({ "alg": "EdDSA", "b64": false }), Err(Refusal::Malformed)),
+    ] {
+        let parts = [header, claims(json!({}))];
         let message = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let token = format!("{message}.{}", URL_SAFE_NO_PAD.encode(pair.sign(message.as_bytes())));
-        assert_eq!(subject(&verifier, &policy, &token).await, Ok("ann".to_owned()));
+        assert_eq!(subject(&verifier, &policy, &token).await, expected);
     }
 }
 
