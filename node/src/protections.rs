@@ -11,7 +11,7 @@ use std::time::Duration;
 use admin::api::status::ProtectionWarning;
 use archive::KeySource;
 use audit::Destination;
-use data_directory::privacy::{exposed_mode, open_folders};
+use data_directory::privacy::{exposed_mode, is_own, open_folders};
 use parking_lot::Mutex;
 
 use crate::cli::StartOptions;
@@ -130,8 +130,13 @@ fn file_modes(node: &NodeStatus) -> Vec<String> {
         open.extend(files.into_iter().filter_map(exposed));
     }
     let describe = |(path, mode, change): (PathBuf, u32, &str)| {
+        // Otherwise the remedy could lock the node out at its next start.
+        let remedy = match path.metadata().is_ok_and(|metadata| is_own(&metadata)) {
+            true => "Run",
+            false => "Make the node's user its owner, and run",
+        };
         let path = path.display();
-        format!("{path} is open to other users (mode {mode:03o}). Run: chmod {change} {path}")
+        format!("{path} is open to other users (mode {mode:03o}). {remedy}: chmod {change} {path}")
     };
     open.into_iter().map(describe).collect()
 }

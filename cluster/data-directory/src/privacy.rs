@@ -33,7 +33,8 @@ fn is_open(metadata: &Metadata) -> bool {
     metadata.mode() & GROUP_AND_OTHERS != 0
 }
 
-fn is_own(metadata: &Metadata) -> bool {
+/// Whether the file belongs to this process's user.
+pub fn is_own(metadata: &Metadata) -> bool {
     metadata.uid() == geteuid().as_raw()
 }
 
