@@ -45,9 +45,11 @@ use crate::{Membership, NodeRecord, NodeState, wire};
 
 /// The interval between heartbeat rounds, and the usual timeout of a heartbeat request.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout for a node in another region is at least this many round trips, up to [`TIMEOUT_MAX`].
+/// The timeout for a node in another region is at least this many round trips, up to [`PERIOD_MAX`].
 const SLOWDOWN_MAX: u32 = 10;
-const TIMEOUT_MAX: Duration = Duration::from_secs(2);
+/// The longest time from the start of one round to the start of the next. The failure detector's delays
+/// must be longer, so that one lost heartbeat replaces no voter.
+const PERIOD_MAX: Duration = Duration::from_secs(2);
 /// When a node stops answering heartbeats, its oldest snapshot stays protected from garbage
 /// collection for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
@@ -277,7 +279,7 @@ impl Heartbeats {
     fn timeout(&self, node: u32) -> Duration {
         let region = self.region_of(node);
         let usual = region.and_then(|region| self.distance_meter.lock().round_trip(&region));
-        (usual.unwrap_or_default() * SLOWDOWN_MAX).clamp(INTERVAL, TIMEOUT_MAX)
+        (usual.unwrap_or_default() * SLOWDOWN_MAX).clamp(INTERVAL, PERIOD_MAX)
     }
 
     fn own(&self) -> Heartbeat {
@@ -384,10 +386,12 @@ impl Heartbeats {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
+            let begun = Instant::now();
             self.round().await;
+            let pause = PERIOD_MAX.saturating_sub(begun.elapsed()).min(INTERVAL);
             // Pause until the next round is due, or until an early round is requested. A timeout is
             // the normal case.
-            let _ = tokio::time::timeout(INTERVAL, self.poll_soon.notified()).await;
+            let _ = tokio::time::timeout(pause, self.poll_soon.notified()).await;
         }
     }
 }
