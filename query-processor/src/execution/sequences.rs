@@ -162,6 +162,7 @@ pub fn read_sequences(
             false => with_restarted(&environment.transaction, oid, shown).transpose()?,
         };
         if state.is_none() {
+            environment.transaction.note_unlisted_read();
             shared.push((oid, definition.clone()));
         }
         private.push(state);

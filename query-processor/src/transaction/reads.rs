@@ -50,8 +50,8 @@ impl Transaction {
         self.uncertain_reads.as_deref()
     }
 
-    /// Makes the next reply wait for all commits of the snapshot. Code that reads storage at the
-    /// snapshot must call this, unless it reads through the transaction or only reads the catalog.
+    /// Makes the next reply wait for all commits of the snapshot. Code that shows what it has read
+    /// from storage must call this, unless it reads through the transaction or only reads the catalog.
     pub(crate) fn note_unlisted_read(&self) {
         self.uncertain_reads().into_iter().for_each(UncertainReads::note_unlisted);
     }

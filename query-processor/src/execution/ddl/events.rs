@@ -91,6 +91,7 @@ pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
 pub fn visible_rows(environment: &StatementEnvironment) -> SqlResult<Vec<Row>> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     let tau = environment.transaction.tau_start().max(services.storage.watermark());
+    environment.transaction.note_unlisted_read();
     let mut events = Vec::new();
     for log in Log::ALL {
         events

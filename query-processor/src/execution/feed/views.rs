@@ -13,6 +13,7 @@ use crate::services::slots::lsn;
 use crate::services::slots::record::{SenderProgress, Slot};
 
 fn read_slots(environment: &StatementEnvironment) -> SqlResult<Vec<Slot>> {
+    environment.transaction.note_unlisted_read();
     let storage = &*environment.services.storage;
     Slot::read_all(storage, storage.watermark())
 }
