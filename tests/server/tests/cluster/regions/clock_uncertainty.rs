@@ -6,26 +6,30 @@ use tests::wait::poll;
 use tests::wire::{Wire, frontend, values};
 use tests::{Options, forming};
 
-/// The clock bound of the reading nodes. A commit is uncertain there for this long after it is acknowledged.
+/// The clock bound of the reading nodes.
 const BOUND: Duration = Duration::from_millis(500);
-const ATTEMPTS: usize = 10;
 
-/// Asserts that `read` waits out the uncertainty of the `write` before it, or that it does not. A busy
-/// machine can delay either statement, so one attempt of several is enough. `{n}` in `write` is a new number
-/// each time.
-#[track_caller]
-fn assert_waits(expected: bool, writer: &mut Wire, write: &str, mut read: impl FnMut()) {
-    let mut taken = Vec::new();
-    for attempt in 1..=ATTEMPTS {
-        writer.run(&write.replace("{n}", &attempt.to_string()));
-        let acknowledged = Instant::now();
-        read();
-        taken.push(acknowledged.elapsed());
-        if taken.last().is_some_and(|time| (*time > BOUND / 2) == expected) {
-            return;
-        }
-    }
-    panic!("after {write}, the reads took {taken:?}");
+/// Takes a snapshot on the reader's node, commits `write`, and calls `read`. Returns whether all that took
+/// long enough for the write to be past on the reader's clock.
+///
+/// The snapshot is [`BOUND`] ahead of the true time, the write commits after it, and the clock's `earliest` is
+/// [`BOUND`] behind. So a read that waits gives `true` on every machine, and `false` proves that it did not.
+fn outlasts_uncertainty(
+    writer: &mut Wire,
+    write: &str,
+    reader: &mut Wire,
+    read: impl FnOnce(&mut Wire),
+) -> bool {
+    let began = Instant::now();
+    reader.run("table unchanged");
+    writer.run(write);
+    read(reader);
+    // The margin allows for the slewing of the node's clock.
+    began.elapsed() > BOUND.mul_f64(1.95)
+}
+
+fn is_true(query: &str) -> impl FnOnce(&mut Wire) {
+    move |reader| assert_eq!(values(&reader.run(query)), ["t"], "{query}")
 }
 
 /// Checks: L1
@@ -39,41 +43,39 @@ fn read_waits_out_clock_uncertainty_only_for_what_it_has_read() {
     let nodes = forming::nodes_of(each, None);
     let writer = &mut Wire::start(&nodes[0]);
     writer.run(
-        "create table log (n int); create table t (id int primary key, n int); create index on t (n);
+        "create table unchanged (); create table log (n int); create sequence s;
+         create table t (id int primary key, n int); create index on t (n);
          insert into t values (1, 0), (2, 0), (3, -1)",
     );
     let update = "update t set n = n + 1 where id = 1";
     let [mut in_thread, mut in_process] = [1, 2].map(|node| Wire::start(&nodes[node]));
     for (reader, mode) in [(&mut in_thread, "optimistic"), (&mut in_process, "locking")] {
         reader.run(&format!("set quorate.concurrency = {mode}"));
-        let mut check = |waits, write, query: &str| {
-            assert_waits(waits, writer, write, || assert_eq!(values(&reader.run(query)), ["t"]));
-        };
-        check(false, "insert into log values ({n})", "select count(*) = 3 from t");
-        check(
-            false,
-            update,
-            "begin; select from t where false; select n = 0 from t where id = 2; end",
-        );
-        check(
-            true,
-            update,
-            "begin; select from t where false; select n > 0 from t where id = 1; end",
-        );
+        for (write, query) in [
+            ("insert into log values (1)", "select count(*) = 3 from t"),
+            (update, "begin; select from t where false; select n = 0 from t where id = 2; end"),
+        ] {
+            // A busy machine only adds time, so one fast attempt is enough.
+            let attempt =
+                || (!outlasts_uncertainty(writer, write, reader, is_true(query))).then_some(());
+            assert!(poll(forming::PLACED_LIMIT, attempt).is_some(), "{mode}: {query} waited");
+        }
+        let query = "begin; select from t where false; select n > 0 from t where id = 1; end";
+        assert!(outlasts_uncertainty(writer, update, reader, is_true(query)), "{mode}");
     }
-    let mut check = |write, query: &str| {
-        assert_waits(true, writer, write, || assert_eq!(values(&in_thread.run(query)), ["t"]));
+    for (write, query) in [
+        ("delete from t where id = 3", "select not exists (select from t where id = 3)"),
+        ("insert into t values (100, 900)", "select count(*) = 1 from t where n > 800"),
+        ("select setval('s', 7)", "select last_value = 7 from s"),
+        ("create table added ()", "select to_regclass('added') is not null"),
+    ] {
+        assert!(outlasts_uncertainty(writer, write, &mut in_thread, is_true(query)), "{query}");
+    }
+    let read_and_leave = |reader: &mut Wire| {
+        reader.send(&[frontend::query("table t"), frontend::message('X', &[])].concat());
+        reader.until('D');
     };
-    check("delete from t where id = 3", "select not exists (select from t where id = 3)");
-    check("insert into t values (100 + {n}, 900)", "select count(*) > 0 from t where n > 800");
-    check("create table new{n} ()", "select to_regclass('new1') is not null");
-
-    let mut leaving: Vec<Wire> = (0..ATTEMPTS).map(|_| Wire::start(&nodes[1])).collect();
-    assert_waits(true, writer, update, || {
-        let mut session = leaving.pop().expect("one for each attempt");
-        session.send(&[frontend::query("table t"), frontend::message('X', &[])].concat());
-        session.until('D');
-    });
+    assert!(outlasts_uncertainty(writer, update, &mut in_thread, read_and_leave));
 
     let warns =
         |node: usize| forming::status(&nodes[node])["messages"].to_string().contains("clock bound");
