@@ -156,9 +156,10 @@ impl Readers {
 
     /// Returns the timestamp lead, which is normally the journal's append latency, `append`.
     /// Returns zero if `append` is `None`, or if neither this node nor any subscriber needs closed
-    /// timestamps.
+    /// timestamps. The lead is at most `DELAY_MAX`, so that a stall of the journal does not
+    /// put later commits and ceilings far ahead of the clock.
     pub fn lead(&self, append: Option<u64>) -> u64 {
-        append.filter(|_| !self.is_empty()).unwrap_or_default()
+        append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX)
     }
 }
 

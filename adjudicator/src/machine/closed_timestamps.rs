@@ -199,13 +199,18 @@ impl Adjudicator {
     /// Appends a new ceiling that is at least `stride_nanos` above both `needed` and the clock.
     /// Only one ceiling append is in flight at a time. If the new ceiling is still too low for a
     /// waiting request, that request causes another append.
+    ///
+    /// If appends are slow, the ceiling is set higher, so that half a stride is left when it is
+    /// durable. Otherwise no ceiling would ever have room for a vote.
     pub(super) fn raise_ceiling(
         &mut self,
         now: ClockReading,
         needed: Timestamp,
         outputs: &mut Vec<Output>,
     ) {
-        self.raise_ceiling_by(self.config.stride_nanos, now, needed, outputs);
+        let stride = self.config.stride_nanos;
+        let append = self.append_nanos.min(self.config.max_ahead_nanos);
+        self.raise_ceiling_by(stride.max(append + stride / 2), now, needed, outputs);
     }
 
     fn raise_ceiling_by(

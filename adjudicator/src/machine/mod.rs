@@ -130,6 +130,8 @@ pub struct Adjudicator {
     in_flight: VecDeque<(u64, PendingAppend)>,
     /// While this many appends are in flight, decided transactions accumulate in `batch`.
     max_in_flight: usize,
+    /// How long an append usually takes.
+    append_nanos: u64,
     /// Appends that were in flight when this node lost the leadership. If such an append later
     /// reports success, the outcomes of its transactions change from unknown to committed.
     orphaned_appends: VecDeque<(u64, Vec<PendingCommit>)>,
@@ -160,6 +162,7 @@ impl Adjudicator {
             outcomes: Outcomes::new(config.max_outcomes),
             lead_nanos: config.lead_nanos,
             max_in_flight: config.max_in_flight,
+            append_nanos: 0,
             config,
             shard,
             leading: false,

@@ -1,10 +1,10 @@
-//! Tests of the limit on journal appends in flight, with both low and high latency to the quorum.
+//! Tests of the appends in flight and of ceilings, with both low and high latency to the quorum.
 
 use std::sync::Arc;
 
 use adjudicator::{Adjudicator, Config, Input, Output};
 use bytes::Bytes;
-use protocol::adjudication::ShardMessage;
+use protocol::adjudication::{Part, Prepare, ShardMessage, Vote, VoteAnswer};
 use protocol::journal::{JournalEntry, Leadership, Position};
 use protocol::transaction::{CommitRequest, ConflictClass, Write};
 use protocol::{ClockReading, ShardId, Timestamp, TransactionId};
@@ -68,4 +68,34 @@ fn limit_on_journal_appends_in_flight_grows_with_their_latency() {
     assert_eq!(sent(&mut adjudicator, 12..40), expected, "30 entries are in flight");
     adjudicator.set_append_latency(60_000_000_000);
     assert_eq!(sent(&mut adjudicator, 40..200).len(), 34, "64 at most");
+}
+
+#[test]
+fn ceiling_has_room_for_a_vote_after_a_slow_append() {
+    for millis in [1, 700, 900, 3_000, 5_000] {
+        let (latency, mut outputs) = (millis * 1_000_000, Vec::new());
+        let after = |nanos: u64| ClockReading::exact(Timestamp(NOW + nanos));
+        let mut adjudicator = Adjudicator::new(ShardId(1), Arc::new(Config::default()));
+        adjudicator.set_append_latency(latency);
+        let leadership = Leadership {
+            term: 1,
+            ceiling: Timestamp(900),
+            last_commit: Timestamp(900),
+            position: Position(0),
+        };
+        adjudicator.step(after(0), Input::LeadershipGained(leadership), &mut outputs);
+        let prepare = Prepare {
+            id: TransactionId(uuid::Uuid::from_u128(1)),
+            tau_start: Timestamp(NOW - 1),
+            deciding_shard: ShardId(0),
+            part: Part::default(),
+            deciding_part: None,
+        };
+        adjudicator.step(after(0), Input::Message(ShardMessage::Prepare(prepare)), &mut outputs);
+        let Some(Output::Append { number, .. }) = outputs.pop() else { panic!("no ceiling") };
+        let appended = Input::Appended { number, result: Ok(Position(1)) };
+        adjudicator.step(after(latency), appended, &mut outputs);
+        let [Output::Send { message, .. }] = &outputs[..] else { panic!("{millis}: {outputs:?}") };
+        assert!(matches!(message, ShardMessage::Vote(Vote { answer: VoteAnswer::Yes { .. }, .. })));
+    }
 }

@@ -367,7 +367,7 @@ impl Plan {
         // trimmed only in whole segments.
         let segment_kib: &[u64] =
             if mix.journal_retention_bytes.is_some() { &[16] } else { &[32, 64, 256] };
-        // A vote waits forever if each new ceiling is used up before it is durable.
+        // A vote must stay valid while it travels between regions.
         let shortest_stride = 5 * mix.distance_ms[1];
         let stride = random.pick(&[100_u64, 300, 1_000]).max(shortest_stride) * MILLI;
         let config = Config {
