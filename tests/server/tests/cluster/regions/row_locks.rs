@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use tests::Options;
-use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::regions::{ROUND_TRIP, Regions};
 use tests::server::metric;
-use tests::wire::{errors, frontend, values};
+use tests::wire::{Wire, errors, frontend, values};
 
 const NEAR: usize = 0;
 const FAR: usize = 1;
@@ -28,9 +29,8 @@ const SCHEMA: &str = "
     create table job (id int primary key);
     insert into job select generate_series(1, 2000)";
 
-/// A commit from the far region takes 1.5 round trips. Both figures include a margin for local work.
-const COMMIT: f64 = 2.3;
-const ONE_REQUEST: f64 = 1.95;
+/// A stall of the machine can add a wait or time, so one good attempt of this many is enough.
+const ATTEMPTS: usize = 12;
 
 #[test]
 fn far_session_sends_one_lock_request_for_each_statement() {
@@ -42,11 +42,40 @@ fn far_session_sends_one_lock_request_for_each_statement() {
     assert_far_worker_gets_jobs(&regions);
 }
 
-fn assert_statements_take_one_request(regions: &Regions) {
-    let mut far = regions.session(FAR, "locking");
-    const ATTEMPTS: usize = 12;
+/// Asserts that the far node counts `expected` waits for another region during an attempt of `work`. A
+/// commit is one wait. `work` gets the attempt's number, from 1.
+#[track_caller]
+fn assert_waits(regions: &Regions, name: &str, expected: u64, mut work: impl FnMut(usize)) {
     let waits =
         || metric(&regions.nodes[FAR], "quorate_cross_region_waits_total").unwrap_or(0.0) as u64;
+    let counts = (1..=ATTEMPTS).map(|attempt| {
+        let before = waits();
+        work(attempt);
+        waits() - before
+    });
+    let wrong: Vec<u64> = counts.take_while(|count| *count != expected).collect();
+    assert!(wrong.len() < ATTEMPTS, "{name} waited {wrong:?} times instead of {expected}");
+}
+
+/// Asserts that the `timed` statement waits for no other region, except in its commit. The metric of
+/// waits does not cover background requests, so this measures the time without the commit's.
+#[track_caller]
+fn assert_no_request_is_awaited(regions: &Regions, far: &mut Wire, [first, timed]: [&str; 2]) {
+    let committing =
+        || metric(&regions.nodes[FAR], "quorate_txn_commit_seconds_sum").unwrap_or(0.0);
+    let round_trips = (0..ATTEMPTS).map(|_| {
+        far.run(first);
+        let (before, began) = (committing(), Instant::now());
+        far.run(timed);
+        let seconds = began.elapsed().as_secs_f64();
+        (seconds - (committing() - before)) / ROUND_TRIP.as_secs_f64()
+    });
+    let wrong: Vec<f64> = round_trips.take_while(|taken| *taken >= 0.9).collect();
+    assert!(wrong.len() < ATTEMPTS, "{timed} took {wrong:.2?} round trips after {first}");
+}
+
+fn assert_statements_take_one_request(regions: &Regions) {
+    let mut far = regions.session(FAR, "locking");
     // Each attempt uses other rows, from {first} to {last}.
     for (hundreds, statement) in (2..).step_by(2).zip([
         "insert into pick select 1, generate_series({first}, {last})",
@@ -59,21 +88,17 @@ fn assert_statements_take_one_request(regions: &Regions) {
          (select id from item where id >= {first} order by id limit 6 for update skip locked)",
     ]) {
         far.run("begin");
-        // A wait is counted by its length, so a stall of the machine can add one.
-        let counts = (1..=ATTEMPTS).map(|attempt| {
-            let (first, before) = (100 * hundreds + 10 * attempt, waits());
+        assert_waits(regions, statement, 1, |attempt| {
+            let first = 100 * hundreds + 10 * attempt;
             let statement = statement.replace("{first}", &first.to_string());
             far.run(&statement.replace("{last}", &(first + 5).to_string()));
-            waits() - before
         });
-        let wrong: Vec<u64> = counts.take_while(|count| *count != 1).collect();
-        assert!(wrong.len() < ATTEMPTS, "{statement} waited {wrong:?} times");
         far.run("commit");
     }
-    assert_round_trips("one lock and a commit", 1.0 + COMMIT, |_| {
-        far.run("update item set stock = 0 where id = 50");
-    });
-    assert_round_trips("ten deferred foreign keys and a commit", ONE_REQUEST + COMMIT, |_| {
+    let update = "update item set stock = 0 where id = 50";
+    assert_waits(regions, "one lock and a commit", 2, |_| drop(far.run(update)));
+    assert_no_request_is_awaited(regions, &mut far, [&format!("begin; {update}"), "commit"]);
+    assert_waits(regions, "ten deferred foreign keys and a commit", 2, |_| {
         far.run("insert into wish select generate_series(71, 80)");
     });
     let is_balanced = "select -sum(stock) = (select count(*) from pick) from item";
@@ -84,11 +109,9 @@ fn assert_optimistic_lock_is_not_awaited(regions: &Regions) {
     let (mut far, mut near) =
         (regions.session(FAR, "optimistic"), regions.session(NEAR, "locking"));
     let lock = "select from item where id = 60 for update";
-    assert_round_trips("an optimistic FOR UPDATE and its commit", COMMIT, |_| {
-        for statement in ["begin", lock, "update item set stock = 1 where id = 60", "commit"] {
-            far.run(statement);
-        }
-    });
+    assert_no_request_is_awaited(regions, &mut far, ["rollback; begin; select 1", lock]);
+    let update = format!("rollback; begin; {lock}; update item set stock = 1 where id = 60");
+    assert_no_request_is_awaited(regions, &mut far, [&update, "commit"]);
     far.run("begin; select from item where id = 61 for update");
     let mut wait_for = |sqlstate: &str| {
         let answers = || {
@@ -121,7 +144,7 @@ fn assert_committed_locks_block_nobody(regions: &Regions) {
 fn assert_child_that_arrives_before_the_lock_is_seen(regions: &Regions) {
     let (mut far, mut near) = (regions.session(FAR, "locking"), regions.session(NEAR, "locking"));
     near.run("begin; insert into child values (1)");
-    far.send(&frontend::query("delete from parent returning pg_sleep(1)"));
+    far.send(&frontend::query("delete from parent where pg_sleep(1)::text = ''"));
     near.run("commit");
     assert_eq!(errors(&far.until_ready()), "23503");
 }
@@ -145,9 +168,7 @@ fn assert_far_worker_gets_jobs(regions: &Regions) {
         let mut taken = Vec::new();
         for mode in ["optimistic", "locking"] {
             let mut far = regions.session(FAR, mode);
-            assert_round_trips(mode, ONE_REQUEST + COMMIT, |_| {
-                taken.extend(values(&far.run(TAKE)))
-            });
+            assert_waits(regions, mode, 2, |_| taken.extend(values(&far.run(TAKE))));
         }
         assert!(taken.len() >= 2, "{taken:?}");
         is_done.store(true, Ordering::Relaxed);
