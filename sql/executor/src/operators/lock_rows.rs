@@ -121,7 +121,11 @@ impl LockRowsState {
         else {
             return Ok(None);
         };
-        let count = if is_limited { self.expected_rows.max(1) } else { self.batch_rows };
+        let count = match self.expected_rows {
+            expected if is_limited => expected.max(1),
+            0 => self.batch_rows,
+            expected => expected.min(self.batch_rows),
+        };
         let offered = std::iter::once(first.as_slice()).chain(self.input.buffered());
         let mut keys = Vec::new();
         for row in offered.take(count.saturating_add(spares)) {
