@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use planner::optimize::cost;
 use session::SessionState;
 use session::state::ServerInfo;
+use smallvec::SmallVec;
 use types::{Oid, SqlError, SqlResult};
 
 use crate::admission::SessionResources;
@@ -38,6 +39,13 @@ const MAXIMUM_NOTICES: usize = 1_000;
 
 /// The session's `currval` of each sequence, and the sequence that `lastval` refers to.
 pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
+
+/// The same values at the start of a statement that may run again.
+pub struct SequenceMark {
+    values: SmallVec<[(Oid, i64); 4]>,
+    last: Option<Oid>,
+    changes: u64,
+}
 
 struct Inner {
     settings: Settings,
@@ -605,6 +613,22 @@ impl SessionCell {
         inner.sequence_values.insert(sequence, value);
         inner.last_sequence = Some(sequence);
         inner.sequence_changes += 1;
+    }
+
+    pub fn sequence_mark(&self) -> SequenceMark {
+        let inner = self.inner.lock();
+        let values = inner.sequence_values.iter().map(|(oid, value)| (*oid, *value)).collect();
+        SequenceMark { values, last: inner.last_sequence, changes: inner.sequence_changes }
+    }
+
+    /// Makes `currval` and `lastval` return what they did at `mark`.
+    pub fn restore_sequences(&self, mark: SequenceMark) {
+        let mut inner = self.inner.lock();
+        if inner.sequence_changes != mark.changes {
+            inner.sequence_values = mark.values.into_iter().collect();
+            inner.last_sequence = mark.last;
+            inner.sequence_changes += 1;
+        }
     }
 
     pub fn sequence_value(&self, sequence: Oid) -> Option<i64> {

@@ -170,6 +170,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()> {
+        collection::stop(self)?;
         set_sequence_value(self, sequence, value, is_called)?;
         if is_called {
             self.session.sequence_used(sequence, value);
@@ -186,10 +187,12 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn cancel_session(&self, process_id: i32) -> SqlResult<bool> {
+        collection::stop(self)?;
         signal_session(self, process_id, Signal::Cancel)
     }
 
     fn terminate_session(&self, process_id: i32) -> SqlResult<bool> {
+        collection::stop(self)?;
         signal_session(self, process_id, Signal::Terminate)
     }
 
@@ -283,6 +286,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn wait_for_job(&self, job: i64, raises: bool) -> SqlResult<bool> {
+        collection::stop(self)?;
         job_view::wait_for_job(self, Oid::try_from(job).unwrap_or_default(), raises)
     }
 

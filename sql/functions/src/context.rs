@@ -86,6 +86,12 @@ pub trait EvalContext: Send + Sync {
     /// Fails with 57014 if the statement was cancelled or timed out. Long loops must call it.
     fn check_interrupts(&self) -> SqlResult<()>;
 
+    /// Called before a function sleeps, so that the session can first request the locks that it has
+    /// put off.
+    fn before_sleep(&self) -> SqlResult<()> {
+        Ok(())
+    }
+
     /// The size of the largest value that a function may build, in bytes. This is
     /// PostgreSQL's limit of 1 GiB − 1.
     fn maximum_value_bytes(&self) -> usize {
@@ -335,6 +341,9 @@ macro_rules! forward_eval_context {
         }
         fn check_interrupts(&self) -> types::SqlResult<()> {
             self.$inner.check_interrupts()
+        }
+        fn before_sleep(&self) -> types::SqlResult<()> {
+            self.$inner.before_sleep()
         }
         fn object_name(&self, reg_type: types::Oid, object: types::Oid) -> Option<String> {
             self.$inner.object_name(reg_type, object)

@@ -14,6 +14,7 @@ use crate::execution::feed;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
+use crate::execution::locking::collection;
 use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::session_cell::CurrentRole;
@@ -126,6 +127,10 @@ impl EvalContext for StatementEnvironment {
             return self.check_interrupts_now();
         }
         Ok(())
+    }
+
+    fn before_sleep(&self) -> SqlResult<()> {
+        collection::confirm(self)
     }
 
     fn catalog_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Datum> {

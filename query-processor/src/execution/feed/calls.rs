@@ -11,6 +11,7 @@ use super::plugin::{Options, Record, invalid};
 use crate::errors;
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::collection;
 use crate::services::interruptible::block_on;
 use crate::services::slots::record::{Plugin, Progress, Slot};
 use crate::services::slots::{self, Consumer, HeldSlot, lsn};
@@ -79,6 +80,7 @@ fn begin<'a>(
     };
     // A second run of the statement would not see the changes that the first has consumed.
     environment.session.set_may_retry(false);
+    collection::stop(environment)?;
     let (process_id, database) =
         (environment.interrupts.process_id(), environment.session.database_oid());
     Ok((Consumer { process_id, database }, name))

@@ -19,6 +19,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use super::plugin::invalid;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::collection;
 use crate::services::slots::lsn;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -101,7 +102,7 @@ pub fn emit(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResul
         true => {
             message.write(&environment.transaction).map(|()| environment.transaction.tau_start())
         }
-        false => message.commit_alone(services),
+        false => collection::stop(environment).and_then(|()| message.commit_alone(services)),
     };
     Ok(Datum::Unsigned(lsn::end(tau?).0))
 }

@@ -22,6 +22,7 @@ use crate::execution::locking::candidates::CandidateScan;
 use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, block_on_lock};
 use crate::execution::locking::{advisory_counts, collection};
 use crate::execution::routines::session_requests::{Operation, SessionMark};
+use crate::execution::session_cell::SequenceMark;
 use crate::services::interruptible;
 use crate::transaction::{Mark, Transaction};
 
@@ -264,6 +265,7 @@ pub fn undo_attempt(
     }
     session.undo_settings(start.settings);
     session.truncate_notices(start.notices);
+    session.restore_sequences(start.sequences);
     environment.usage.forget_touched();
     let is_changed = session.change_epoch() != start.change_epoch
         || session.cursor_uses() != start.session.cursor_uses;
@@ -278,6 +280,7 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
         advisory_locks: environment.session.advisory_counts.mark(),
         settings: environment.session.setting_mark(),
         notices: environment.session.notice_count(),
+        sequences: environment.session.sequence_mark(),
         change_epoch: environment.session.change_epoch(),
         descriptor_changes: environment.session.large_objects.changes(),
     }
@@ -291,6 +294,7 @@ pub struct AttemptStart {
     advisory_locks: advisory_counts::Mark,
     settings: usize,
     notices: usize,
+    sequences: SequenceMark,
     change_epoch: u64,
     descriptor_changes: u64,
 }

@@ -15,7 +15,8 @@
 //! another transaction commits one. The deleted row is unchanged, but the child's claim on it conflicts.
 //! The claims keep the timestamps of their reads, so COMMIT relies on none of this.
 //!
-//! Before a statement waits for anything else, or does what cannot be undone, it calls [`stop`].
+//! Before a statement waits for anything else, or does what cannot be undone, it calls [`stop`]. Before it
+//! sleeps, it calls [`confirm`].
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -131,7 +132,7 @@ pub(super) fn collect(
 }
 
 /// Confirms the locks that have been collected so far. May block.
-pub(super) fn confirm(environment: &StatementEnvironment) -> SqlResult<()> {
+pub fn confirm(environment: &StatementEnvironment) -> SqlResult<()> {
     if try_confirm(environment)? { Ok(()) } else { Err(unconfirmed()) }
 }
 

@@ -180,6 +180,7 @@ fn unknown_setting(name: &str) -> SqlError {
 /// Sleeps in short intervals, so that cancellation takes effect promptly.
 fn sleep(context: &dyn EvalContext, seconds: f64) -> SqlResult<Datum> {
     const POLL_SECONDS: f64 = 0.01;
+    context.before_sleep()?;
     let start = context.clock_time();
     let mut left = seconds;
     while left > 0.0 {
