@@ -29,7 +29,8 @@ fn migration_commits_once_for_each_table() {
             "create table {table} (id int primary key, v int); insert into {table} values (1, 1), (2, 2);"
         )
     };
-    let regions = Regions::apart(&REGIONS, Options::default(), &MIGRATED.map(create).concat());
+    let options = Options::default().with(&["--ddl-lease=15s"]);
+    let regions = Regions::apart(&REGIONS, options, &MIGRATED.map(create).concat());
     // Three leases and the commit. The previous attempt's release and one renewal may be counted too.
     let commits = || metric(&regions.nodes[0], "quorate_adjudicator_commits_total").unwrap_or(0.0);
     let mut session = regions.session(0, "optimistic");

@@ -110,8 +110,8 @@ fn unknown_outcome_ends_the_session(regions: &Regions) {
     let mut session = regions.session(1, "optimistic");
     session.run("create temp table own (id int)");
     session.run("begin; insert into own values (1); insert into shared values (-1)");
-    session.run("set local statement_timeout = '200ms'");
-    regions.spread(4 * ROUND_TRIP);
+    session.run("set local statement_timeout = '1s'");
+    regions.spread(10 * ROUND_TRIP);
     assert_eq!(errors(&session.query("commit")), "08007");
     assert_eq!(errors(&session.until_ready()), "57P01");
 }
