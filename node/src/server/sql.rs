@@ -113,6 +113,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         kept_memory: kept_memory(options),
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
+        disk_reserve: options.disk_reserve,
         extension_directory: options.extension_dir.clone(),
         audit: server.audit.log.floor().clone(),
     };

@@ -154,6 +154,10 @@ impl SessionMemory {
         Arc::new(SessionMemory { ledger, role, is_superuser, of_role, own, limit_bytes, texts })
     }
 
+    pub fn role(&self) -> Oid {
+        self.role
+    }
+
     pub fn set_limit(&self, bytes: Option<usize>) {
         self.limit_bytes.store(bytes.unwrap_or(0), Ordering::Relaxed);
     }

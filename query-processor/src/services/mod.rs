@@ -63,7 +63,9 @@ use crate::services::plan_store::PlanCache;
 use crate::services::sequences::{Blocks, SequenceAllocator};
 use crate::services::statistics_cache::StatisticsCache;
 use crate::services::tasks::{JobSignals, Tasks};
-use crate::services::temporary_rows::{TemporaryRowService, TemporaryRows, WithTemporaryRows};
+use crate::services::temporary_rows::{
+    Disk, TemporaryRowService, TemporaryRows, WithTemporaryRows,
+};
 use crate::statistics::activity::SessionList;
 use crate::statistics::usage::Usage;
 
@@ -134,7 +136,8 @@ impl Services {
         node: Arc<dyn NodeView>,
         config: ProcessorConfig,
     ) -> Arc<Services> {
-        let local = Arc::new(TemporaryRows::new(config.spill_directory.clone()));
+        let (directory, reserve_bytes) = (config.spill_directory.clone(), config.disk_reserve);
+        let local = Arc::new(TemporaryRows::new(Disk { directory, reserve_bytes }));
         let storage = Arc::new(WithTemporaryRows { stored: storage, local: Arc::clone(&local) });
         let shared = |services: &Weak<Services>| SharedServices::local(services, local);
         Services::with_shared(storage, commit, clock, registry, node, config, shared)

@@ -24,6 +24,8 @@ pub struct ProcessorConfig {
     /// The number of threads that statements share, if it is not the default.
     pub statement_threads: Option<usize>,
     pub spill_directory: PathBuf,
+    /// The bytes of disk space that temporary tables must leave free.
+    pub disk_reserve: u64,
     /// Where the control files and scripts of extensions are.
     pub extension_directory: Option<PathBuf>,
     pub limits: TransactionLimits,
@@ -52,6 +54,7 @@ impl Default for ProcessorConfig {
             kept_memory: usize::MAX,
             statement_threads: None,
             spill_directory: std::env::temp_dir(),
+            disk_reserve: 0,
             extension_directory: None,
             limits: TransactionLimits::default(),
             transaction_age: Duration::from_secs(24 * 3_600),

@@ -10,7 +10,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::services::Services;
-use crate::services::temporary_rows::Update;
+use crate::services::temporary_rows::{Share, Update};
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::transaction::Transaction;
@@ -19,6 +19,8 @@ use crate::transaction::Transaction;
 const BATCH_BYTES: Threshold = Threshold::new(1 << 20, 64..=1_024);
 /// The size that a row of a batch has in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 128;
+/// A role's committed temporary rows stay in memory up to its memory limit divided by this.
+const SHARE_DIVISOR: usize = 4;
 
 /// The local part of one COMMIT. It has a number once it may have changed the store.
 #[derive(Default)]
@@ -34,8 +36,12 @@ impl LocalCommit {
     ) -> SqlResult<()> {
         let Some(writes) = transaction.take_local_writes() else { return Ok(()) };
         let (services, process_id) = (Arc::clone(&session.services), session.process_id());
+        let memory = &session.cell.resources.memory;
+        let limit = memory.limit().unwrap_or(services.config.kept_memory);
+        let share = Share { role: memory.role(), bytes: limit / SHARE_DIVISOR };
         let commit = *self.0.insert(rand::random());
-        run_blocking(session, move || write_batches(&services, process_id, commit, writes)).await
+        let write = move || write_batches(&services, process_id, share, commit, writes);
+        run_blocking(session, write).await
     }
 
     /// Undoes the writes, after the COMMIT has failed with `error`. If the other writes may have
@@ -59,6 +65,7 @@ impl LocalCommit {
 fn write_batches(
     services: &Services,
     process_id: i32,
+    share: Share,
     commit: u64,
     writes: Changes,
 ) -> SqlResult<()> {
@@ -69,7 +76,8 @@ fn write_batches(
         rows.push((key, value));
         if bytes >= BATCH_BYTES.get() || writes.peek().is_none() {
             let rows = std::mem::take(&mut rows);
-            services.shared.temporary_rows.update(Update::Write { process_id, commit, rows })?;
+            let write = Update::Write { process_id, share, commit, rows };
+            services.shared.temporary_rows.update(write)?;
             bytes = 0;
         }
     }

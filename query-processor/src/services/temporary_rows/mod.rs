@@ -13,13 +13,13 @@
 //! loops of procedures have computed their rows by then. So a read needs no snapshot, and gets the
 //! newest version of each row.
 
+mod disk;
 mod storage;
 mod table;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use commit::overlay::Change;
@@ -28,8 +28,9 @@ use protocol::TableId;
 use protocol::key::table_of;
 use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
-use types::SqlResult;
+use types::{Oid, SqlResult};
 
+pub use self::disk::Disk;
 pub use self::storage::WithTemporaryRows;
 use self::table::Table;
 use crate::services::Services;
@@ -39,15 +40,24 @@ use crate::services::temporary_tables::is_local;
 const SESSION_BYTES: Threshold = Threshold::new(8 << 20, 512..=8 << 10);
 /// While the node is short of memory, [`SESSION_BYTES`] is divided by this.
 const SHORTAGE_DIVISOR: usize = 16;
+/// A session may keep this much even if other sessions have used up its role's [`Share`].
+const SESSION_BYTES_MIN: usize = 64 << 10;
+
+/// The memory that the rows of all sessions of a role may use together.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Share {
+    pub role: Oid,
+    pub bytes: usize,
+}
 
 /// A change of the store. `commit` is a number that all changes of one COMMIT share.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Update {
     /// Writes rows, which are in key order.
-    Write { process_id: i32, commit: u64, rows: Vec<Change> },
+    Write { process_id: i32, share: Share, commit: u64, rows: Vec<Change> },
     /// Undoes the writes of `commit`, if it is the last that the session has begun.
     Undo { process_id: i32, commit: u64 },
-    /// Removes the tables and indexes with these key prefixes.
+    /// Removes the tables and indexes with these key prefixes, which belong to one session.
     Remove { prefixes: Vec<Vec<u8>> },
 }
 
@@ -62,8 +72,10 @@ pub trait TemporaryRowService: Send + Sync {
 type SharedTable = Arc<Mutex<Table>>;
 
 pub struct TemporaryRows {
-    directory: PathBuf,
+    disk: Disk,
     tables: RwLock<Tables>,
+    /// The role of each session that has written, and the memory of its rows.
+    memory: Mutex<HashMap<i32, (Oid, usize)>>,
 }
 
 #[derive(Default)]
@@ -73,9 +85,8 @@ struct Tables {
 }
 
 impl TemporaryRows {
-    /// Creates an empty store whose temporary files go to `directory`.
-    pub fn new(directory: PathBuf) -> TemporaryRows {
-        TemporaryRows { directory, tables: RwLock::default() }
+    pub fn new(disk: Disk) -> TemporaryRows {
+        TemporaryRows { disk, tables: RwLock::default(), memory: Mutex::default() }
     }
 
     /// The table that contains `key`, if it has ever had a row.
@@ -97,13 +108,33 @@ impl TemporaryRows {
         table
     }
 
-    fn write(&self, process_id: i32, commit: u64, rows: &[Change]) -> SqlResult<()> {
+    /// The memory that the rows of a session may use now.
+    fn allowance(&self, process_id: i32, share: Share) -> usize {
+        let mut memory = self.memory.lock();
+        let own = memory.entry(process_id).or_insert((share.role, 0)).1;
+        let of_role = memory.values().filter(|(role, _)| *role == share.role);
+        let others = of_role.map(|(_, bytes)| *bytes).sum::<usize>().saturating_sub(own);
+        let left = share.bytes.saturating_sub(others).max(SESSION_BYTES_MIN);
         let divisor = if limits::memory_is_short() { SHORTAGE_DIVISOR } else { 1 };
-        let bytes_max = SESSION_BYTES.get() / divisor;
+        left.min(SESSION_BYTES.get() / divisor)
+    }
+
+    fn count_memory(&self, process_id: i32) {
+        let tables = self.tables_of(process_id);
+        let bytes: usize = tables.iter().map(|table| table.lock().memory_bytes()).sum();
+        self.memory.lock().entry(process_id).and_modify(|known| known.1 = bytes);
+    }
+
+    fn owner(&self, key: &[u8]) -> Option<i32> {
+        Some(self.tables.read().by_id.get(&table_of(key)?)?.0)
+    }
+
+    fn write(&self, process_id: i32, share: Share, commit: u64, rows: &[Change]) -> SqlResult<()> {
+        let bytes_max = self.allowance(process_id, share);
         for rows in rows.chunk_by(|left, right| table_of(&left.0) == table_of(&right.0)) {
             let key = &rows[0].0;
             let table = self.table(key).unwrap_or_else(|| self.create(process_id, key));
-            table.lock().write(commit, rows, &self.directory, bytes_max)?;
+            table.lock().write(commit, rows, &self.disk, bytes_max)?;
         }
         let mut tables = self.tables_of(process_id);
         let mut bytes: usize = tables.iter().map(|table| table.lock().memory_bytes()).sum();
@@ -115,7 +146,7 @@ impl TemporaryRows {
         {
             let mut largest = largest.lock();
             bytes = bytes.saturating_sub(largest.memory_bytes());
-            largest.spill(&self.directory)?;
+            largest.spill(&self.disk)?;
         }
         Ok(())
     }
@@ -144,15 +175,29 @@ impl TemporaryRows {
 
 impl TemporaryRowService for TemporaryRows {
     fn update(&self, update: Update) -> SqlResult<()> {
-        match update {
-            Update::Write { process_id, commit, rows } => self.write(process_id, commit, &rows)?,
-            Update::Undo { process_id, commit } => self.undo(process_id, commit),
-            Update::Remove { prefixes } => prefixes.iter().for_each(|prefix| self.remove(prefix)),
-        }
+        let process_id = match update {
+            Update::Write { process_id, share, commit, rows } => {
+                self.write(process_id, share, commit, &rows)?;
+                process_id
+            }
+            Update::Undo { process_id, commit } => {
+                self.undo(process_id, commit);
+                process_id
+            }
+            Update::Remove { prefixes } => {
+                let Some(owner) = prefixes.iter().find_map(|prefix| self.owner(prefix)) else {
+                    return Ok(());
+                };
+                prefixes.iter().for_each(|prefix| self.remove(prefix));
+                owner
+            }
+        };
+        self.count_memory(process_id);
         Ok(())
     }
 
     fn end_session(&self, process_id: i32) {
+        self.memory.lock().remove(&process_id);
         // The rows are freed after the lock is released.
         let _rows = {
             let mut tables = self.tables.write();

@@ -14,6 +14,11 @@ use crate::services::temporary_tables::{FIRST_LOCAL_TABLE, local_keys};
 const SESSION: i32 = 7;
 const TABLES: u32 = 3;
 const KEYS: u16 = 300;
+const SHARE: Share = Share { role: 10, bytes: usize::MAX };
+
+fn new_store(reserve_bytes: u64) -> TemporaryRows {
+    TemporaryRows::new(Disk { directory: std::env::temp_dir(), reserve_bytes })
+}
 
 fn key(table: u32, index: u16, number: u16) -> Bytes {
     let prefix = prefix(TableId(FIRST_LOCAL_TABLE + table), index);
@@ -40,13 +45,18 @@ fn random_rows(random: &mut StdRng) -> BTreeMap<Bytes, Option<Bytes>> {
 #[test]
 fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
     let mut random = StdRng::seed_from_u64(1);
-    let (store, mut expected) = (TemporaryRows::new(std::env::temp_dir()), BTreeMap::new());
+    let (store, mut expected) = (new_store(0), BTreeMap::new());
     let update = |update| store.update(update).expect("updated");
-    let mut largest_bytes = 0;
-    for commit in 0..150 {
+    let mut largest_bytes = 0_usize;
+    for commit in 0..150_u64 {
         let rows = Vec::from_iter(random_rows(&mut random));
         for part in rows.chunks(25) {
-            update(Update::Write { process_id: SESSION, commit, rows: part.to_vec() });
+            update(Update::Write {
+                process_id: SESSION,
+                share: SHARE,
+                commit,
+                rows: part.to_vec(),
+            });
         }
         if random.random_bool(0.2) {
             update(Update::Undo { process_id: SESSION, commit });
@@ -74,7 +84,10 @@ fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
         assert!(bytes <= SESSION_BYTES.get());
         assert!(tables.iter().all(|table| table.lock().stored_versions() < 4 * usize::from(KEYS)));
         largest_bytes = largest_bytes.max(expected.values().map(Bytes::len).sum());
-        assert!(commit % 25 != 0 || contents(&store) == expected, "after commit {commit}");
+        assert!(
+            !commit.is_multiple_of(25) || contents(&store) == expected,
+            "after commit {commit}"
+        );
     }
     assert!(largest_bytes > SESSION_BYTES.get(), "the rows must not fit in memory");
 
@@ -87,10 +100,39 @@ fn temporary_rows_equal_a_map_and_keep_bounded_memory_and_versions() {
 
 #[test]
 fn table_whose_first_commit_is_undone_is_removed() {
-    let store = TemporaryRows::new(std::env::temp_dir());
+    let store = new_store(0);
     let rows = vec![(key(0, 1, 0), Some(Bytes::new()))];
-    store.update(Update::Write { process_id: SESSION, commit: 1, rows }).expect("written");
+    store
+        .update(Update::Write { process_id: SESSION, share: SHARE, commit: 1, rows })
+        .expect("written");
     assert_eq!(store.tables_of(SESSION).len(), 1);
     store.update(Update::Undo { process_id: SESSION, commit: 1 }).expect("undone");
     assert!(store.tables_of(SESSION).is_empty());
+}
+
+/// Writes a row of 600 kB to a table of the session `process_id`, whose role may keep 1 MiB. Returns the
+/// table's memory.
+fn write_large_row(store: &TemporaryRows, process_id: u16, role: Oid) -> SqlResult<usize> {
+    let (row, share) = (key(process_id.into(), 1, 0), Share { role, bytes: 1 << 20 });
+    let rows = vec![(row.clone(), Some(Bytes::from(vec![1_u8; 600_000])))];
+    store.update(Update::Write { process_id: process_id.into(), share, commit: 1, rows })?;
+    Ok(store.table(&row).expect("created").lock().memory_bytes())
+}
+
+#[test]
+fn sessions_of_a_role_share_the_memory_for_temporary_rows() {
+    let store = new_store(0);
+    let spills = |session, role| write_large_row(&store, session, role).expect("written") == 0;
+    assert_eq!([spills(1, 10), spills(2, 10), spills(3, 11)], [false, true, false]);
+    store.update(Update::Remove { prefixes: vec![key(1, 1, 0)[..4].to_vec()] }).expect("removed");
+    store.end_session(3);
+    assert_eq!([spills(4, 10), spills(5, 11)], [false, false]);
+}
+
+#[test]
+fn temporary_rows_do_not_spill_into_the_disk_reserve() {
+    let store = new_store(u64::MAX);
+    write_large_row(&store, 1, 10).expect("the row fits in memory");
+    let error = write_large_row(&store, 2, 10).expect_err("the row must spill");
+    assert_eq!(error.sqlstate(), "53100");
 }
