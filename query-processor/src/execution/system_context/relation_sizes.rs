@@ -16,6 +16,7 @@ use types::SqlResult;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::BATCH_ROWS;
+use crate::services::temporary_tables::is_local;
 use crate::statistics::sizes::{FIRST_BYTES, FIRST_ENTRIES, KnownRows, extrapolate};
 
 /// The first entries are read in steps of this many, because each may be large.
@@ -157,7 +158,7 @@ pub fn estimate(
     index: Option<u16>,
 ) -> SqlResult<Estimate> {
     let relation = environment.catalog.relation_of_table(table);
-    if environment.services.storage.is_scattered() {
+    if environment.services.storage.is_scattered() && !is_local(&table.0.to_be_bytes()) {
         let unknown = Estimate { bytes: 0, is_reliable: false };
         return Ok(relation.map_or(unknown, |found| from_statistics(environment, found, index)));
     }
