@@ -128,7 +128,8 @@ pub trait Environment: EvalContext {
     /// Hints that the statement will draw at least `count` more values from the sequence.
     fn expect_sequence_values(&self, _sequence: types::Oid, _count: usize) {}
 
-    /// Whether each storage read needs a request to another process or node.
+    /// Whether each storage read needs a request to another process or node. Those can usually
+    /// run programs, and read several ranges at once.
     fn reads_remotely(&self) -> bool {
         false
     }
@@ -149,11 +150,6 @@ pub trait Environment: EvalContext {
     /// to find further keys to prefetch.
     fn prefetched(&self, _key: &[u8]) -> Option<Bytes> {
         None
-    }
-
-    /// Whether rows are on other nodes, which can run programs and read several ranges at once.
-    fn reads_other_nodes(&self) -> bool {
-        false
     }
 
     /// Hints that these ranges will soon be scanned. Returns for each the stored rows that were read

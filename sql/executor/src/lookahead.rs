@@ -70,7 +70,7 @@ pub fn subqueries<'e, 'r>(
 ) -> SqlResult<()> {
     if rows.len() < 2
         || !expressions.clone().any(has_correlated_subplan)
-        || !context.env().reads_other_nodes()
+        || !context.env().reads_remotely()
     {
         return Ok(());
     }
@@ -85,8 +85,7 @@ pub fn scan_filter<'r>(
     stored: impl Iterator<Item = (&'r Bytes, &'r Bytes)>,
     context: &Context,
 ) -> SqlResult<()> {
-    if !scan.filter.as_ref().is_some_and(has_correlated_subplan)
-        || !context.env().reads_other_nodes()
+    if !scan.filter.as_ref().is_some_and(has_correlated_subplan) || !context.env().reads_remotely()
     {
         return Ok(());
     }
@@ -100,7 +99,7 @@ pub fn right_side<'r>(
     lefts: impl Iterator<Item = &'r [Datum]>,
     context: &Context,
 ) -> SqlResult<()> {
-    if !context.env().reads_other_nodes() {
+    if !context.env().reads_remotely() {
         return Ok(());
     }
     let ahead = Lookahead { context, is_nested: true };

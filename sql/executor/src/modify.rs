@@ -245,8 +245,8 @@ impl<'a> Modification<'a> {
         let own = self.group_count() - first;
         self.check_inserted_constants(insert)?;
         let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
-        let (reads_other_nodes, mut expected) = (self.context.env().reads_other_nodes(), 0_usize);
-        if reads_other_nodes {
+        let (reads_remotely, mut expected) = (self.context.env().reads_remotely(), 0_usize);
+        if reads_remotely {
             let generators = &mut prefetch::Generators::of_insert(insert, self.context);
             let allows = &mut |values: &[Expr]| generators.allow(values, self.context);
             input.node.project_whole_batches(&insert.input, allows);
@@ -256,7 +256,7 @@ impl<'a> Modification<'a> {
                 let batch = std::iter::once(row.as_slice()).chain(input.buffered());
                 prefetch::inserted_rows(insert, writer.codec(), batch, self.context.env())?;
             }
-            if reads_other_nodes && begins_batch && expected == 0 {
+            if reads_remotely && begins_batch && expected == 0 {
                 let rows = input.node.expected_rows(&insert.input, self.context);
                 expected = rows.len();
                 prefetch::expected_rows(&insert.target, rows, self.context.env())?;
@@ -478,7 +478,7 @@ impl<'a> Modification<'a> {
             if std::mem::replace(&mut begins_batch, is_last)
                 && !is_last
                 && !is_outdated
-                && self.context.env().reads_other_nodes()
+                && self.context.env().reads_remotely()
             {
                 let batch = std::iter::once(row.as_slice()).chain(input.buffered());
                 computed = prefetch::merged_rows(merge, batch, self.context)?.into_iter();

@@ -100,10 +100,6 @@ impl Environment for StatementEnvironment {
         self.services.storage.is_remote()
     }
 
-    fn reads_other_nodes(&self) -> bool {
-        self.services.storage.is_remote()
-    }
-
     fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<Vec<StoredRow>>> {
         self.transaction.prefetch_ranges(self.visible(), reads)
     }

@@ -189,7 +189,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
     let mut prefetched: usize = 0;
     loop {
         env.check_interrupts()?;
-        if prefetched == 0 && queue.borrow().changes.len() > 1 && env.reads_other_nodes() {
+        if prefetched == 0 && queue.borrow().changes.len() > 1 && env.reads_remotely() {
             let changes = &queue.borrow().changes;
             prefetched = changes.len().min(RANGES.get());
             let acts = |change: &&ParentChange| {
@@ -228,7 +228,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
             locking::lock_together(env, || batch.iter().try_for_each(require))?;
         }
         for changes in last.chunks(RANGES.get()) {
-            if changes.len() > 1 && env.reads_other_nodes() {
+            if changes.len() > 1 && env.reads_remotely() {
                 prefetch::children(env, changes.iter())?;
             }
             changes.iter().try_for_each(|change| run_no_action(env, change))?;

@@ -462,7 +462,7 @@ impl AggregateState {
             self.is_partial = (!node.sorted || node.sets[0].is_empty())
                 && PartialProgram::is_useful(node, context);
             let streams_groups = node.sorted && !node.sets[0].is_empty();
-            if context.env().reads_other_nodes() && !(streams_groups && self.stops_early) {
+            if context.env().reads_remotely() && !(streams_groups && self.stops_early) {
                 self.push_down(node, context)?;
             }
         }

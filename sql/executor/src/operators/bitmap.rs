@@ -59,7 +59,7 @@ pub(crate) fn bitmap_ranges(
     context: &Context,
 ) -> SqlResult<Candidates> {
     let source = &bitmap.source;
-    if context.env().reads_other_nodes() {
+    if context.env().reads_remotely() {
         let mut searches = Searches::new(codec, context.env());
         searches.add(source, &context.scope());
         searches.prefetch()?;
@@ -226,7 +226,7 @@ impl Reader<'_> {
 
     fn all_of(&mut self, index: usize, column: usize, parts: &[EntryQuery]) -> SqlResult<Rows> {
         // The first batches of lists on other nodes have been prefetched.
-        let few = if self.context.env().reads_other_nodes() { 0 } else { FEW_ROWS.get() };
+        let few = if self.context.env().reads_remotely() { 0 } else { FEW_ROWS.get() };
         let (mut found, mut long, mut others): (Rows, _, _) = (None, Vec::new(), Vec::new());
         for part in parts {
             let EntryQuery::Entry(entry) = part else {

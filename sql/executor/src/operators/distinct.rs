@@ -46,7 +46,7 @@ impl DistinctState {
 
     pub fn next(&mut self, input: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         if !std::mem::replace(&mut self.started, true)
-            && context.env().reads_other_nodes()
+            && context.env().reads_remotely()
             && let Some(reduction) = Reduction::distinct_rows(input, context)
             && let Some(scan) = self.input.streamed_scan(input)
         {

@@ -312,7 +312,7 @@ impl IndexJoinState {
         rows: usize,
         context: &Context,
     ) -> SqlResult<()> {
-        if !context.env().reads_other_nodes() {
+        if !context.env().reads_remotely() {
             return Ok(());
         }
         // The ranges are computed again when their row is joined.

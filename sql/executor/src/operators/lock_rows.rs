@@ -96,7 +96,7 @@ impl LockRowsState {
     fn announce(&mut self, first: &[Datum], source: &Rows<'_>) -> SqlResult<()> {
         let env = source.context.env();
         self.announced_rows = self.input.buffered().len();
-        let Some(locks) = env.locks().filter(|_| env.reads_other_nodes()) else { return Ok(()) };
+        let Some(locks) = env.locks().filter(|_| env.reads_remotely()) else { return Ok(()) };
         let mut keys = Vec::new();
         for row in std::iter::once(first).chain(self.input.buffered()) {
             for value in source.tables.iter().filter_map(|table| row.get(table.key_column)) {

@@ -340,7 +340,7 @@ impl NestedLoopState {
             && !self.may_stop
             && !statement.effects.is_volatile
             && statement.routines.is_empty()
-            && context.env().reads_other_nodes();
+            && context.env().reads_remotely();
         let mut output = Batch::new();
         match self.fill(join, runs_ahead, &mut output, context) {
             Err(error) if runs_ahead && !output.is_empty() && is_data_error(&error) => {

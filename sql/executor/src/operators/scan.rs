@@ -226,11 +226,11 @@ impl ScanState {
             }
         }
         let has_range = self.ranges.iter().any(|range| matches!(range, KeyRange::Range { .. }));
-        if expected == usize::MAX && scan.limit.is_none() && context.env().reads_other_nodes() {
+        if expected == usize::MAX && scan.limit.is_none() && context.env().reads_remotely() {
             // Each batch may take a round trip.
             self.batch_rows = BATCH_ROWS.get();
         }
-        if has_range && context.env().reads_other_nodes() {
+        if has_range && context.env().reads_remotely() {
             let limit = scan.limit.and_then(|limit| usize::try_from(limit).ok());
             let reduction = self.reduction.take().map(|reduction| *reduction);
             let expected = expected.min(limit.unwrap_or(usize::MAX));

@@ -153,7 +153,7 @@ impl TopNState {
             self.input.expect_rows(input, count.saturating_add(1));
         }
         if presorted == 0
-            && context.env().reads_other_nodes()
+            && context.env().reads_remotely()
             && let Some(reduction) = Reduction::top(input, keys, (count, with_ties), context)
             && let Some(scan) = self.input.streamed_scan(input)
         {

@@ -47,7 +47,7 @@ impl Search {
 
 /// Prefetches from other nodes what the deferred `checks` of exclusion constraints will read.
 pub fn deferred_exclusions(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlResult<()> {
-    if checks.len() < 2 || !env.reads_other_nodes() {
+    if checks.len() < 2 || !env.reads_remotely() {
         return Ok(());
     }
     let search = |check: &DeferredCheck| {
@@ -163,7 +163,7 @@ impl<'a> Probes<'a> {
     /// Reads everything, and returns the keys.
     pub fn prefetch(&self) -> SqlResult<Vec<Bytes>> {
         self.env.prefetch(self.keys.clone())?;
-        if self.searches.len() > 1 && self.env.reads_other_nodes() {
+        if self.searches.len() > 1 && self.env.reads_remotely() {
             let mut rows = self.prefetch_entries(true)?;
             rows.append(&mut self.prefetch_entries(false)?);
             rows.sort_unstable();

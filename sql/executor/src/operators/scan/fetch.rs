@@ -45,7 +45,7 @@ impl BytePool {
 
 /// The columns that `scan` reads from rows, if those may be on other nodes.
 pub(crate) fn remote_columns(scan: &Scan, env: &dyn Environment) -> Option<Columns> {
-    if scan.index_only || !env.reads_other_nodes() {
+    if scan.index_only || !env.reads_remotely() {
         return None;
     }
     let attribute = |column: &ScanColumn| match column {

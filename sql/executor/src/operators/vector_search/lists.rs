@@ -125,7 +125,7 @@ impl ListReader {
         let next = self.lists[self.read..][..count].iter();
         let ranges: Vec<(Bytes, Bytes)> =
             next.map(|(_, set, list)| list_range(&self.prefixes[*set], *list)).collect();
-        if context.env().reads_other_nodes() {
+        if context.env().reads_remotely() {
             let (ranges, direction) = (ranges.clone(), Direction::Ascending);
             context.env().prefetch_ranges(RangeReads {
                 ranges,
