@@ -2,7 +2,8 @@
 //! caches the measurements that are needed where the row count is unknown.
 //!
 //! Measuring reads all entries. A slow measurement is reused for a hundred times as long as it
-//! took, so a monitoring tool that polls it uses about 1% of a core.
+//! took, so a monitoring tool that polls it uses about 1% of a core. The size of a small table is never
+//! reused, although measuring it is slow if its rows are in another region.
 
 use std::time::{Duration, Instant};
 
@@ -45,13 +46,18 @@ type Key = (TableId, Option<u16>);
 pub struct RecentSizes(DashMap<Key, (u64, Instant)>);
 
 impl RecentSizes {
-    pub fn get(&self, key: Key, measure: impl FnOnce() -> SqlResult<u64>) -> SqlResult<u64> {
+    pub fn get(
+        &self,
+        key: Key,
+        measure: impl FnOnce() -> SqlResult<Measurement>,
+    ) -> SqlResult<u64> {
         let begun = Instant::now();
         if let Some(known) = self.0.get(&key).filter(|known| begun < known.1) {
             return Ok(known.0);
         }
-        let (bytes, took) = (measure()?, begun.elapsed());
-        if took >= SLOW {
+        let (found, took) = (measure()?, begun.elapsed());
+        let bytes = found.key_bytes + found.value_bytes;
+        if took >= SLOW && (found.count >= FIRST_ENTRIES || found.value_bytes >= FIRST_BYTES) {
             self.0.retain(|_, (_, expiry)| begun < *expiry);
             self.0.insert(key, (bytes, begun + took * REUSE_FACTOR));
         }
@@ -75,17 +81,21 @@ mod tests {
     #[test]
     fn slow_table_size_measurement_is_cached_until_it_expires() {
         let (sizes, key) = (RecentSizes::default(), (TableId(100), None));
-        let slow = || {
+        let found = |count, key_bytes| Measurement { count, key_bytes, value_bytes: 0 };
+        let slow = |count| {
             let begun = Instant::now();
             while begun.elapsed() < SLOW {
                 std::thread::park_timeout(SLOW);
             }
-            Ok(1)
+            found(count, 1)
         };
-        assert_eq!(sizes.get(key, slow).ok(), Some(1));
-        assert_eq!(sizes.get(key, || Ok(2)).ok(), Some(1));
-        assert_eq!(sizes.get((key.0, Some(2)), || Ok(3)).ok(), Some(3), "an index");
+        let size = |key, bytes| sizes.get(key, || Ok(found(1, bytes))).ok();
+        assert_eq!(sizes.get(key, || Ok(slow(FIRST_ENTRIES - 1))).ok(), Some(1));
+        assert_eq!(size(key, 2), Some(2), "a small table");
+        assert_eq!(sizes.get(key, || Ok(slow(FIRST_ENTRIES))).ok(), Some(1));
+        assert_eq!(size(key, 2), Some(1));
+        assert_eq!(size((key.0, Some(2)), 3), Some(3), "an index");
         sizes.0.insert(key, (1, Instant::now()));
-        assert_eq!(sizes.get(key, || Ok(4)).ok(), Some(4));
+        assert_eq!(size(key, 4), Some(4));
     }
 }

@@ -180,8 +180,9 @@ pub fn estimate_or_measure(
 ) -> SqlResult<u64> {
     match estimate(environment, table, index)? {
         Estimate { bytes, is_reliable: true } => Ok(bytes),
-        Estimate { .. } => environment.services.usage.sizes().get((table, index), || {
-            measure(environment, table, index).map(|found| found.key_bytes + found.value_bytes)
-        }),
+        Estimate { .. } => {
+            let sizes = environment.services.usage.sizes();
+            sizes.get((table, index), || measure(environment, table, index))
+        }
     }
 }
