@@ -228,7 +228,7 @@ async fn patches_that_a_failover_loses_are_exported_as_rows() {
         let change = stop_after_commit_point(&client, &gateway).await;
         gateway.kill();
         change.await.expect("does not panic");
-        let wanted = rows(&client, "select id, n, tag, pad from t order by id").await;
+        let mut wanted = rows(&client, "select id, n, tag, pad from t").await;
         if is_dropped {
             run(&client, "drop table t").await;
             wait_for_metric(&node, "quorate_reclaimed_ranges_total", 1.0).await;
@@ -243,7 +243,11 @@ async fn patches_that_a_failover_loses_are_exported_as_rows() {
                 .map(|name| change["row"][name].as_str().expect("text"))
                 .join("|")
         };
-        assert_eq!(Vec::from_iter(of("upsert").map(text)), wanted, "dropped: {is_dropped}");
+        // Blocks are resolved in any order, and their rows are exported in that order.
+        let mut exported = Vec::from_iter(of("upsert").map(text));
+        exported.sort_unstable();
+        wanted.sort_unstable();
+        assert_eq!(exported, wanted, "dropped: {is_dropped}");
         assert_eq!(of("delete").count(), ROWS as usize - wanted.len(), "dropped: {is_dropped}");
     }
 }
