@@ -120,6 +120,15 @@ impl Deployment {
         Server::prepare(Options { secure, node: Some(address), ..self.options() }.with(arguments))
     }
 
+    /// Adds to the recorded arguments of every node.
+    pub fn with(mut self, arguments: &[&str]) -> Deployment {
+        for node in self.manifest["nodes"].as_object_mut().expect("there are nodes").values_mut() {
+            let recorded = node["arguments"].as_array_mut().expect("there are arguments");
+            recorded.extend(arguments.iter().map(|argument| Value::from(*argument)));
+        }
+        self
+    }
+
     /// Starts the named nodes together, and waits until all are ready.
     pub fn open<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
         let mut servers = self.spawn(names);

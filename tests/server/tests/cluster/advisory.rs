@@ -94,9 +94,15 @@ async fn advisory_lock_blocks_sessions_on_nodes_that_join_later() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn advisory_locks_and_their_waiters_outlast_the_finalization_of_an_upgrade() {
-    let deployment = Deployment::unpack("0.2.0-cluster", &[]);
+    // A stall of the machine must not cause an election, end a lease, or finalize the upgrade.
+    let arguments = [
+        "--advisory-lock-lease=1min",
+        "--lock-lease=1min",
+        "--min-election-timeout=10s",
+        "--finalize-after=never",
+    ];
+    let deployment = Deployment::unpack("0.2.0-cluster", &[]).with(&arguments);
     let nodes = deployment.open(["one", "two", "three"]);
-    deployment.run(&nodes[0], &["cluster", "hold"]);
     let (holder, waiter) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
     let take = "select pg_advisory_lock(7), pg_advisory_lock_shared(8);
                 begin; select pg_advisory_xact_lock(9); create table held ()";
@@ -106,7 +112,8 @@ async fn advisory_locks_and_their_waiters_outlast_the_finalization_of_an_upgrade
     let late = connect(&nodes[2]).await;
     let queued = "select count(*) from pg_locks where locktype = 'advisory' and not granted";
     while rows(&late, queued).await != ["1"] {
-        tokio::task::yield_now().await;
+        assert!(!waits.is_finished(), "the waiter did not wait");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     deployment.run(&nodes[0], &["cluster", "finalize"]);
 
