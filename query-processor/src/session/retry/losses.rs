@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use catalog::Catalog;
+use catalog::privileges::{has_any_column_privilege, has_relation_privilege};
 use protocol::key::{FIRST_USER_TABLE, table_of};
 use protocol::{Feature, TableId, Timestamp};
-use types::SqlResult;
+use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::waits::take_permit;
@@ -145,6 +147,19 @@ impl Losses {
     }
 }
 
+/// Whether `role` could make the writers of `key` wait anyway, by locking or deleting rows. A role that
+/// may only read a table must not stop its writers.
+fn may_reserve(catalog: &Catalog, role: Oid, key: &[u8]) -> bool {
+    let Some(table) = table_of(key).and_then(|table| catalog.relation_of_table(table)) else {
+        return false;
+    };
+    let tables = catalog.with_ancestors(table.oid);
+    tables.into_iter().filter_map(|oid| catalog.relation(oid)).any(|table| {
+        has_any_column_privilege(catalog, role, table, 'w', false)
+            || has_relation_privilege(catalog, role, table, 'd', false)
+    })
+}
+
 /// Reserves what the session has lost on, and moves the snapshot past the commits that were running.
 /// The transaction must not have read anything yet.
 pub async fn reserve(session: &mut Session, environment: &StatementEnvironment) -> SqlResult<()> {
@@ -156,11 +171,17 @@ pub async fn reserve(session: &mut Session, environment: &StatementEnvironment) 
     {
         return Ok(());
     }
+    let (role, _) = session.cell.current_user();
+    let mut prefixes: Vec<Bytes> = streak.prefixes.iter().cloned().collect();
+    prefixes.retain(|prefix| may_reserve(&environment.catalog, role, prefix));
+    if prefixes.is_empty() {
+        return Ok(());
+    }
     let reservation = Reservation {
         id: rand::random(),
         session: session.process_id(),
         since: streak.since,
-        prefixes: streak.prefixes.iter().cloned().collect(),
+        prefixes,
         lease: (SHORTEST_LEASE + 2 * streak.last_duration).min(LONGEST_LEASE),
     };
     // A writer that waits at COMMIT keeps its row locks, so take the contended lock first.
