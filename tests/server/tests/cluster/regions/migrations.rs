@@ -4,7 +4,7 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use tests::Options;
-use tests::regions::{ROUND_TRIP, Regions, assert_round_trips};
+use tests::regions::{ROUND_TRIP, Regions};
 use tests::server::metric;
 use tests::wire::{Wire, errors, values};
 
@@ -42,9 +42,16 @@ fn migration_commits_once_for_each_table() {
     assert!(has_few_commits);
     // Locking mode adds three table locks, their release, and one wait for the probes.
     let mut session = regions.session(0, "locking");
-    assert_round_trips("locking", 16.0, |attempt| {
+    let waits = || metric(&regions.nodes[0], "quorate_cross_region_waits_total").unwrap_or(0.0);
+    let mut counts = Vec::new();
+    let has_few_waits = (0..12).any(|attempt| {
+        let before = waits();
         session.run(&migration(&format!("locking{attempt}")));
+        let count = waits() - before;
+        counts.push(count);
+        (1.0..=16.0).contains(&count)
     });
+    assert!(has_few_waits, "{counts:?}");
 
     regions.spread(Duration::from_millis(20));
     let start = Barrier::new(REGIONS.len());
