@@ -18,8 +18,9 @@
 //! | `check` | `quorate check` |
 //! | `jobs` | online schema changes, auto-analyze, garbage collection, bootstrap |
 //! | `execution` | the context of one statement; functions, triggers and the row work of DDL |
-//! | `transaction` | snapshot, write buffer, read set and table locks |
+//! | `transaction` | snapshot, writes, read set and table locks |
 //! | `services` | what sessions share: the `commit` crate's committer, catalogs, locks, sequences, notifications |
+//! | `write_set` | sorted writes in memory and in spill files, for transactions and temporary tables |
 //! | `statistics` | planner statistics and cumulative statistics |
 //! | `settings` | run-time parameters |
 //! | `wire` | encoding of backend messages |
@@ -46,6 +47,7 @@ mod statistics;
 pub mod subscriber;
 mod transaction;
 mod wire;
+mod write_set;
 
 pub use execution::plan_cache::verify_plans;
 pub use jobs::automatic_analyze;

@@ -328,8 +328,7 @@ impl NodeStatus {
 
     pub fn document(&self) -> StatusDocument {
         let condition = self.condition();
-        let mut messages = Vec::new();
-        let journals = self.journal_entries();
+        let (mut messages, journals) = (Vec::new(), self.journal_entries());
         let leaderless = journals.iter().filter(|journal| journal.leader.is_none()).count();
         if leaderless > 0 {
             messages.push(format!(

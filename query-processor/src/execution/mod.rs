@@ -3,6 +3,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod bulk_load;
+pub(crate) mod conflicts;
 pub(crate) mod current_of;
 mod current_snapshot;
 pub(crate) mod custom_plans;

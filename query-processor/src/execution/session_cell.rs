@@ -189,6 +189,12 @@ pub struct SessionCell {
     locks: OnceLock<Arc<locks::Handle>>,
 }
 
+impl AsRef<Trace> for SessionCell {
+    fn as_ref(&self) -> &Trace {
+        &self.trace
+    }
+}
+
 impl SessionCell {
     pub fn new(
         state: &SessionState,

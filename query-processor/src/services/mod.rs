@@ -11,6 +11,7 @@ pub mod commit;
 mod demotion;
 pub mod diagnosis;
 pub mod directory;
+pub(crate) mod distance;
 pub mod events;
 pub(crate) mod hot_keys;
 pub(crate) mod identifiers;

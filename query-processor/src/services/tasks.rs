@@ -8,7 +8,7 @@ use types::SqlResult;
 
 use crate::errors::guarded;
 use crate::services::Services;
-use crate::session::distance::blocking;
+use crate::services::distance::blocking;
 
 /// Wakes the node's job worker, and the sessions that wait for a job.
 #[derive(Default)]

@@ -18,9 +18,9 @@ use crate::execution::routines::session_requests::reads_session_views;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::check_read_only;
 use crate::services::Services;
+use crate::services::distance::counted;
 use crate::session::Session;
 use crate::session::admission::{count_writes, reserve_thread};
-use crate::session::distance::counted;
 use crate::session::hot_keys::run_queued;
 use crate::session::locking::run_locking;
 use crate::session::placement::Placement;
@@ -121,7 +121,7 @@ pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> SqlResult<T> + Send + 'static,
 ) -> SqlResult<T> {
     let thread = reserve_thread(session).await?;
-    let work = counted(session, work);
+    let work = counted(&session.services, &session.cell, work);
     let mut task = tokio::task::spawn_blocking(limits::inherit(move || {
         let _thread = thread;
         guarded(work)
@@ -156,7 +156,9 @@ pub async fn next_batch(
 ) -> SqlResult<(Box<Running>, Step)> {
     running.environment.follow_settings();
     if running.source.is_inline() {
-        let step = guarded(counted(session, || running.source.step(limit, sent, Duration::ZERO)))?;
+        let step = guarded(counted(&session.services, &session.cell, || {
+            running.source.step(limit, sent, Duration::ZERO)
+        }))?;
         return Ok((running, step));
     }
     if has_outdated_functions(session, &running.environment) {
@@ -294,7 +296,7 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
     let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
     if plan.is_trivial {
         let run = || executor::execute_trivial(&plan, &parameters, &context);
-        let outcome = guarded(counted(session, run))?;
+        let outcome = guarded(counted(&session.services, &session.cell, run))?;
         let count = match kind {
             planner::plan::StatementKind::Select => outcome.rows.len() as u64,
             _ => count_writes(session).map(|()| outcome.affected)?,

@@ -32,11 +32,11 @@ use crate::execution::prepared::Prepared;
 use crate::execution::routines::session_requests::Request;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
+use crate::services::distance::counted;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::ddl_merge::{mergeable_tables, stored_descriptor};
-use crate::session::distance::counted;
 use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
 use crate::session::portal::Running;
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
@@ -249,7 +249,9 @@ async fn run_attempt(
     };
     let confirmed = match collection.filter(Collection::is_unconfirmed) {
         None => Ok(()),
-        Some(collection) if is_inline => errors::guarded(counted(session, || collection.finish())),
+        Some(collection) if is_inline => {
+            errors::guarded(counted(&session.services, &session.cell, || collection.finish()))
+        }
         Some(collection) => Box::pin(run_blocking(session, || collection.finish())).await,
     };
     confirmed.inspect_err(|_| environment.attempt.forget())?;

@@ -13,7 +13,6 @@ pub(crate) mod client;
 pub(crate) mod commit;
 pub(crate) mod ddl;
 mod ddl_merge;
-pub(crate) mod distance;
 pub(crate) mod execute;
 pub(crate) mod extended_query;
 pub(crate) mod failures;

@@ -15,8 +15,8 @@ use types::SqlResult;
 
 use crate::services::Services;
 use crate::services::temporary_tables::local_keys;
-use crate::transaction::write_set::{Spilled, Step};
 use crate::transaction::{Inner, Transaction};
+use crate::write_set::{Spilled, Step};
 
 /// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
 /// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes

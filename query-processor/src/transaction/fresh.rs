@@ -17,8 +17,8 @@ use types::SqlResult;
 
 use crate::errors;
 use crate::services::temporary_tables::is_local;
-use crate::transaction::write_set::Step;
 use crate::transaction::{Inner, Transaction, Undo};
+use crate::write_set::Step;
 
 /// The number of keys that [`Transaction::are_new_keys`] looks up in storage at a time.
 const LOOKUP_KEYS: Threshold = Threshold::new(1_000, 1..=16);

@@ -14,13 +14,13 @@
 //!
 //! Upholds: S1 (nothing here is durable), I1 (every write and check carries its class to the adjudicator).
 
-mod buffered_write;
 mod checked_reads;
 mod commit_request;
 pub(crate) mod concurrency;
 mod fresh;
 mod guards;
 pub(crate) mod held_locks;
+pub(crate) mod index_ids;
 mod lock_horizon;
 pub(crate) mod nesting;
 pub(crate) mod notify;
@@ -34,7 +34,6 @@ mod serializable_reads;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod table_locks;
-pub(crate) mod write_set;
 mod written_size;
 
 use std::path::Path;
@@ -57,7 +56,6 @@ use crate::errors;
 use crate::services::advisory::HeldLock;
 use crate::services::hot_keys::HotKeys;
 use crate::services::node::TransactionLimits;
-use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::concurrency::ConcurrencyMark;
 use crate::transaction::fresh::is_fresh;
 use crate::transaction::guards::{GuardMark, Guards};
@@ -70,8 +68,9 @@ use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::serializable_reads::SerializableReads;
 use crate::transaction::state::{StateMark, TransactionState};
 use crate::transaction::table_locks::TableAccess;
-use crate::transaction::write_set::{Step, Version, WriteSet, is_system_key};
 use crate::transaction::written_size::WrittenSize;
+use crate::write_set::buffered_write::BufferedWrite;
+use crate::write_set::{Step, Version, WriteSet, is_system_key};
 
 /// The estimated memory overhead of a buffered write, in addition to its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;

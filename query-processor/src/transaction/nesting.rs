@@ -16,7 +16,7 @@ use std::sync::Arc;
 use types::Oid;
 
 use super::Transaction;
-use super::write_set::Step;
+use crate::write_set::Step;
 
 #[derive(Default)]
 struct Frame {

@@ -27,7 +27,7 @@ use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use self::records::{Record, Records, Subject};
-use crate::transaction::write_set::is_system_key;
+use crate::write_set::is_system_key;
 
 enum TableClaim {
     /// A relation's definition, identified by the relation's table lock id.

@@ -5,7 +5,7 @@
 use protocol::Timestamp;
 
 use crate::transaction::Transaction;
-use crate::transaction::write_set::Step;
+use crate::write_set::Step;
 
 #[derive(Clone)]
 pub struct ReadView {

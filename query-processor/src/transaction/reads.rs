@@ -17,8 +17,8 @@ use types::SqlResult;
 use crate::errors;
 use crate::transaction::prefetch::{self, AbsentKeys, ExpectedLocks, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
-use crate::transaction::write_set::{Step, is_system_key};
 use crate::transaction::{Inner, Transaction, checked_reads};
+use crate::write_set::{Step, is_system_key};
 
 /// Where a read finds its value.
 enum Source {

@@ -11,8 +11,8 @@ use types::SqlResult;
 use crate::errors;
 use crate::services::advisory::HeldLock;
 use crate::transaction::Transaction;
-use crate::transaction::buffered_write::BufferedWrite;
 use crate::transaction::read_set::Comparison;
+use crate::write_set::buffered_write::BufferedWrite;
 
 /// The reason why a transaction may continue at a later snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

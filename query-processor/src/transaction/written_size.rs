@@ -5,7 +5,7 @@ use types::SqlResult;
 
 use crate::errors;
 use crate::services::node::TransactionLimits;
-use crate::transaction::write_set::{WriteSet, is_system_key};
+use crate::write_set::{WriteSet, is_system_key};
 
 /// The maximum numbers of bytes and keys in one journal entry. For a transaction that cannot spill
 /// to disk, both limits apply to all of its writes. For any other transaction, only the byte limit

@@ -33,6 +33,9 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // The code under these paths may read tokio's clock, because the simulator controls
             // that clock.
             "cluster/membership/",
+            "journal/src/group/early_commit.rs",
+            "journal/src/group/forwarding.rs",
+            "journal/src/group/wire.rs",
             "libs/commit/",
             "cluster/replication/src/service",
             "cluster/data-directory/",

@@ -8,7 +8,7 @@ pub(crate) mod context;
 pub(crate) mod conversion;
 mod databases;
 pub(crate) mod events;
-pub(crate) mod index_ids;
+mod index_ids;
 pub(crate) mod job_record;
 pub(crate) mod job_view;
 pub(crate) mod rewrite_plan;

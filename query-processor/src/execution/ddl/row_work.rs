@@ -22,12 +22,13 @@ use crate::errors;
 use crate::execution::audit::audited;
 use crate::execution::bulk_load::{Batches, UnchangedRows, new_sorter, scan_rows, sort_index};
 use crate::execution::ddl::conversion::Conversion;
-use crate::execution::ddl::{databases, index_ids};
+use crate::execution::ddl::databases;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
 use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::sequences::{delete_sequence, restart_sequence};
 use crate::execution::vector_indexes;
+use crate::transaction::index_ids;
 
 /// The number of rows that DDL reads or writes at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);

@@ -21,6 +21,7 @@ use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::audit::audited;
+use crate::execution::conflicts::record_conflict;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
@@ -33,7 +34,6 @@ use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests::{self, SessionMark};
 use crate::execution::routines::utility::planner_variable;
-use crate::session::failures::record_conflict;
 use crate::transaction::nesting::Suspension;
 
 /// A cache of assignment casts, by source and target type.

@@ -18,8 +18,8 @@ use types::Oid;
 use crate::services::Services;
 use crate::services::advisory::CommitTerms;
 use crate::services::commit::reservations::Admitted;
+use crate::services::distance::blocking;
 use crate::services::monitor::Monitor;
-use crate::session::distance::blocking;
 use crate::statistics::trace::Origin;
 
 /// Table-level conflict checks use two ids for each relation. The OID stands for writes to the

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::transaction::write_set::WriteSet;
+use crate::write_set::WriteSet;
 
 pub struct Disk {
     pub directory: PathBuf,

@@ -9,7 +9,7 @@ use types::SqlResult;
 use crate::errors;
 use crate::services::temporary_rows::Disk;
 use crate::services::temporary_tables::local_keys;
-use crate::transaction::write_set::{Size, Step, WriteSet};
+use crate::write_set::{Size, Step, WriteSet};
 
 /// A table is not compacted before it has gained this many versions, or [`COMPACTED_BYTES_MIN`].
 const COMPACTED_VERSIONS_MIN: Threshold = Threshold::new(64, 1..=4);

@@ -21,9 +21,9 @@ use types::{Oid, SqlResult};
 use uuid::Uuid;
 
 use crate::errors;
-use crate::execution::ddl::index_ids::ReservedIds;
 use crate::services::Services;
 use crate::statistics::activity::LiveSession;
+use crate::transaction::index_ids::ReservedIds;
 
 /// A DDL lease that expires at least this far in the future is assumed to come from a node with a
 /// wrong clock, and is ignored. The limit is the same on all nodes, whatever lease duration they

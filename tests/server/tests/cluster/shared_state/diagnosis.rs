@@ -90,7 +90,9 @@ async fn conflicts_name_their_cause_and_both_statements() {
         let schema = "select relation_name, other_query from sys.conflicts where cause = 'schema change' and not retried";
         wait_for(&winner, schema, "public.stock|alter table stock add note text").await;
 
-        run(&loser, "set quorate.concurrency = locking").await;
+        for session in [&loser, &winner] {
+            run(session, "set quorate.concurrency = locking").await;
+        }
         run(&loser, "begin isolation level repeatable read; table notes").await;
         run(&winner, "update stock set n = 1 where id = 6").await;
         let handled = "do $$ begin delete from stock where id = 6;

@@ -7,6 +7,7 @@
 //!
 //! Rows of system tables are never spilled.
 
+pub mod buffered_write;
 mod emptied;
 mod memory;
 mod packed;
@@ -29,7 +30,7 @@ use self::emptied::EmptiedRanges;
 use self::memory::Memory;
 use self::packed::Entry;
 pub use self::spilled::Spilled;
-use crate::transaction::buffered_write::BufferedWrite;
+use crate::write_set::buffered_write::BufferedWrite;
 
 /// The memory that is counted for a version beyond its key and value, including its commit.
 const VERSION_OVERHEAD_BYTES: usize = 256;

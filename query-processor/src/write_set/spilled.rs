@@ -21,9 +21,9 @@ use spill::{Cursor, Merge};
 use types::SqlResult;
 
 use crate::errors;
-use crate::transaction::buffered_write::BufferedWrite;
-use crate::transaction::write_set::run::{Entry, IndexedRun};
-use crate::transaction::write_set::{Step, Version};
+use crate::write_set::buffered_write::BufferedWrite;
+use crate::write_set::run::{Entry, IndexedRun};
+use crate::write_set::{Step, Version};
 
 /// When this many spilled runs (sorted files) have the same level, they are merged into one run of
 /// the next level.

@@ -153,8 +153,8 @@ impl Drop for Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transaction::buffered_write::BufferedWrite;
-    use crate::transaction::write_set::Version;
+    use crate::write_set::Version;
+    use crate::write_set::buffered_write::BufferedWrite;
 
     #[test]
     fn later_writes_do_not_copy_the_rows_of_an_open_write_set_scan() {

@@ -14,7 +14,7 @@ use protocol::transaction::ConflictClass;
 use smallvec::{SmallVec, smallvec};
 
 use super::{Step, Version};
-use crate::transaction::buffered_write::BufferedWrite;
+use crate::write_set::buffered_write::BufferedWrite;
 
 const LEAF_KEYS: Threshold = Threshold::new(128, 2..=8);
 /// A larger value stays in its own buffer, so that reads need not copy it.

@@ -158,8 +158,8 @@ mod tests {
     use protocol::storage::StoredRow;
 
     use super::*;
-    use crate::transaction::buffered_write::BufferedWrite;
-    use crate::transaction::write_set::{FIRST_USER_KEY, Version};
+    use crate::write_set::buffered_write::BufferedWrite;
+    use crate::write_set::{FIRST_USER_KEY, Version};
     use commit::overlay::Empty;
 
     const ROWS: u32 = 600;

@@ -7,9 +7,8 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
-use crate::session::Session;
+use crate::statistics::trace::Trace;
 
 thread_local! {
     static CURRENT: RefCell<Option<WaitCounter>> = const { RefCell::new(None) };
@@ -18,7 +17,7 @@ thread_local! {
 #[derive(Clone)]
 struct WaitCounter {
     services: Arc<Services>,
-    cell: Arc<SessionCell>,
+    session: Arc<dyn AsRef<Trace> + Send + Sync>,
 }
 
 /// Restores the thread's earlier counter, also when a statement unwinds.
@@ -31,12 +30,14 @@ impl Drop for Restore {
 }
 
 /// Wraps `work`, so that its waits count for the session's running statement, on whichever thread it runs.
-pub fn counted<T, F: FnOnce() -> T>(session: &Session, work: F) -> impl FnOnce() -> T + use<T, F> {
-    let has_regions = !session.services.diagnosis.region_round_trip().is_zero();
-    let counter = has_regions.then(|| WaitCounter {
-        services: Arc::clone(&session.services),
-        cell: Arc::clone(&session.cell),
-    });
+pub fn counted<T, F: FnOnce() -> T, S: AsRef<Trace> + Send + Sync + 'static>(
+    services: &Arc<Services>,
+    session: &Arc<S>,
+    work: F,
+) -> impl FnOnce() -> T + use<T, F, S> {
+    let has_regions = !services.diagnosis.region_round_trip().is_zero();
+    let counter = has_regions
+        .then(|| WaitCounter { services: Arc::clone(services), session: Arc::<S>::clone(session) });
     move || {
         let _restore = counter.map(|counter| Restore(CURRENT.replace(Some(counter))));
         work()
@@ -45,13 +46,14 @@ pub fn counted<T, F: FnOnce() -> T>(session: &Session, work: F) -> impl FnOnce()
 
 /// Runs `wait`, which blocks this thread.
 pub fn blocking<T>(wait: impl FnOnce() -> T) -> T {
-    let Some(WaitCounter { services, cell }) = CURRENT.with_borrow(Clone::clone) else {
+    let Some(WaitCounter { services, session }) = CURRENT.with_borrow(Clone::clone) else {
         return wait();
     };
-    let (began, before) = (Instant::now(), cell.trace.costs());
+    let trace: &Trace = (*session).as_ref();
+    let (began, before) = (Instant::now(), trace.costs());
     let result = wait();
     // A lock request counts its own waits, and leaves out the time that it waits for a holder.
-    cell.trace.count(|costs| {
+    trace.count(|costs| {
         if *costs == before {
             services.diagnosis.count_if_distant(costs, began.elapsed());
         }
