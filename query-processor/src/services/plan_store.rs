@@ -95,15 +95,50 @@ impl PlanCache {
         }
         limits::release(bytes);
         limits::uncharged(|| {
-            let bytes = ENTRY_BYTES + largest.min(key.len() + bytes + held);
-            let used_at = (self.clock.fetch_add(1, Ordering::Relaxed) + 1).into();
-            self.bytes.fetch_add(bytes, Ordering::Relaxed);
-            self.forget(self.entries.insert(key.into(), Entry { value, bytes, used_at }));
-            if self.bytes.load(Ordering::Relaxed) > capacity {
-                self.shrink_to(capacity / 8 * 7);
-            }
+            let entry = self.counted_entry(value, largest.min(key.len() + bytes + held));
+            self.forget(self.entries.insert(key.into(), entry));
+            self.evict_if_full(capacity);
         });
         true
+    }
+
+    /// As [`PlanCache::insert`], but keeps a value that another session has stored meanwhile. Returns
+    /// the value to use, so that concurrent callers get the same one.
+    pub(crate) fn get_or_insert<T: Any + Send + Sync>(
+        &self,
+        key: &[u8],
+        value: Arc<T>,
+        bytes: usize,
+    ) -> Arc<T> {
+        let capacity = capacity();
+        if key.len() + bytes > capacity / ENTRY_DIVISOR {
+            return value;
+        }
+        let stored: Value = limits::uncharged(|| {
+            let new = || self.counted_entry(Arc::<T>::clone(&value), key.len() + bytes);
+            let stored = Arc::clone(&self.entries.entry(key.into()).or_insert_with(new).value);
+            self.evict_if_full(capacity);
+            stored
+        });
+        let Ok(stored) = stored.downcast::<T>() else { return value };
+        if Arc::ptr_eq(&stored, &value) {
+            limits::release(bytes);
+        }
+        stored
+    }
+
+    /// A new entry, whose size is added to the cache's.
+    fn counted_entry(&self, value: Value, bytes: usize) -> Entry {
+        let bytes = ENTRY_BYTES + bytes;
+        let used_at = (self.clock.fetch_add(1, Ordering::Relaxed) + 1).into();
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Entry { value, bytes, used_at }
+    }
+
+    fn evict_if_full(&self, capacity: usize) {
+        if self.bytes.load(Ordering::Relaxed) > capacity {
+            self.shrink_to(capacity / 8 * 7);
+        }
     }
 
     fn forget(&self, removed: impl IntoIterator<Item = Entry>) {
@@ -152,6 +187,15 @@ mod tests {
         assert!(cache.get::<u32>(&1_u32.to_be_bytes()).is_none());
         assert!(!cache.insert_within(b"large", Arc::new(1_u32), (CAPACITY / 4, 0), CAPACITY));
         assert!(cache.get::<u32>(b"large").is_none());
+    }
+
+    #[test]
+    fn sessions_that_miss_the_same_key_get_the_first_value() {
+        let cache = PlanCache::default();
+        for value in 1..=2_u32 {
+            assert_eq!(*cache.get_or_insert(b"key", Arc::new(value), 10), 1);
+            assert_eq!(cache.bytes.load(Ordering::Relaxed), ENTRY_BYTES + 13);
+        }
     }
 
     #[test]

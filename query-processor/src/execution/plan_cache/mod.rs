@@ -163,8 +163,8 @@ impl PlanCache {
         let (syntax, bytes) = limits::measure(|| parse().map(|found| found.map(Arc::new)));
         let Some(syntax) = syntax? else { return Ok(None) };
         let parsed = Arc::new(Parsed::shared(syntax, types.to_vec(), bytes));
-        self.insert(&key.0, Arc::clone(&parsed) as Arc<_>, bytes);
-        Ok(Some(parsed))
+        // Sessions that parse the same text at once must get one identity, to share its plans.
+        Ok(Some(self.get_or_insert(&key.0, parsed, bytes)))
     }
 }
 
