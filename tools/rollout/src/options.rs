@@ -70,7 +70,6 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("max-memory", Class::Tuning),
     ("max-slot-age", Class::Tuning),
     ("max-slot-retention", Class::Tuning),
-    ("measure-clocks", Class::Tuning),
     ("min-election-timeout", Class::Tuning),
     ("qp-isolation", Class::Tuning),
     ("qp-max", Class::Tuning),
@@ -128,6 +127,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     // the new cluster.
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
+    ("measure-clocks", Class::Own),
     ("qp-binary", Class::Own),
     ("tiny-thresholds", Class::Own),
     ("verify-plans", Class::Own),
