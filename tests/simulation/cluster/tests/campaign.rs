@@ -194,8 +194,23 @@ fn large_and_long_transactions_are_atomic_and_isolated_and_leave_nothing_behind(
 }
 
 #[test]
-fn simulator_detects_each_omitted_rule_of_the_commit_crate() {
-    for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
+fn simulator_detects_the_first_third_of_the_omitted_rules_of_the_commit_crate() {
+    assert_commit_mutants_are_detected(0);
+}
+
+#[test]
+fn simulator_detects_the_second_third_of_the_omitted_rules_of_the_commit_crate() {
+    assert_commit_mutants_are_detected(1);
+}
+
+#[test]
+fn simulator_detects_the_last_third_of_the_omitted_rules_of_the_commit_crate() {
+    assert_commit_mutants_are_detected(2);
+}
+
+/// Runs every third mutant from `part` on, so that the parts can run in parallel.
+fn assert_commit_mutants_are_detected(part: usize) {
+    for (place, (name, mutant)) in MUTANTS.iter().enumerate().skip(part).step_by(3) {
         // The search begins at a seed that is known to detect the rarer bugs.
         let first = match mutant {
             Mutant::Commit(Mutation::ResolveTwice) => 15,
