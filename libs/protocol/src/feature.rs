@@ -129,13 +129,13 @@ features! {
         RangeRepair: "A node fetches the rows of a bad block from other nodes.",
         ReplicaComparison: "Nodes compare hashes of their rows.",
         Diagnosis: "Nodes ask each other for conflicts and statement statistics; stored definitions can use their views.",
-        ReaderNotices: "Voters tell every node that reads a journal which entries they have synced.",
+        ReaderNotices: "Voters tell every node that reads a journal what they have synced, and learners fetch entries nearby.",
         MeasuredPlacement: "Nodes report their round trips, by which leaders and voters are placed.",
         StatementLocks: "One request takes a statement's locks, or chooses among the candidates of SKIP LOCKED.",
         ReleaseWithCommit: "A commit releases the locks of its transaction.",
         HomeSequences: "A sequence is served in the home region of its table.",
         AdvisoryHolders: "Each holder of a shared advisory lock has its own row.",
-        ReadReservations: "A transaction that keeps failing can reserve what it reads.",
+        ReadReservations: "A transaction that keeps failing can reserve the rows on which it failed.",
     }
 }
 
