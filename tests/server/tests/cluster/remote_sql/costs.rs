@@ -1,6 +1,6 @@
 //! Round trips and bytes follow the size of the result, and not that of the table.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tests::connect::{connect, failure, rows};
 use tests::server::http_get;
@@ -41,6 +41,11 @@ const TABLES: &str = "
 /// Each statement with the most round trips and kilobytes that it may take. Sending the rows of the
 /// larger table would take 1,400 kB.
 const STATEMENTS: &[(&str, u32, u32)] = &[
+    // These come first, because a size is measured again after many deletions, even rolled back ones.
+    ("select pg_relation_size('t'), tuple_count from pgstattuple('t')", 1, 1),
+    ("select * from pg_class", 0, 0),
+    ("select pg_total_relation_size('t'), pg_indexes_size('c')", 0, 0),
+    ("select pg_database_size(current_database())", 40, 8),
     ("select * from t where id = 7168", 1, 1),
     ("select * from t where id = any (array(select generate_series(1, 40) * 1024))", 1, 15),
     ("select * from t where k = any (array(select generate_series(1, 20)))", 3, 15),
@@ -107,10 +112,6 @@ const STATEMENTS: &[(&str, u32, u32)] = &[
         7,
         70,
     ),
-    ("select pg_relation_size('t'), tuple_count from pgstattuple('t')", 1, 1),
-    ("select * from pg_class", 0, 0),
-    ("select pg_total_relation_size('t'), pg_indexes_size('c')", 0, 0),
-    ("select pg_database_size(current_database())", 40, 8),
     ("select id from t where u like '%u123' or n + 1 = 0", 1, 1),
     ("select * from t limit 10", 1, 10),
     ("select * from t where n % 7 = 3 limit 10", 1, 10),
@@ -133,6 +134,16 @@ async fn load(client: &Client, first: u32, last: u32) {
     );
     run(client, &sql).await;
     run(client, "analyze").await;
+}
+
+/// A node uses the statistics of another node's ANALYZE only after some seconds.
+async fn wait_for_statistics(node: &Server, count: u32) {
+    let client = connect(node).await;
+    let sql =
+        format!("select relname from pg_class where reltuples = {count} and relname in ('c', 't')");
+    let has_both = || async { (rows(&client, &sql).await.len() == 2).then_some(()) };
+    let seen = tests::wait::poll_async(Duration::from_secs(60), has_both).await;
+    assert!(seen.is_some(), "no statistics of {count} rows");
 }
 
 /// The round trips of `node`, the kilobytes that they have brought, and its hedged reads.
@@ -189,6 +200,7 @@ async fn round_trips_and_bytes_do_not_grow_with_the_table() {
     for (first, last) in [(1, 500), (501, 5_000)] {
         load(&client, first, last).await;
         for node in cluster.remote() {
+            wait_for_statistics(node, last).await;
             let found = excesses(node, STATEMENTS).await;
             assert!(found.is_empty(), "with {last} rows:\n{}", found.join("\n"));
         }
