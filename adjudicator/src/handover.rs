@@ -22,6 +22,13 @@
 //! A hands over to B at term 3 and position 70, but the message that starts B's election is lost. A
 //! resumes and commits T at position 71. Then A crashes and B wins term 4. B's handover lacks T,
 //! and B discards it because the journal ends at 71.
+//!
+//! # Why a message
+//!
+//! The successor cannot rebuild the history from the journal. Entries lack conflict classes,
+//! checked keys, schema uses, aborts, and the shard's part in transactions that other shards
+//! appended. A message needs no disk space and is not archived or replayed. Open votes are finished
+//! first, because a decision that was sent to the old leader would not reach a copy of its fence.
 
 use std::sync::Arc;
 

@@ -2,6 +2,8 @@
 //!
 //! The header is optional, so that nodes and proxies can turn it on one after the other. Its first
 //! byte cannot begin a PostgreSQL packet or a TLS handshake.
+//!
+//! The cost is that a trusted proxy which sends no header lets its clients send one.
 
 use std::net::SocketAddr;
 use std::sync::Once;

@@ -4,6 +4,9 @@
 //! work-stealing runtime wakes a second worker for most events. So each new connection is pinned to
 //! the thread that has the fewest connections. Before a statement blocks, it hands its thread's
 //! runtime to another thread (`block_in_place`). Long statements run on dedicated threads.
+//!
+//! Connections are not rebalanced, so a few busy ones can share a core. A thread per connection
+//! would need 10,000 stacks for 10,000 sessions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

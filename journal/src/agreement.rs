@@ -11,6 +11,9 @@
 //!
 //! If the head is unknown, as on a witness, the watermark takes its place in rule 1.
 //!
+//! A term or a running hash would not serve: streams carry no terms and only some rows, and a node
+//! that has lost its vote repeats terms.
+//!
 //! Upholds: D1
 
 use std::collections::BTreeMap;

@@ -3,6 +3,9 @@
 //! A warning says what is wrong and how to mend it. The status, the console and a metric show the same
 //! list. A status request does no I/O: what needs a file or the catalog is examined at the start, at
 //! each reload and periodically.
+//!
+//! A node warns instead of refusing to start, because a node that an upgrade or a restart takes
+//! down costs the cluster a voter. For the same reason, stricter checks of tokens are options.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! The query that the client sends to probe a node's state, and the parsing of its result.
+//!
+//! Probes have their own connection, because a read timeout cannot tell a slow statement from a
+//! stopped node, and the kernel of a paused process still answers TCP keepalives. They use SQL,
+//! because applications can reach that port and its answers are authenticated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -10,6 +10,10 @@
 //! that timeout ends the session. The status then becomes `aborted`, and the application's closure
 //! runs again. If the COMMIT had arrived, the status would be `committed`, and the result of the
 //! closure's first run would be returned.
+//!
+//! Fetching the id with BEGIN would save a round trip, but would take the snapshot earlier and miss
+//! a transaction whose body caught an error. `pg_terminate_backend` cannot replace the timeout,
+//! because process ids repeat after a restart and between clusters.
 
 use std::ops::Deref;
 use std::sync::Arc;

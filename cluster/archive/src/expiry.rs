@@ -5,6 +5,9 @@
 //! most a few times as fast as the archiver's monotonic clock. So it keeps up with a correct wall
 //! clock, catches up gradually after the cluster was stopped, and hardly moves while the wall clock
 //! is briefly wrong. It is stored in the archive, so that it does not jump at a restart either.
+//!
+//! Waiting for a steady clock would not do. A short wait lets a wrong clock erase everything, and
+//! with a long one a cluster that restarts often expires nothing.
 
 use std::time::Duration;
 

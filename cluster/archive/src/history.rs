@@ -23,6 +23,10 @@
 //!
 //! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit
 //! of all journals.
+//!
+//! One last commit for all journals is not enough: a snapshot of a running disk can keep it and
+//! lose an earlier commit of another journal. A random id for each start would not show how much of
+//! each journal survived.
 
 use protocol::journal::JournalEntry;
 use protocol::{JournalId, Timestamp};

@@ -22,6 +22,14 @@
 //! and crashes. A is refused from now on. The archiver still writes with secret 2, which the ring
 //! has. Its next scrubbing round, or the repeated command, finds generation 3, copies it, and
 //! deletes generation 2.
+//!
+//! # Alternatives
+//!
+//! | alternative | problem |
+//! | --- | --- |
+//! | wrapping one fixed secret again | in an archive of format 1 that secret is the old key, which would then open all later data too |
+//! | encrypting all objects again | it moves the whole archive, changes what clones are reading, and does not recall a copy |
+//! | an option for the previous key, and a rotation at startup | the first node to restart would lock out the others |
 
 use std::sync::Arc;
 

@@ -14,6 +14,10 @@
 //! | damaged or missing | damaged or missing | otherwise an error |
 //!
 //! Reading changes nothing. [`repair`] writes the damaged ones again, once the node has opened.
+//!
+//! The checksum is not a JSON field, because two of the files are arrays. It is not only in the
+//! copy, because a change by an earlier release would then look like damage. Keys, passwords and
+//! access rules have no copy: a node would undo an operator's edit, or bring back a deleted secret.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,8 @@
 //! Derives the events of `sys.events` from the difference between the recorded state of the cluster
 //! and an observation. No I/O.
+//!
+//! A crash therefore cannot record an event twice. A change that is undone within a quarter of a
+//! second (two seconds on a lone node), or while nothing can commit, may be missed.
 
 use std::collections::BTreeMap;
 

@@ -15,6 +15,17 @@
 //! Node 4 has copied the last page of slot 9 and loses power before its next checkpoint. Its row does
 //! not list the slot, so no other copy is dropped. After the restart, storage has an earlier cursor and
 //! the copy continues there. The mover itself stores nothing.
+//!
+//! # Gaining and dropping
+//!
+//! The *donor* is a responsive holder, in the same region if possible, that has the most of the
+//! missing slots. Donors keep no state between pages, so after a failure any holder continues at
+//! the cursor. If no single node holds all the slots of a cursor, they are divided. A row whose old
+//! versions exceed eight pages ends its page. The mover then asks for the same key as of ever
+//! earlier timestamps, so a paused replication slot does not hold up a move.
+//!
+//! Rows are dropped in steps. After a restart the deletion begins again, and the slot cannot be
+//! gained until it has ended.
 
 mod service;
 

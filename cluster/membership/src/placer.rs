@@ -16,6 +16,20 @@
 //! copies. Node 1 still wants the slot. Once node 4 counts as dead, the slot is assigned to node 1
 //! again, which copies nothing. All progress is in the table, so any new leader continues.
 //!
+//! # Alternatives
+//!
+//! | alternative | problem |
+//! | --- | --- |
+//! | consistent or rendezvous hashing | it cannot wait for a copy, skip a full disk or balance 256 slots exactly |
+//! | balancing by load | loads change, so placement would never settle |
+//! | slots in proportion to disk size | work follows slots, so a disk only limits their number |
+//! | the leader estimates each disk's capacity | nodes would disagree, and a new leader would repeat a gain that did not fit |
+//! | copying a dead node's slots as early as its votes | a restart would cause a copy of the whole node |
+//! | copying the slots of a dead zone | it usually returns, and the other zones would need half as much space again |
+//! | dividing the voters further than balance needs | more commits would vote over the network |
+//! | as many copies as voters, however many regions there are | a fourth region would end local reads in all of them |
+//! | ending a division when the load falls | the division itself lowers it, and it returns every day |
+//!
 //! Upholds: P2, P4, P5
 
 mod assignment;

@@ -23,6 +23,16 @@
 //! with the slots that its storage had at that position. Had the log exceeded its size limit meanwhile,
 //! the node would install a snapshot, notice the gap and [resync](crate::resync).
 //!
+//! # Alternatives
+//!
+//! | alternative | problem |
+//! | --- | --- |
+//! | filtering Raft's appends to a learner | it would write a log that could never vote |
+//! | leaving out commits that have no rows for a node | an adjudicator takes a commit that is missing from a delivery as abandoned |
+//! | discarding buffered entries when a filter widens | the crossbar would have to go back |
+//! | the leader and voters in a system table | a node needs them to read that table |
+//! | backups and standbys only on voters | once journals are divided, there may be no node that votes in all |
+//!
 //! Upholds: P1, P3
 
 mod announcer;

@@ -7,6 +7,9 @@
 //! writes the `read-only` row counts as a change of that schema on every shard. So the adjudicators
 //! either order a client's commit before the `read-only` row or refuse it, even if the client's
 //! node has not seen that row yet.
+//!
+//! A cluster without standbys pays the same point read, because it may get one at any time. Telling
+//! each node to stop would need an answer from every node, and would wait for idle transactions.
 
 use std::sync::Arc;
 

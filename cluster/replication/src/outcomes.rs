@@ -9,6 +9,8 @@
 //! ```
 //!
 //! Ids from `pg_current_xact_id()` are not stored here: their outcome records are replicated rows.
+//!
+//! Node ids repeat between clusters, so such an id also carries two bits of the epoch.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,21 @@
 //!
 //! A's fork and B's start are the same database state. The fork identifies it by A's journal
 //! positions and timestamps, and the start by B's.
+//!
+//! A checkpoint identifies its rows by the timestamp of its last write and a digest of the journal
+//! heads at that write. A switchover's marker counts as a write, so that standbys agree on an idle
+//! database too. Simpler tests fail after a rollback:
+//!
+//! | alternative | problem |
+//! | --- | --- |
+//! | the standby has passed the time of the fork's last write | it may have followed a primary that lost that write |
+//! | the last writes are equal | the primary may have lost an earlier write of another journal |
+//! | neither has a write in the timeline | a promoted standby may have begun the same epoch twice |
+//! | a random part in the timeline id | the lost timeline could outrank its replacement and fence the only primary |
+//!
+//! A rolled-back primary can also commit a second marker for one switchover attempt, on other rows.
+//! So the old primary checks that the fork is on its history, and is fenced otherwise. If it has
+//! trimmed the fork, it compares its marker's timestamp, and seeds again if that matches.
 
 use archive::stream::StreamPosition;
 use protocol::Timestamp;

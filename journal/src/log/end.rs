@@ -15,6 +15,10 @@
 //!
 //! Releases up to 0.4.0 read neither place. They begin a new segment at each start, so what is
 //! recorded here stays true after a rollback.
+//!
+//! Syncing the end file for every batch would be a second sync for each commit. The header alone
+//! would be lost with its segment, and would leave the last batch in doubt after a kill. A node
+//! without peers writes the header only in every 16th batch.
 
 use std::collections::BTreeMap;
 use std::io;

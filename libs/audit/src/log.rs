@@ -2,6 +2,10 @@
 //!
 //! A caller writes to a regular file itself, if no other line is waiting. Every other line goes
 //! through the queue to the writer thread, so that a stalled reader blocks only that thread.
+//!
+//! Sending the lines of regular files through that thread too would cost two thread switches each.
+//! Without the wait, a killed node would lose the lines of answers that clients already have. Lines
+//! are not synced, because each audited read would then be as slow as a commit.
 
 use std::io;
 use std::path::PathBuf;

@@ -19,6 +19,13 @@
 //! resumes, and its next statement moves the snapshot past that deletion. The final commit checks
 //! the lock only from that snapshot on, so [`Fresh::reclaim_probe`] checks the time before it.
 //!
+//! Each batch of random keys changes most pages of its index, so a load would take quadratic time.
+//! The session therefore samples each index's keys in the last batch, unless its rows average 4 KiB
+//! or more. If the next batch interleaves with a sixteenth of them, that index's further keys stay
+//! in the write set, and COMMIT writes them in key order. Sorting as an index build does would be
+//! cheaper, but would find a duplicate only at the end, without its line number, and the
+//! statement's triggers could not read the rows.
+//!
 //! Upholds: D2
 
 use std::collections::BTreeMap;

@@ -5,6 +5,17 @@
 //! definitions that it used or changed, and the system rows that it wrote. Storage keeps these
 //! lists in commit order, and retains them as long as it retains old row versions. Only
 //! [`revalidation`](super::revalidation) reads them.
+//!
+//! Every node stores the whole log. A foreign key on an integer adds about 35 bytes to the 38 that
+//! every node receives for a commit. Storing each lock in the slot of its key would cost more:
+//!
+//! - Every revalidation reads the log, as does the COMMIT of a READ COMMITTED transaction whose
+//!   snapshot has moved. Each would need a round trip.
+//! - A commit that locks keys in several slots would write a row for each.
+//! - Moves would have to copy the log with its expiry. A missing record looks like no lock, so a
+//!   mistake would let a parent row be deleted beside its new child.
+//!
+//! Revisit this together with the ids and outcomes that every node receives.
 
 use bytes::Bytes;
 use protocol::key::{

@@ -5,6 +5,11 @@
 //! WAL's thread takes it on to the crossbar. Overlapping commits use the worker threads, where they
 //! share journal entries and leave the WAL's thread free for the next sync. So do all commits of a
 //! cluster, whose Raft groups must send heartbeats on time.
+//!
+//! Only the WAL's thread syncs and only the crossbar's thread applies, so a stalled sync or a slow
+//! apply holds up no task. One single-threaded runtime for the inline tasks would add two thread
+//! changes to each commit. It would also put the conflict check of a large commit in front of every
+//! other shard's work and of Raft's heartbeats.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -22,6 +22,11 @@
 //!
 //! Outside of [`catch`] nothing unwinds. Commit and replication code contains no checks. Storage has
 //! one, where it copies large values for a reader.
+//!
+//! A `Result` and a context in every function is impossible in `Ord` and `Clone`. Estimates of
+//! memory would miss every unlisted allocation, and if the allocator refused, Rust would abort the
+//! process. So the allocator counts bytes per thread, and a thread's net growth is charged to its
+//! statement. That is approximate when one thread frees what another has allocated.
 
 mod account;
 mod allocator;

@@ -1,4 +1,6 @@
 //! Gives `jsonwebtoken` its signature algorithms from `ring`, which TLS uses too.
+//!
+//! The library's own providers need a second crypto library, or `rsa` with its open advisory.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};

@@ -12,6 +12,10 @@
 //! Example: a provider starts to sign with a new key. The first such token names a key that is not
 //! known, so its login waits for a refresh and then succeeds. If the provider is down, the login
 //! fails, and tokens of the known keys still work, also after a restart of the node.
+//!
+//! A token is sent as the password, because every driver can send one, or by PostgreSQL 18's SASL
+//! method. It is verified on the connection's thread, which costs less than the TLS handshake
+//! before it and so needs no limit of its own.
 
 mod claims;
 mod crypto;

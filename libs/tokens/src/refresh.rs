@@ -2,6 +2,10 @@
 //!
 //! One task fetches them periodically, and early if a login asks for it. After a failure the
 //! previous keys stay in use. A provider's keys are also kept on disk, for a start during an outage.
+//!
+//! A login with an unknown key id waits for the refresh instead of failing. A provider may sign
+//! with a new key at once, and a client with a made-up key id could keep a later refresh from being
+//! due.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! certificate names the node that it wants to reach. The accepting side checks that it names the
 //! node that the peer claims to be in its hello message. Both verify the signature of the cluster's
 //! CA. So neither another node nor a client can impersonate a node.
+//!
+//! Certificates name ids, because ids are stable and addresses are not. Only TLS 1.3 is allowed,
+//! without session resumption, which would bypass a replaced certificate. Expiry is checked in the
+//! handshake, and revocation before each read and write.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! Each side sends a ping with a new id at most once a second, when its read loop wakes. A queue or a
 //! pause only lengthens a round trip, so the shortest of the last few counts.
+//!
+//! If that took 5 ms or more, the peer counts as being in another region. This needs no
+//! configuration, and also covers standbys and relayed connections.
 
 use std::time::Duration;
 

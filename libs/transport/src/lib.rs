@@ -30,6 +30,10 @@
 //! intervals up to a second, or immediately when node 2 connects to it.
 //!
 //! The transport does not retry requests, discover addresses or interpret message bodies.
+//!
+//! Only the dialer sends requests, so request ids cannot collide. A frame's length reserves no
+//! memory, so a peer cannot force large allocations. The handshake has a fixed layout and a range
+//! of versions; peers use the newest common one, whatever the cluster version.
 
 pub mod certificates;
 mod compression;

@@ -8,6 +8,10 @@
 //!
 //! Literals below the range of handles sort before every key, and all other literals after every
 //! key.
+//!
+//! With hashes everywhere, `DELETE … WHERE ctid IN (…)` could hit a wrong row. A stored row number
+//! would need a second index on every table. A cache of handles for all sessions could return a row
+//! that only another client had read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

@@ -12,6 +12,10 @@
 //! distance between the vector and what the body describes: the taxicab distance for that metric, and
 //! the Euclidean distance for the others. The bounds follow from the triangle inequality and the
 //! Cauchy-Schwarz inequality. A code depends only on its vector, and is the same on every machine.
+//!
+//! One bit per dimension, as in RaBitQ, would make entries a seventh of the size. But such bounds
+//! hold only with some probability, and depend on the centroid, so each split of a list would read
+//! its rows.
 
 use crate::kernels::{GROUP, GROUP_BYTES, Term, bit_counts, quantized_sum};
 use crate::{Metric, Random, Vector};

@@ -4,6 +4,17 @@
 //! The file is examined when it has changed, and not by a status request or a recycle, so neither
 //! waits for a binary that hangs. With `--qp-binary`, one that passes is selected for the query
 //! processors that start from then on.
+//!
+//! Two builds are compatible if a checksum of their source is equal (`node/build.rs`). It covers
+//! every serializable type of the crates that a query processor uses, all code of the process
+//! protocol, and the cluster's features. It can ask for a restart needlessly. It does not see a
+//! changed meaning of the same type, or a type that a macro's arguments define, so such a change
+//! must raise the protocol's number. A number alone can be forgotten, and encoded sample values
+//! would miss variants.
+//!
+//! The linker's build id cannot identify a build: not every binary has one, and a damaged file
+//! keeps it. A private copy of the binary would need 100 MB of memory, or a data directory that
+//! allows execution.
 
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;

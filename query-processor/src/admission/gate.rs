@@ -14,6 +14,11 @@
 //! Example: a role may run two statements. Two of them wait for a row that a third session of the
 //! role has locked. Both are parked, so the third session's next statement runs, and its COMMIT
 //! releases the row.
+//!
+//! A running statement cannot be preempted, so fair queueing alone would let one role take every
+//! thread for hours. Rule 2 prevents that without configuration, and leaves some capacity unused. A
+//! reserve for superusers would not be enough, because an application may log in as one. A permit
+//! does not last for a whole statement, because a client that stops reading would keep it.
 
 use std::collections::{BTreeMap, HashMap};
 

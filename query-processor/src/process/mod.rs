@@ -27,6 +27,16 @@
 //! transaction gets 57P02 (crash shutdown). The one that waits for COMMIT gets 08007 (outcome
 //! unknown), or 57P02 if the commit was refused.
 //!
+//! The child does not get the client's socket, because TLS state would have to move and a crash
+//! would lose buffered input. Pipelined input is not kept for replay, because one transaction's
+//! input has no bound. Resident memory is polled, because `setrlimit` counts unused address space.
+//! Shared memory for the watermark would need unsafe code.
+//!
+//! Copying rows costs more than filtering them, so the child sends the node the same programs as it
+//! would send a holder of remote rows. Only immutable built-in functions run in the node, under
+//! limits of time and memory; user-defined functions or joins there would defeat the isolation. A
+//! page that exceeds the limits or panics is returned as stored.
+//!
 //! Upholds: S1, S2, A1.
 
 mod attached_rows;

@@ -9,6 +9,10 @@
 //!
 //! The events of one role and one kind form a *series*, as do all events of the cluster itself. Each
 //! series has its own limit, so a role cannot evict the events of another.
+//!
+//! The log is a table, because a file on each node would be lost with the node that it is about. A
+//! DDL event commits with its statement. It describes descriptors, because statements can hold
+//! passwords.
 
 use std::collections::HashMap;
 

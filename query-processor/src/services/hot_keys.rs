@@ -3,6 +3,15 @@
 //! With first-committer-wins, n - 1 of n concurrent writers of a row abort. So the writers of a hot
 //! key queue for its row lock, called a *permit* here, and then refresh their snapshots. This is
 //! adaptive transaction scheduling (Yoo and Lee, SPAA 2008), applied per key.
+//!
+//! A key is hot for two seconds after a conflict.
+//!
+//! - After waiting, a transaction advances its snapshot if everything that it has read is
+//!   unchanged, and reruns the statement. An open cursor, or more than 1,024 earlier reads or 4,096
+//!   rows, prevents the advance; a changed row then fails at once.
+//! - A session that retries within half a second of a conflict queues before its first statement.
+//! - A writer proceeds without the lock if one holder keeps it for a second, if waiting would close
+//!   a cycle on one node, or after ten seconds.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

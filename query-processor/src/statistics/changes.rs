@@ -1,4 +1,7 @@
 //! Counts the rows written to each table, to trigger auto-analyze.
+//!
+//! Each node counts only its own commits. With n writing nodes, an ANALYZE can therefore take n
+//! times as many changes, but no election is needed.
 
 use dashmap::DashMap;
 use protocol::TableId;

@@ -1,6 +1,11 @@
 //! A node's most recent serialization failures, for `sys.conflicts`.
 //!
 //! The serializable types here are sent between nodes, so a change needs a cluster version.
+//!
+//! Each node keeps its recent commits, with checksums of a few keys and the ids of their
+//! statements. After a conflict, a background task asks all nodes for the winner, at most ten times
+//! a second. Statements and roles in the commit request would cost every commit bytes and memory,
+//! and a replicated table would add commits when the cluster is most contended.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -6,6 +6,9 @@
 //! report the rows that they read. This detects writes by other processes and nodes, so a plan that
 //! scans a grown table invalidates itself. Rolled-back rows are not subtracted, since an
 //! overestimate only makes the planner favour indexes.
+//!
+//! PostgreSQL asks the file system for a table's size whenever it plans. Here that would be a
+//! request to storage, perhaps on another node, and would miss the transaction's own rows.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

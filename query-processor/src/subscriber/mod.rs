@@ -20,6 +20,15 @@
 //! A node commits the transactions up to 0/900 and is killed before it confirms them. The slot is
 //! still at 0/800. Ten seconds later another node claims the subscription, reads 0/900, and asks
 //! the publisher for what follows.
+//!
+//! # Decisions
+//!
+//! Because of rules 1 and 2, no lease has to be correct. The cost is that every failure, even a
+//! conflict, reconnects and makes the publisher decode again.
+//!
+//! Rule 4 lets an interrupted copy keep its finished tables, but a table that a refresh adds delays
+//! the changes of all others. One exported snapshot would be lost with its connection, and a
+//! catch-up worker for each table would need a permanent slot and a position.
 
 mod apply;
 mod changes;

@@ -6,6 +6,11 @@
 //! [`encoding::references`] has the formats of the row and the record. A record is written in the
 //! transaction that writes its row, and has no conflict check of its own. Below SQL it is a key like
 //! that of an index entry, so backups, standbys and slot moves need not know it.
+//!
+//! Each value that is read costs one more look-up. On divided rows each batch costs one more round
+//! trip, and holders cannot test such values. For `ORDER BY` with `LIMIT` on columns of one table,
+//! each batch loads only the values of its best rows. Columns of plain unique keys stay in the row.
+//! A row of an earlier release is converted by its next update or by a table rewrite.
 
 mod cursor;
 pub mod used_columns;

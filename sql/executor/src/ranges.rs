@@ -1,4 +1,8 @@
 //! Converts conditions on index columns to key ranges.
+//!
+//! If the IN lists on the columns of one index have many combinations, the scan first finds those
+//! that the index holds, by seeking from one item to the next. Searching by the first list and
+//! filtering by the others would read every entry of a frequent first value.
 
 use bytes::Bytes;
 use encoding::key;

@@ -7,6 +7,10 @@
 //! and `'a '` are different `varchar` values that equal the same `char(n)`, and two timestamps
 //! around a daylight saving gap equal the same `timestamptz`. So a rewrite must either stay within
 //! a family, or first convert one operand as the operator would, with [`converted`].
+//!
+//! A user-defined operator is only a filter. Partitions route a `char(n)` key by its padded bytes,
+//! and changing that would strand stored rows, so pruning translates each condition to those bytes.
+//! A `bpchar` key without a length is not pruned.
 
 use std::cmp::Ordering;
 

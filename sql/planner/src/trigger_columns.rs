@@ -3,6 +3,8 @@
 //! A function reaches its rows only through the words `old` and `new` in its own text, because dynamic
 //! SQL and other functions cannot see its variables. Any use other than `new.column` or `RETURN new`
 //! counts as a use of all columns, for which the functions here return `None`.
+//!
+//! Loading a value on first use would need a lazy value that every function understands.
 
 use catalog::bound::{Owner, Tree};
 use catalog::triggers::{INSTEAD, ROW, Trigger};

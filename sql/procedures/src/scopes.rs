@@ -5,6 +5,9 @@
 //! record takes the shape of each row that is assigned to it, a trigger function may serve several
 //! tables, and an argument may be polymorphic. Each combination of names and types is a separate
 //! scope with its own plans.
+//!
+//! A plan's key is the statement's number and that of its scope. Beyond 256 scopes in a function,
+//! and for `EXECUTE`, the key contains the statement's text.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -3,6 +3,8 @@
 //!
 //! The command keeps no state of its own. Blue and green are identified by their data directories,
 //! and their roles are read from the topology, so every command can be repeated.
+//!
+//! Guardrails refuse instead of waiting, so a switch happens when the operator asks or not at all.
 
 mod adjudicators;
 mod create;

@@ -11,6 +11,25 @@
 //! `/api/v1/status` and `/metrics`.
 //!
 //! A node and `quorate demo` each implement [`Host`].
+//!
+//! # Decisions
+//!
+//! - The node keeps the password or login token in memory during a console session. Sessions enter
+//!   the gateway through an in-memory stream that carries the browser's address; over TCP,
+//!   `pg_hba.conf` would see every browser as loopback. `trust` rules still need the password,
+//!   because a local proxy makes remote browsers look local.
+//! - The browser sends a token in a header, because a cookie would go to every port of the host. A
+//!   token in `sessionStorage` also rules out CSRF and gives each tab its own transaction. An
+//!   injected script could read it, so the front end never parses markup, and the content security
+//!   policy allows only its own files.
+//! - HTTP and HTTPS share a port, and the first byte tells them apart. Probes and scrapers keep
+//!   using plain HTTP.
+//! - Each node records its own history, which needs no network and is always on. Nodes exchange
+//!   samples only while a browser asks, over the node transport, because their HTTP ports may be
+//!   loopback-only.
+//! - The demo serves its own console, so that it outlives a killed node, and so that a real node
+//!   has no route that injects faults.
+//! - The front end is plain modules, served as written, so building Quorate needs no Node.js.
 
 mod api;
 mod assets;

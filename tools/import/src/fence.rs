@@ -5,6 +5,9 @@
 //! this off as it can `default_transaction_read_only`. A subscription does not fire ordinary
 //! triggers, so it still writes. Only the run that has [claimed](crate::state) a database can open or
 //! close its fence.
+//!
+//! Revoking privileges would not do either: superusers ignore them, and owners can grant them
+//! again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -21,6 +21,11 @@
 //! | [`state`], [`inventory`] | the stored state; the tables of a database |
 //! | [`database`] | sessions, retries and the detection of silent servers |
 //! | [`options`], [`report`], [`error`] | the command line, the output and the exit codes |
+//!
+//! The schema is read with `pg_dump`, the only complete reader of PostgreSQL's catalogs. Each
+//! statement is tried on the target, so no list of supported features is needed. The import does
+//! not update a row to learn that the stream has caught up: a publication of all tables would send
+//! that row to subscribers that lack its table.
 
 mod checksum;
 mod compare;

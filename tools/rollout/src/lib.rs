@@ -21,6 +21,19 @@
 //! killed after it has stopped node 2, the next run finds the stage `restart` in the state file and
 //! no process on the data directory. It starts the node from the command line that the agent
 //! recorded before the stop.
+//!
+//! # Decisions
+//!
+//! - An agent restarts a node from outside. If the node called `exec`, nothing would be left to
+//!   roll back a binary that dies at start. With an HTTP route that starts a file, the command
+//!   token would allow remote code execution.
+//! - A binary is identified by its hash, because builds share version strings and files are
+//!   replaced in place. So hosts of different architectures need separate rollouts.
+//! - The state is a local file, because a rollout spans clusters and must work while one has no
+//!   quorum. Two rollouts with different files do not exclude each other, but each sees the other's
+//!   drained node as a failed gate.
+//! - A cluster's tag comes from the policy or its nodes, because a stored one would need a cluster
+//!   version that old clusters lack.
 
 pub mod agent;
 mod command;

@@ -1,4 +1,8 @@
 //! Tab completion: computes the candidates for the word before the cursor.
+//!
+//! Names are read over a second connection, because a catalog query in the user's session could
+//! take the transaction's snapshot or abort it. So temporary tables and uncommitted DDL are not
+//! completed.
 
 use sql_text::{keywords, quote_always, quote_identifier};
 use sqlparser::tokenizer::Token;

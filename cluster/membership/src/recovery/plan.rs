@@ -14,6 +14,10 @@
 //!
 //! A commit over several shards is in one entry of one journal, so it is kept or dropped as a
 //! whole. No survivor's storage is past the cut, so none has to be rolled back.
+//!
+//! One survivor's logs cannot be forced on the others, because each journal may be longest on a
+//! different node. The survivors stop before the plan is made, because they could still apply
+//! commits. A follower that is ahead is not resynced instead: its slots may have no other copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 

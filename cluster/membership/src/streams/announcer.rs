@@ -1,4 +1,8 @@
 //! Tells the nodes outside a journal's Raft group who leads it and who votes in it.
+//!
+//! An announcement has the term and the leader, the applied Raft configuration, and the member's
+//! address and last position. The leader's also has the size of its WAL back to each trim position,
+//! for the size limits of backups, standbys and replication slots.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Reads whole entries from the members of a journal, for the backup, the standbys and the replication
 //! slots on a node that follows it by stream.
+//!
+//! The leader is asked first. The follower has received every position, so it knows how far the
+//! journal reaches. It takes an empty answer to mean that a member is behind, and asks the others
+//! for up to eight seconds.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Exports to files the transactions that a former primary lost in a failover. The export runs
 //! before the former primary's rows are overwritten with those of the new primary.
+//!
+//! An old primary often returns after storage has collected the versions of the fork, and pinning
+//! them would stop garbage collection. So in a cluster that has had a standby, a commit that
+//! changes definitions also journals up to 1 MiB of the previous ones. Old rows are not journalled,
+//! because that would double every update; the script finds a row by its primary key or `ctid`.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

@@ -5,6 +5,11 @@
 //! The standby sends a hash of each page of its rows, and the primary answers with the rows of the
 //! pages that differ. Repeating an interrupted seeding therefore transfers little. The standby
 //! writes the rows with ordinary commits, so they reach all of its nodes.
+//!
+//! SQL nodes restart when seeding begins, because their caches, sequence values and OIDs may belong
+//! to lost commits. Undoing only the lost transactions is not possible in general, because storage
+//! keeps old versions only for `--version-retention`. Replacing every data directory would cost the
+//! cluster its nodes and identity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Advances all sequences in the commit that performs a failover. The sequences then skip the
 //! values that the old primary may have handed to transactions that were lost.
+//!
+//! Sequences skip only on request: nothing bounds how many values a lost primary gave out, and a
+//! large default would exhaust small sequences. The skip is part of the promoting commit, so no
+//! session draws a value before it and a repeated command does not skip twice.
 
 use protocol::Timestamp;
 use protocol::transaction::Write;

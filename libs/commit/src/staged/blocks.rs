@@ -4,6 +4,10 @@
 //! `Head`. The *contents*, the block's writes and locks, are a row in the slot of its last key. Both
 //! rows are written in one commit and deleted in one commit, so a snapshot has both or neither.
 //! Contents that cannot be read are an error, never an empty block.
+//!
+//! A reader fetches the contents only if a key lies within the block, up to 1 MiB at a time. With a
+//! sorted run of blocks for each slot, every block would be on the holders of all its keys, but a
+//! scan would merge 256 runs, and the session would buffer as many.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -4,6 +4,11 @@
 //! Writes are taken in chunks, in key order. A chunk qualifies if each write is a put on a key that is
 //! absent at the snapshot. Index entries, which sort after the rows, qualify only if the transaction
 //! does nothing but insert into their table. No other writer, not even an index build, knows their rows.
+//!
+//! Updates and deletions are not written in place. Their blocks would need the old row, because a
+//! restore or a standby lacks the old versions. A cluster that has ever had a standby inserts
+//! nothing in place: after a failover, rows that the standby had already received would be missing
+//! from the export of a lost transaction.
 
 use std::iter::Peekable;
 

@@ -1,4 +1,9 @@
 //! Logs reads and writes of relations and large objects, and calls of functions.
+//!
+//! Privileges are checked once for a cached plan, so that check cannot log. Each place that starts
+//! a plan logs its relations instead, which include those behind views, policies and inlined
+//! functions. Foreign key actions and subscriptions have no plan. They are logged from the count of
+//! written rows, after the write; if that line is refused, the commit fails.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -9,6 +9,14 @@
 //! from outside, so transactions with different snapshots need no coordination.
 //!
 //! A prepared statement keeps its plan itself if the cache does not take it: see [`prepared_plan`].
+//!
+//! A change of an object that is not recorded, such as a role or a function, outdates all plans.
+//!
+//! A literal becomes a parameter only after it has been seen with two values, so a constant
+//! `state = 'open'` still selects a partial index. It must also be compared with a column, stored,
+//! or passed to a call that is the whole statement. Replacing every literal would change the
+//! meaning of `ORDER BY 1`, result types and the matching of `GROUP BY` expressions. After any
+//! error in planning, the statement is planned as it was written.
 
 pub(crate) mod custom;
 mod dependencies;

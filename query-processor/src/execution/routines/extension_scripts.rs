@@ -1,4 +1,9 @@
 //! Reads the node's extension directory, and runs an extension's script like the body of a function.
+//!
+//! The session collects the objects that the script creates, and writes their list to the
+//! extension's descriptor at the end. A field in each member would change the stored format of
+//! eight kinds of objects. Members are otherwise ordinary objects, so backups and other nodes need
+//! no files.
 
 use std::io::{ErrorKind, Read};
 use std::path::PathBuf;

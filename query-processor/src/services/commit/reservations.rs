@@ -12,6 +12,13 @@
 //! Reservations are in memory, and only decide who waits: COMMIT validates as always. If the holder is
 //! idle or its node dies, the reservation ends with its lease. If a node misses it, the holder may lose
 //! once more.
+//!
+//! | choice | reason |
+//! | --- | --- |
+//! | it covers the keys on which the session lost; after three different ones, their tables | a read set can be large, and a retry may read other rows |
+//! | it needs half a second of losses | among fast transactions, a request to all regions for each loser would stop the table |
+//! | it needs the UPDATE or DELETE privilege | such a role could also lock the rows; any other must not be able to stop a table's writers |
+//! | the lease is never renewed | an idle holder looks like a slow one |
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

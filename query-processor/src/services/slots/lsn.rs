@@ -12,6 +12,9 @@
 //!   time than the lead, which is a few nanoseconds for each change.
 //! - Increments of a counter do not wait for each other, and can commit one nanosecond apart. They
 //!   are sent last, with a lead that depends on the row alone if [`allows_counter_leads`].
+//!
+//! Changes do not share their commit's LSN, because Debezium resumes inside a transaction by LSN
+//! and could skip them. To date its changes, a large transaction is counted before it is sent.
 
 use pgoutput::Lsn;
 use protocol::Timestamp;

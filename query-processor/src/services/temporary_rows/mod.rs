@@ -12,6 +12,11 @@
 //! Only one session reads a table, and it reads nothing between steps 1 and 3: held cursors and the
 //! loops of procedures have computed their rows by then. So a read needs no snapshot, and gets the
 //! newest version of each row.
+//!
+//! Step 1 comes first because it can fail on a full disk. An unknown outcome ends the session,
+//! because its temporary tables could disagree with the others. Rows in the session's state would
+//! be copied by each recycle. The node's storage cannot hold them without a journal, because its
+//! snapshots and repairs assume that replicas have the same rows.
 
 mod disk;
 mod storage;

@@ -13,6 +13,20 @@
 //! bytes. Nodes of release 0.2.0 plan from `SQL`. From cluster version 5 on, the names in `SQL` can
 //! be outdated. A string without the comment is *unbound*: the format of cluster version 1. See
 //! `docs/internals/decisions/bound-definitions.md`.
+//!
+//! | what | stored as |
+//! | --- | --- |
+//! | relation, user-defined type, function or operator | OID |
+//! | column of a FROM item | range and attribute number |
+//! | column of the owning table, field of a composite | name, updated on rename; partitions share the tree but not column numbers |
+//! | built-in function or operator | name, with exactly typed arguments; built-in OIDs may change |
+//! | constant | type and canonical text; sort position for an enum label; OID for `regclass` and the like |
+//!
+//! New syntax needs a variant of the tree, its builder in `planner::bind::stored`, its lowering and
+//! its printer here, and a line in `sql/ddl/tests/ddl/lowering/corpus.sql`. A new descriptor field
+//! with an expression goes in `sites`; renames, dependencies and migration then follow. If the
+//! results of a built-in function change, mark the indexes that call it: see
+//! `ddl::stored::indexes`, whose `has_changed` covers only those stored as text.
 
 mod aliases;
 mod call_syntax;

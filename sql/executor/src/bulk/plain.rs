@@ -3,6 +3,10 @@
 //! These encoders produce the same bytes as [`RowCodec`], but only for *plain* indexes and tables,
 //! and they report no errors. They return `None` for any row that could fail or needs more work.
 //! The caller then passes that row to the general path.
+//!
+//! A plain index is a complete B-tree index over columns of the common scalar types. A plain table
+//! has only such indexes, and no CHECK or exclusion constraint, generated column or partition
+//! bound. COPY, table rewrites and index builds use these encoders.
 
 use std::sync::Arc;
 

@@ -5,6 +5,20 @@
 //! order of the parts, so the output equals that of a serial scan. If no helper has claimed the
 //! part that it needs next, the statement's thread reads that part itself. Helpers pause when the
 //! queued batches reach [`AHEAD_BYTES`].
+//!
+//! A scan can split after 4,096 rows. Helpers join in after 16,384 more, because waking them costs
+//! more than a shorter scan saves. A transaction that has written in the range scans it serially.
+//! Helpers can also do the following, so that fewer rows are decoded and passed on:
+//!
+//! | work | condition |
+//! | --- | --- |
+//! | aggregate their batches | the result does not depend on the order of rows; no DISTINCT |
+//! | run the filters, projections and hash probes below that aggregation | no expression can fail, no hash table has spilled, and no join is right, full or `NOT IN` |
+//! | drop rows that sort too late for a LIMIT | the sort keys are plain columns of a table scan |
+//! | filter, join and aggregate without decoding | the columns are integers, dates or timestamps; a group key may also be text, `uuid` or `boolean`, and an argument `numeric` with `+`, `-` and `*` |
+//!
+//! `EXPLAIN ANALYZE` counts the time of such probes towards the scan or the aggregation, and
+//! dropped rows as output of the scan.
 
 use std::collections::VecDeque;
 use std::error::Error;

@@ -22,6 +22,13 @@
 //!    is pending or in a block.
 //! 4. An entry in a block is out of date if its row has a pending entry or a removal. A search need not
 //!    know that, because it reads the row itself, once.
+//!
+//! # Alternatives
+//!
+//! - A tree of lists, as in CockroachDB's C-SPANN, is not needed below ten million rows: one level
+//!   of about 4,000 centroids can be cached whole. Beyond that, the lists grow with the table.
+//! - An automatic REINDEX is DDL, and would abort the load that made it necessary.
+//! - Lists of hashed sparse vectors find hardly more neighbours than lists that are read at random.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,10 @@
 //!
 //! Only the parts whose result may differ are rewritten. A rewritten part no longer equals the same
 //! text in a query, so the planner neither searches the index by it nor prunes partitions.
+//!
+//! Both releases thus compute the same values during an upgrade and after a rollback. Only listing
+//! such objects would leave queries wrong until an operator acts. Recomputing them at finalization
+//! could fail on a unique key or a missing partition.
 
 use std::collections::BTreeSet;
 

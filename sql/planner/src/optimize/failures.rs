@@ -1,5 +1,22 @@
 //! Classifies how an expression can fail. A rewrite must not cause an error for a row that the query
 //! excludes, so each one names the worst [`Failure`] that it accepts.
+//!
+//! Expressions that can fail get these rules:
+//!
+//! | place | rule |
+//! | --- | --- |
+//! | AND in a filter or join | terms that cannot fail come first, and the rest keep their order |
+//! | column of a plain view or derived table | computed above joins and filters; on the nullable side of an outer join only if it is strict |
+//! | such a column that nothing reads | not computed, unless it is volatile |
+//! | select list under LIMIT | computed after the limit, unless a sort or DISTINCT comes between |
+//! | OR | a term that can fail is not moved ahead of the terms that precede it in its branch |
+//! | EXCEPT | only plain comparisons are pushed into its inputs |
+//! | correlated IN as a semi-join | evaluated only for the pairs that the correlation selects, except those that can only overflow, which stay hash keys |
+//! | correlated aggregate as a join | a group that fails is marked, and an outer row that meets it runs the subquery as written |
+//!
+//! Restricting those groups to the outer query's keys would compute that query twice, and still
+//! fail for rows that a later join drops. An aggregate over a user-defined function or a nested
+//! subquery runs once per outer row, because a statement cannot continue after an error in those.
 
 use functions::{CastPath, FunctionDef, leakproof};
 use types::{Datum, oid};

@@ -27,6 +27,10 @@
 //! cargo xtask sim --cluster --plan large     large and long transactions, in every mix
 //! ```
 //!
+//! Each run has its own process, because libraries keep static counters. Simulated streams are
+//! ordered and, as in TCP, duplicate nothing. A full disk is only partly simulated: the WAL task
+//! exits instead of waiting for space.
+//!
 //! Checks: I1, I2, L1, D1, D2, F1, A1
 
 pub mod campaign;

@@ -8,6 +8,9 @@
 //! A body is bound as it would be for a call: for the current role, along the current search path,
 //! and without the names of the calling statement. If that fails, the call stays, and reports the
 //! error when it runs. A definition that is being stored keeps all its calls.
+//!
+//! Scalar functions are inlined after binding, so that a call has the same name, type, collation
+//! and grouping whether or not it is inlined.
 
 pub(crate) mod scalar;
 pub(super) mod statement;

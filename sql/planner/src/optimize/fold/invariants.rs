@@ -6,6 +6,9 @@
 //! that does not know the mark treats it as the invariant itself.
 //!
 //! A missing mark changes no result, so only the expressions that are evaluated for many rows are marked.
+//!
+//! A STABLE user-defined function counts only in a condition, where PostgreSQL may also call it
+//! once.
 
 use std::cell::RefCell;
 use std::sync::Arc;
