@@ -217,6 +217,12 @@ impl Member {
         assert!(self.awaited_commits.observer.set(observer).is_ok(), "commits have one observer");
     }
 
+    /// Sets the one observer of the commits that this node's adjudicators have decided, and append.
+    pub fn observe_decisions(&self, observer: crate::commit::deliveries::CommitObserver) {
+        let is_first = self.awaited_commits.decision_observer.set(observer).is_ok();
+        assert!(is_first, "decisions have one observer");
+    }
+
     pub fn changes(&self) -> &Arc<MembershipChanges> {
         &self.changes
     }

@@ -187,6 +187,15 @@ impl Server {
         self.0.lock().table.release_with_commit(owner, before, id);
     }
 
+    /// See [`LockTable::decided`].
+    pub fn decided(&self, commits: impl Iterator<Item = (TransactionId, Timestamp)>) {
+        let mut state = self.0.lock();
+        if state.table.awaits_commits() {
+            commits.for_each(|(id, tau_commit)| state.table.decided(id, tau_commit));
+            state.wake();
+        }
+    }
+
     /// Releases the locks that were to end with these commits, which are durable.
     pub fn committed(&self, commits: impl Iterator<Item = (TransactionId, Timestamp)>) {
         let mut state = self.0.lock();

@@ -32,6 +32,8 @@ pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc
     let server = Server::start(member.clock().clone(), lease);
     let releasing = Arc::clone(&server);
     member.observe_commits(Box::new(move |commits| releasing.committed(commits)));
+    let releasing = Arc::clone(&server);
+    member.observe_decisions(Box::new(move |commits| releasing.decided(commits)));
     let cluster = Cluster {
         membership: member.membership().clone(),
         heartbeats: member.heartbeats().clone(),

@@ -18,15 +18,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
+use protocol::journal::{
+    BoxFuture, Journal, JournalEntry, JournalError, JournalSink, Leadership, Position,
+};
 use protocol::{JournalId, Timestamp, TransactionId};
 use tokio::sync::oneshot;
 
 /// A commit request's transaction id and snapshot.
 type RequestKey = (TransactionId, Timestamp);
 
-/// Is called with the ids and timestamps of the commits that a journal delivers, whichever node made
-/// them. It must not block.
+/// Is called with the ids and timestamps of commits, whichever node made them. It must not block.
 pub(crate) type CommitObserver =
     Box<dyn Fn(&mut dyn Iterator<Item = (TransactionId, Timestamp)>) + Send + Sync>;
 
@@ -34,7 +35,10 @@ pub(crate) type CommitObserver =
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
     senders: Mutex<BTreeMap<RequestKey, oneshot::Sender<Timestamp>>>,
+    /// Sees the commits that the journals deliver.
     pub observer: std::sync::OnceLock<CommitObserver>,
+    /// Sees the commits that this node's adjudicators append, before they are durable.
+    pub decision_observer: std::sync::OnceLock<CommitObserver>,
 }
 
 impl AwaitedCommits {
@@ -118,6 +122,31 @@ impl JournalSink for NotifyingSink {
 
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         self.sink.skipped(journal, from, to);
+    }
+}
+
+/// A journal that shows each appended commit to [`AwaitedCommits::decision_observer`].
+pub(crate) struct ObservedJournal {
+    pub awaited: Arc<AwaitedCommits>,
+    pub journal: Arc<dyn Journal>,
+}
+
+impl Journal for ObservedJournal {
+    fn id(&self) -> JournalId {
+        self.journal.id()
+    }
+
+    fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>> {
+        if let Some(observer) = self.awaited.decision_observer.get()
+            && let JournalEntry::Transactions(all) = entry.as_ref()
+        {
+            observer(&mut all.iter().map(|one| (one.id, one.tau_commit)));
+        }
+        self.journal.append(entry)
+    }
+
+    fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>> {
+        self.journal.lead()
     }
 }
 

@@ -32,7 +32,7 @@ use crate::changes::MembershipChanges;
 use crate::clocks::{self, ClockSync};
 use crate::cluster_version::{VersionService, Versions};
 use crate::commit::CommitService;
-use crate::commit::deliveries::{AwaitedCommits, NotifyingSink};
+use crate::commit::deliveries::{AwaitedCommits, NotifyingSink, ObservedJournal};
 use crate::comparison::ComparisonService;
 use crate::disk::forwarding::DrainService;
 use crate::disk::monitor::DiskMonitor;
@@ -338,7 +338,11 @@ impl Startup {
             compared: Default::default(),
             wal_damage: Default::default(),
         });
-        let logs = context.journal_ids().map(|id| journals.journal(id).expect("opened")).collect();
+        let observed = |id| -> Arc<dyn protocol::journal::Journal> {
+            let journal = journals.journal(id).expect("opened");
+            Arc::new(ObservedJournal { awaited: self.awaited_commits.clone(), journal })
+        };
+        let logs = context.journal_ids().map(observed).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
         let leaders = Arc::new(ShardLeaders { membership: membership.clone(), journals });
         let remote = Arc::new(RpcRemoteShards::new(transport.clone(), leaders));

@@ -1,6 +1,7 @@
 //! The requests that save a distant session round trips: all row locks of a statement at once, a
 //! choice among the candidates of SKIP LOCKED, and a release that takes effect with the commit.
 
+use bytes::Bytes;
 use protocol::{Timestamp, TransactionId};
 
 use super::{Claim, LockTable};
@@ -93,6 +94,20 @@ impl LockTable {
     pub fn committed(&mut self, id: TransactionId, tau_commit: Timestamp) {
         if let Some((owner, before)) = self.commits.remove(&id) {
             self.release(owner, 0..before, tau_commit);
+        }
+    }
+
+    /// Reports that this node has decided to commit the transaction `id` at `tau_commit`, and is
+    /// appending it to a journal. If a session waits for one of its locks, they are released now, so
+    /// that the grant travels while the entry is replicated. That session reads only when its storage has
+    /// reached `tau_commit`, and so sees the commit if and only if it became durable.
+    ///
+    /// Without a waiter the locks stay, so that SKIP LOCKED skips the rows instead of waiting for storage.
+    pub fn decided(&mut self, id: TransactionId, tau_commit: Timestamp) {
+        let all = self.commits.get(&id).and_then(|(owner, _)| self.leases.get(*owner));
+        let is_awaited = |key: &Bytes| self.locks.get(key).is_some_and(|one| !one.queue.is_empty());
+        if all.is_some_and(|all| all.held.iter().any(|held| is_awaited(&held.key))) {
+            self.committed(id, tau_commit);
         }
     }
 

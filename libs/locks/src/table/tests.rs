@@ -205,3 +205,17 @@ fn commit_releases_only_the_locks_of_its_own_transaction() {
     table.tick(Timestamp(8));
     assert!(!table.awaits_commits());
 }
+
+#[test]
+fn decided_commit_releases_its_locks_only_if_a_session_waits() {
+    let (mut table, id) = (LockTable::new(1 << 20), TransactionId(Default::default()));
+    table.acquire_all(owner(1), &row_locks("a"));
+    table.release_with_commit(owner(1), 2, id);
+    table.decided(id, Timestamp(7));
+    assert_eq!(ask(&mut table, 3, Mode::Update, "a", Wait::No), Status::Busy);
+    let waiter = request(2, 1, Mode::Update, "a", Wait::Queue);
+    table.acquire(&waiter);
+    table.decided(id, Timestamp(7));
+    assert_eq!(table.take_woken(), [owner(2)]);
+    assert_eq!(table.acquire(&waiter).horizon, Timestamp(7));
+}
