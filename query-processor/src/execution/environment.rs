@@ -207,6 +207,10 @@ impl StatementEnvironment {
             return Ok(());
         }
         let at_least = BULK_BYTES.after(self.usage.flushed_bytes());
+        if !self.transaction.has_bulk(at_least) {
+            return Ok(());
+        }
+        crate::execution::locking::collection::stop(self)?;
         let Some(request) = self.transaction.take_bulk(at_least)? else { return Ok(()) };
         self.usage.add_flushed_bytes(at_least);
         self.commit_ahead(request, || Ok(()))

@@ -68,11 +68,6 @@ impl Transaction {
         !is_temporary(key) && !is_fresh(&self.inner.lock(), key)
     }
 
-    /// Whether the transaction has created a table or an index, whose rows may be committed ahead.
-    pub(crate) fn has_fresh_tables(&self) -> bool {
-        !self.inner.lock().fresh.is_empty()
-    }
-
     pub(super) fn note_claim(&self, inner: &Inner, key: &Bytes, class: Option<ConflictClass>) {
         if let Some((mut timestamps, class)) = self.timestamps().zip(class)
             && !is_temporary(key)

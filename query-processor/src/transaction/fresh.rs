@@ -33,7 +33,16 @@ fn handler_position(inner: &Inner) -> usize {
     if inner.frames.depth() > 0 { inner.newest_mark } else { 0 }
 }
 
+fn has_bulk(inner: &Inner, at_least: usize) -> bool {
+    inner.bulk_bytes >= at_least.max(1) && !inner.fresh.is_empty() && !inner.frames.changes_rows()
+}
+
 impl Transaction {
+    /// Whether [`Transaction::take_bulk`] may return a request.
+    pub fn has_bulk(&self, at_least: usize) -> bool {
+        has_bulk(&self.inner.lock(), at_least)
+    }
+
     /// Takes the rows that the running statement has inserted into tables that this transaction
     /// created. Removes these rows from the write set, and returns a request that commits them
     /// ahead. Does nothing if the rows amount to less than `at_least` bytes. A row stays in the
@@ -41,10 +50,7 @@ impl Transaction {
     pub fn take_bulk(&self, at_least: usize) -> SqlResult<Option<CommitRequest>> {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
-        if inner.bulk_bytes < at_least.max(1)
-            || inner.fresh.is_empty()
-            || inner.frames.changes_rows()
-        {
+        if !has_bulk(inner, at_least) {
             return Ok(None);
         }
         inner.bulk_bytes = 0;

@@ -15,8 +15,8 @@
 //! another transaction commits one. The deleted row is unchanged, but the child's claim on it conflicts.
 //! The claims keep the timestamps of their reads, so COMMIT relies on none of this.
 //!
-//! Before a statement waits for anything else, or does what cannot be undone, it calls [`stop`]. Before it
-//! sleeps, it calls [`confirm`].
+//! Before a statement waits for anything else, or does what cannot be undone, such as committing rows
+//! ahead, it calls [`stop`]. Before it sleeps, it calls [`confirm`].
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -42,8 +42,7 @@ impl Collection {
     /// Returns `None` if the statement must take its locks one at a time, or if an enclosing statement
     /// collects them. The statement's attempt must have begun.
     pub fn begin(environment: &Arc<StatementEnvironment>) -> Option<Collection> {
-        // Rows that were committed ahead cannot be undone.
-        (may_collect(environment) && !environment.transaction.has_fresh_tables()).then(|| {
+        may_collect(environment).then(|| {
             environment.transaction.locks.set_collecting(Collecting::Yes);
             Collection(Arc::clone(environment))
         })
