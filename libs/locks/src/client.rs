@@ -209,6 +209,12 @@ impl Handle {
         Arc::clone(&self.client.router).call(target, request)
     }
 
+    /// Whether the leader of the key's shard is in another region.
+    pub async fn is_distant(&self, key: Bytes) -> bool {
+        let routed = self.call(Target::Cluster, Request::Locate(Some(key))).await;
+        matches!(routed.response, Response::Distant)
+    }
+
     /// Sends a lock request in the background and ignores its response.
     pub fn acquire_in_background(self: &Arc<Self>, request: Acquire, awaited: Awaited) {
         let key = request.keys.first().filter(|_| awaited == Awaited::IfNear).cloned();

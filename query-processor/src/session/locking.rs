@@ -6,16 +6,14 @@ use std::sync::Arc;
 use commit::CommitFailure;
 use commit::revalidation::Invalid;
 use commit::snapshots::Age;
-use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::threshold::Threshold;
-use protocol::transaction::{Refusal, SchemaUse};
+use protocol::transaction::Refusal;
 use protocol::{Feature, Timestamp, TransactionId};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
 use crate::execution::ddl::conflict_errors::relation_changed;
-use crate::execution::ddl::conflicts::{is_created, object_locks};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
 use crate::execution::lock_visibility::move_past_ddl;
@@ -24,8 +22,7 @@ use crate::execution::locking::attempt::{
 };
 use crate::execution::locking::collection::Collection;
 use crate::execution::locking::tables::{
-    Changes, is_lockable, lock_plan, lock_table, table_mode, takes_row_locks,
-    writes_redefined_table,
+    Changes, is_lockable, lock_plan, lock_table, takes_row_locks, writes_redefined_table,
 };
 use crate::execution::locking::waits::acquire_locks;
 use crate::execution::prepared::Prepared;
@@ -286,48 +283,6 @@ pub async fn lock_relations(
         || catch_up_statement(session, environment, changes).await?.is_none())
 }
 
-/// As [`lock_relations`], for DDL. A relation whose definition changes is locked in at least SHARE
-/// ROW EXCLUSIVE mode, so that its writers wait instead of being aborted by the change. A
-/// relation that gains a dependent is locked as for a query.
-pub async fn lock_for_ddl(
-    session: &mut Session,
-    environment: &StatementEnvironment,
-    effects: &DdlEffects,
-) -> SqlResult<bool> {
-    let modes = effects.locks.modes.iter().map(|(oid, mode)| (*oid, table_mode(*mode)));
-    let mut relations: std::collections::BTreeMap<Oid, Mode> = modes.collect();
-    for used in effects.schema.iter().filter(|used| !matches!(used, SchemaUse::Rows(_))) {
-        let mode = relations.entry(used.table().0).or_insert(Mode::ShareRowExclusive);
-        *mode = Mode::ShareRowExclusive.max(*mode);
-    }
-    for oid in
-        effects.locks.dependencies.iter().filter(|oid| !is_created(&environment.catalog, **oid))
-    {
-        relations.entry(*oid).or_insert(Mode::AccessShare);
-    }
-    let mut relations = Vec::from_iter(relations);
-    effects.locks.sort(&environment.catalog, &mut relations);
-    lock_relations(session, environment, &relations, Wait::Queue).await
-}
-
-/// Locks the names and the objects other than tables that a DDL statement changes or depends on.
-/// Returns `false` if the catalog changed meanwhile.
-pub async fn lock_objects(
-    session: &mut Session,
-    environment: &StatementEnvironment,
-    effects: &DdlEffects,
-) -> SqlResult<bool> {
-    let (locks, before) =
-        (object_locks(&environment.catalog, effects), environment.attempt.catalog_at());
-    for mode in [Mode::KeyShare, Mode::Share, Mode::NoKeyUpdate, Mode::Update] {
-        let keys =
-            Vec::from_iter(locks.iter().filter(|one| *one.1 == mode).map(|one| one.0.clone()));
-        session.client.wait_for_lock(acquire_locks(environment, &keys, mode, Wait::Queue)).await?;
-    }
-    Ok(environment.transaction.tau_start() <= before
-        || catch_up_statement(session, environment, Changes::Rows).await?.is_none())
-}
-
 /// Updates the descriptors of tables that a READ COMMITTED transaction has written with what has
 /// changed in them up to its last snapshot. Background jobs, for example, take no table locks.
 fn merge_descriptors(session: &mut Session, transaction: &Transaction) -> SqlResult<()> {
@@ -383,7 +338,7 @@ pub(super) async fn validate_statements(
     if validated.is_err() {
         return Ok(validated);
     }
-    Ok(check_unwritten(&session.services, transaction, tables).await)
+    Ok(check_unwritten(&session.services, &session.cell, transaction, tables).await)
 }
 
 /// Records this transaction's commit timestamp with its locks, so that the next holders of those

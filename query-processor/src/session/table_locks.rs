@@ -27,6 +27,7 @@ use crate::session::locking::catch_up_statement;
 use crate::session::portal::Portals;
 use crate::session::retry::RetryState;
 use crate::session::snapshot::statement_environment;
+use crate::session::table_probes::expect_check;
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 use crate::transaction::snapshot::Validation;
@@ -126,20 +127,26 @@ pub async fn lease_ids(
     let restarts = can_restart(&session.block, &session.portals, &session.functions, transaction);
     let validates = !restarts && !transaction.is_read_committed();
     let tables = indexable_tables(environment, &ids);
+    if transaction.is_read_committed() {
+        expect_check(services).await;
+    }
     let mut poller = Poller::new(environment);
     let tau = loop {
+        counted(environment, lease.wait_for_renewal()).await;
         let watermark = services.storage.watermark();
         let leases = Leases::read(services, database, watermark)?;
         if !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id)) {
             let request =
                 if validates { validation(environment, &ids) } else { claim(watermark, &ids) };
-            if let Some(tau) = lease.try_add_with(services, &ids, &tables, request).await? {
+            let together = lease.try_add_with(services, &ids, &tables, request);
+            if let Some(tau) = counted(environment, together).await? {
                 break Some(tau);
             }
-            if lease.try_add(services, &ids, &tables).await.map_err(errors::not_committed)? {
+            let added = counted(environment, lease.try_add(services, &ids, &tables)).await;
+            if added.map_err(errors::not_committed)? {
                 break match validates {
-                    true => validating_barrier(environment, &ids).await?,
-                    false => barrier(services, &ids).await?,
+                    true => counted(environment, validating_barrier(environment, &ids)).await?,
+                    false => counted(environment, barrier(services, &ids)).await?,
                 };
             }
         }
@@ -167,6 +174,14 @@ pub async fn lease_ids(
     let catalog = session.cell.temporary.over(newer);
     session.ensure_block().reload_catalog(catalog)?;
     Ok(Locked::NewCatalog)
+}
+
+/// Awaits `commit`, and counts it among the statement's waits for other regions if it is one.
+async fn counted<T>(environment: &StatementEnvironment, commit: impl Future<Output = T>) -> T {
+    let (diagnosis, began) = (&environment.services.diagnosis, Instant::now());
+    let result = commit.await;
+    environment.session.trace.count(|costs| diagnosis.count_if_distant(costs, began.elapsed()));
+    result
 }
 
 /// The tables among `ids` whose index ids are reserved with the lease. A single node reserves none,

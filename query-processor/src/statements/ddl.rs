@@ -16,20 +16,16 @@ use crate::execution::environment::StatementEnvironment;
 use crate::jobs::automatic_analyze::has_rows;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
-use crate::session::locking::{lock_for_ddl, lock_objects};
 use crate::session::retry::may_retry_after;
 use crate::session::snapshot::statement_environment;
 use crate::session::table_locks::{Locked, Wait, lease_tables, locking_ddl_needs_lease};
 use crate::statements::UtilityResult;
+use crate::statements::ddl_locks::lock_for_ddl;
 use crate::statements::detach::detach_concurrently;
 use crate::statements::online_ddl::{
     SMALL_ROWS, check_index_build, is_async, is_sole_statement, job_id, job_result, jobs_for,
     run_ddl_online, scans_rows, yield_to_running_jobs,
 };
-
-/// How often a statement locks objects and is then evaluated again. A name can contain a new OID, and
-/// so differ in each evaluation. COMMIT checks the objects even if they are not locked.
-const OBJECT_LOCK_ROUNDS: usize = 8;
 
 /// A DDL statement whose effects have been computed, and whose tables have been locked if
 /// necessary.
@@ -133,14 +129,7 @@ async fn plan_ddl(session: &mut Session, statement: &Arc<Statement>) -> SqlResul
             false => None,
         };
         if environment.transaction.is_locking()
-            && !lock_for_ddl(session, &environment, &effects).await?
-        {
-            continue;
-        }
-        rounds += 1;
-        if environment.transaction.is_locking()
-            && rounds <= OBJECT_LOCK_ROUNDS
-            && !lock_objects(session, &environment, &effects).await?
+            && !lock_for_ddl(session, statement, &environment, &effects, &mut rounds).await?
         {
             continue;
         }

@@ -26,7 +26,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::tables::table_mode;
+use crate::execution::locking::objects::{ObjectLocks, try_together};
+use crate::execution::locking::tables::{is_lockable, table_mode};
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::session::locking::lock_relations;
@@ -146,7 +147,10 @@ pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<U
         let (transaction, relations) =
             (Arc::clone(&environment.transaction), resolve(&environment, lock)?);
         if transaction.is_locking() || !mode.is_weak() {
-            let wanted: Vec<(Oid, Mode)> = relations.iter().map(|one| (one.oid, mode)).collect();
+            let lockable = relations.iter().filter(|one| is_lockable(one));
+            let wanted: Vec<(Oid, Mode)> = lockable.map(|one| (one.oid, mode)).collect();
+            let objects = ObjectLocks::new();
+            session.client.wait_for_lock(try_together(&environment, &wanted, &objects)).await?;
             let wait = if lock.no_wait { locks::Wait::No } else { locks::Wait::Queue };
             if !lock_relations(session, &environment, &wanted, wait).await? {
                 continue;

@@ -5,6 +5,7 @@ pub(crate) mod copy;
 pub(crate) mod cursors;
 mod ddl;
 mod ddl_checks;
+mod ddl_locks;
 mod detach;
 pub(crate) mod function_requests;
 mod lock_table;

@@ -7,6 +7,7 @@
 //! | [`collection`] | one request for all row locks of a statement |
 //! | [`choice`] | one request for the rows of SKIP LOCKED |
 //! | [`tables`] | table locks, and the check that a locked table has the planned definition |
+//! | [`objects`] | one round trip for all locks of a DDL statement |
 //! | [`attempt`] | the statement's snapshot, and its restart after a row has changed |
 //! | [`key_changes`] | which rows a restarted statement must follow to their new keys |
 //! | [`views`] | `pg_locks` and `pg_blocking_pids` |
@@ -17,6 +18,7 @@ mod candidates;
 mod choice;
 pub(crate) mod collection;
 mod key_changes;
+pub(crate) mod objects;
 mod rows;
 pub(crate) mod tables;
 pub(super) mod views;

@@ -47,7 +47,7 @@ pub fn is_lockable(relation: &Relation) -> bool {
 }
 
 /// The lock key of a table. It is shorter than any row key, so the two cannot collide.
-fn lock_key(relation: Oid) -> Bytes {
+pub(super) fn lock_key(relation: Oid) -> Bytes {
     Bytes::copy_from_slice(&relation.to_be_bytes())
 }
 
@@ -83,6 +83,15 @@ pub fn lock_plan_in_function(
     block_on_lock(&environment.services, lock_plan(environment, plan))
 }
 
+/// Whether the table's lock must be requested.
+pub(super) fn lacks_lock(environment: &StatementEnvironment, relation: Oid, mode: Mode) -> bool {
+    // No other session sees a table that this transaction has created, so no other node is asked.
+    let is_needless = !mode.is_weak()
+        && environment.services.node.others_commit()
+        && is_created(&environment.catalog, relation);
+    !is_needless && !environment.transaction.locks.holds(&relation.to_be_bytes(), mode)
+}
+
 /// Locks one table. Returns `None` if the lock is busy and `wait` forbids waiting.
 pub async fn lock_table(
     environment: &StatementEnvironment,
@@ -90,14 +99,8 @@ pub async fn lock_table(
     mode: Mode,
     wait: Wait,
 ) -> SqlResult<Option<Changes>> {
-    let key = [lock_key(relation)];
-    // No other session sees a table that this transaction has created, so no other node is asked.
-    let is_needless = !mode.is_weak()
-        && environment.services.node.others_commit()
-        && is_created(&environment.catalog, relation);
-    if !is_needless
-        && !environment.transaction.locks.holds(&key[0], mode)
-        && acquire_locks(environment, &key, mode, wait).await? == Outcome::Busy
+    if lacks_lock(environment, relation, mode)
+        && acquire_locks(environment, &[lock_key(relation)], mode, wait).await? == Outcome::Busy
     {
         return Ok(None);
     }

@@ -150,6 +150,8 @@ struct LeaseState {
     /// When the last commit that adds tables began. It also renews the lease, so the next renewal,
     /// which would conflict with it, is postponed.
     extended_at: Mutex<Instant>,
+    /// Held during a renewal.
+    renewing: tokio::sync::Mutex<()>,
     index_ids: Mutex<ReservedIds>,
 }
 
@@ -164,8 +166,8 @@ impl Lease {
         deadline: Instant,
     ) -> Lease {
         let (holder, extended_at) = (Uuid::new_v4(), Mutex::new(Instant::now()));
-        let (waited, index_ids) = Default::default();
-        let state = Arc::new(LeaseState { waited, extended_at, index_ids });
+        let (waited, renewing, index_ids) = Default::default();
+        let state = Arc::new(LeaseState { waited, extended_at, renewing, index_ids });
         let (release, mut released) = oneshot::channel();
         let lease = Lease { holder, database, state: Arc::clone(&state), _release: release };
         let services = Arc::clone(services);
@@ -183,6 +185,7 @@ impl Lease {
                     (activity.state == "active" || activity.state_changed_at != changed_at)
                         && services.shared.locks.blockers_of(activity.process_id).is_empty()
                 });
+                let _renewing = state.renewing.lock().await;
                 if !state.waited.swap(false, Ordering::Relaxed)
                     && is_running
                     && Instant::now() < deadline
@@ -209,6 +212,11 @@ impl Lease {
     /// transactions that wait for each other eventually lose their leases.
     pub fn note_wait(&self) {
         self.state.waited.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until no renewal is in progress. It would conflict with a commit that adds tables.
+    pub async fn wait_for_renewal(&self) {
+        drop(self.state.renewing.lock().await);
     }
 
     pub fn index_ids(&self) -> MutexGuard<'_, ReservedIds> {
