@@ -16,6 +16,8 @@ struct SharedNetwork {
     routers: OnceLock<Vec<Weak<NodeRouter>>>,
     leader: Mutex<u32>,
     stopped: Mutex<Vec<u32>>,
+    /// While this is set, it lists the nodes to which requests were sent, and none answers.
+    unanswered: Mutex<Option<Vec<u32>>>,
 }
 
 struct View(u32, Arc<SharedNetwork>);
@@ -42,6 +44,10 @@ impl Network for View {
     }
 
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>> {
+        if let Some(asked) = &mut *self.1.unanswered.lock() {
+            asked.push(node);
+            return Box::pin(std::future::pending());
+        }
         let router = self.1.routers.get().expect("started")[node as usize].upgrade();
         let router = router.filter(|_| !self.1.stopped.lock().contains(&node));
         Box::pin(async move { Some(router?.serve(request).await) })
@@ -214,6 +220,16 @@ fn leader_transfer_drops_the_largest_lock_holders_if_over_its_size_limit() {
 
 fn table_request(session: &Handle, mode: Mode, wait: Wait) -> Acquire {
     Acquire { mode, ..request(session.owner(), "t", wait) }
+}
+
+#[tokio::test]
+async fn table_lock_is_requested_from_all_nodes_before_any_answers() {
+    let cluster = Cluster::start();
+    let ddl = cluster.session(1);
+    *cluster.network.unanswered.lock() = Some(Vec::new());
+    let answer = ddl.acquire(table_request(&ddl, Mode::AccessExclusive, Wait::No));
+    assert_eq!(futures::FutureExt::now_or_never(answer), None);
+    assert_eq!(*cluster.network.unanswered.lock(), Some(vec![0, 1]));
 }
 
 /// Two such requests would deadlock if each kept the nodes that it had reached first.

@@ -10,6 +10,12 @@ use tests::wire::{Wire, errors, values};
 
 const REGIONS: [&str; 3] = ["east", "west", "south"];
 const MIGRATED: [&str; 3] = ["a", "b", "c"];
+const PARTITIONED: &str = "
+    create table parted (id int) partition by list (id);
+    create table part1 partition of parted for values in (1);
+    create table part2 partition of parted for values in (2)";
+const NEAR: usize = 0;
+const FAR: usize = 1;
 
 fn value(session: &mut Wire, sql: &str) -> String {
     values(&session.run(sql)).join(" ")
@@ -30,7 +36,7 @@ fn migration_commits_once_for_each_table() {
         )
     };
     let options = Options::default().with(&["--ddl-lease=15s"]);
-    let regions = Regions::apart(&REGIONS, options, &MIGRATED.map(create).concat());
+    let regions = Regions::apart(&REGIONS, options, &(MIGRATED.map(create).concat() + PARTITIONED));
     // Three leases and the commit. The previous attempt's release and one renewal may be counted too.
     let commits = || metric(&regions.nodes[0], "quorate_adjudicator_commits_total").unwrap_or(0.0);
     let mut session = regions.session(0, "optimistic");
@@ -40,18 +46,7 @@ fn migration_commits_once_for_each_table() {
         (4.0..=6.0).contains(&(commits() - before))
     });
     assert!(has_few_commits);
-    // Locking mode adds three table locks, their release, and one wait for the probes.
-    let mut session = regions.session(0, "locking");
-    let waits = || metric(&regions.nodes[0], "quorate_cross_region_waits_total").unwrap_or(0.0);
-    let mut counts = Vec::new();
-    let has_few_waits = (0..12).any(|attempt| {
-        let before = waits();
-        session.run(&migration(&format!("locking{attempt}")));
-        let count = waits() - before;
-        counts.push(count);
-        (1.0..=16.0).contains(&count)
-    });
-    assert!(has_few_waits, "{counts:?}");
+    far_statements_wait_for_one_request_and_one_lease(&regions);
 
     regions.spread(Duration::from_millis(20));
     let start = Barrier::new(REGIONS.len());
@@ -69,7 +64,73 @@ fn migration_commits_once_for_each_table() {
             });
         }
     });
+    taken_name_is_awaited_or_refused(&regions);
+    write_to_a_locked_table_aborts_the_holder(&regions);
     indexes_of_concurrent_transactions_have_different_ids(&regions);
+}
+
+/// A stall of the machine can add a wait, so each statement's best attempt counts.
+fn far_statements_wait_for_one_request_and_one_lease(regions: &Regions) {
+    let transactions: [&[(&str, u64)]; 2] = [
+        &[("begin; alter table parted add added{n} int", 2), ("commit", 1)],
+        &[
+            ("begin; create table first{n} (id serial primary key, a int references a)", 2),
+            ("create index on first{n} (a)", 0),
+            ("create table second{n} (id int primary key)", 0),
+            ("create table if not exists third{n} ()", 1),
+            ("insert into b values (1, 1), (2, 2) on conflict (id) do update set v = b.v", 1),
+            ("commit", 1),
+        ],
+    ];
+    let [mut far, mut writer] = ["locking", "optimistic"].map(|mode| regions.session(FAR, mode));
+    let waits =
+        || metric(&regions.nodes[FAR], "quorate_cross_region_waits_total").unwrap_or(0.0) as u64;
+    for statements in transactions {
+        let expected = Vec::from_iter(statements.iter().map(|statement| statement.1));
+        let mut fewest = vec![u64::MAX; statements.len()];
+        for attempt in 0..12 {
+            // This commit waits until the earlier DDL leases have been released.
+            writer.run("update a set v = v; insert into parted values (1)");
+            for ((statement, _), fewest) in statements.iter().zip(&mut fewest) {
+                let before = waits();
+                far.run(&statement.replace("{n}", &attempt.to_string()));
+                *fewest = (waits() - before).min(*fewest);
+            }
+            if fewest == expected {
+                break;
+            }
+        }
+        assert_eq!(fewest, expected, "{statements:?}");
+    }
+}
+
+fn taken_name_is_awaited_or_refused(regions: &Regions) {
+    let [mut near, mut far] = [NEAR, FAR].map(|node| regions.session(node, "locking"));
+    near.run("begin; create table shared (near int)");
+    far.run("begin; create table own ()");
+    far.send(&tests::wire::frontend::query("create table if not exists shared (far int)"));
+    assert!(!far.has_answer(ROUND_TRIP), "IF NOT EXISTS waits for the name");
+    near.run("commit");
+    assert_eq!(errors(&far.until_ready()), "");
+
+    near.run("begin; create table contested (near int)");
+    far.run("create table contested (far int)");
+    near.run("commit");
+    assert_eq!(errors(&far.query("commit")), "40001");
+    far.run("select shared.near, contested.near from shared, contested");
+}
+
+/// SHARE takes no DDL lease, so an optimistic writer does not wait. The write precedes the holder's last
+/// snapshot, from which the adjudicators check.
+fn write_to_a_locked_table_aborts_the_holder(regions: &Regions) {
+    let (mut holder, mut writer) =
+        (regions.session(FAR, "locking"), regions.session(NEAR, "optimistic"));
+    for (written, error) in [("b", ""), ("c", "40001")] {
+        holder.run("begin; lock table c in share mode");
+        writer.run(&format!("update {written} set v = v + 1"));
+        holder.run("insert into parted values (2)");
+        assert_eq!(errors(&holder.query("commit")), error, "after a write to {written}");
+    }
 }
 
 /// One index has an id that was reserved with a lease, and the others have ids from the counter.
