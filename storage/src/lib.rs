@@ -74,7 +74,6 @@ mod maintenance;
 pub mod moves;
 mod progress;
 mod range_deletions;
-mod recent_writes;
 pub mod repair;
 mod scan_snapshot;
 pub mod scattered;

@@ -14,6 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
+use protocol::recent_writes::RecentWrites;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
 use protocol::storage::{
@@ -39,7 +40,6 @@ use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
-use crate::recent_writes::RecentWrites;
 use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, BATCH_KEYS_MIN};

@@ -15,6 +15,7 @@ pub mod node_id;
 pub mod paging;
 pub mod placement;
 pub mod pushdown;
+pub mod recent_writes;
 mod refusal;
 pub mod row_filter;
 pub mod run;

@@ -1,5 +1,6 @@
 //! Remembers which keys the latest commits wrote, so that a read in a cluster waits only for the commits
-//! that may have changed its result.
+//! that may have changed its result. Storage lists the commits that it applies, and an adjudicator those that
+//! it appends.
 //!
 //! Every approximation here reports more writes than there were: long keys are truncated, a commit of
 //! many keys is listed as one span for each index, and a commit that is not listed counts as a write of
@@ -10,9 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use protocol::Timestamp;
-use protocol::key::{PREFIX_BYTES, deleted_range};
-use protocol::transaction::DecidedTransaction;
+
+use crate::Timestamp;
+use crate::key::{PREFIX_BYTES, deleted_range};
+use crate::transaction::DecidedTransaction;
 
 /// The most spans that are listed.
 const SPANS_MAX: usize = 4_096;
@@ -77,6 +79,11 @@ impl RecentWrites {
         RecentWrites { is_asked, unlisted_up_to: AtomicU64::new(watermark.0), spans }
     }
 
+    /// Like [`RecentWrites::after`], but lists commits even before the first question.
+    pub fn listing_after(tau: Timestamp) -> RecentWrites {
+        RecentWrites { is_asked: AtomicBool::new(true), ..RecentWrites::after(tau) }
+    }
+
     /// Lists the writes of a commit, including those of rows that this replica does not store. It must be
     /// called before the watermark reaches the commit.
     pub fn note(&self, transaction: &DecidedTransaction) {
@@ -136,13 +143,13 @@ impl RecentWrites {
 
 #[cfg(test)]
 mod tests {
-    use protocol::key::{prefix, range_deletion_key};
-    use protocol::transaction::{DecidedWrite, RowDelta};
-    use protocol::{TableId, TransactionId};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
     use super::*;
+    use crate::key::{prefix, range_deletion_key};
+    use crate::transaction::{DecidedWrite, RowDelta};
+    use crate::{TableId, TransactionId};
 
     fn key(index: u16, columns: &[u8]) -> Bytes {
         [&prefix(TableId(2_000), index)[..], columns].concat().into()
