@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use protocol::adjudication::{
@@ -24,6 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
+use crate::pending_writes::PendingWrites;
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::routed_commit::{InDoubtCommit, RoutedCommit};
 use crate::routing::{Inboxes, LocalShard, Router};
@@ -234,12 +236,39 @@ impl Cluster {
             let lead_nanos = readers.lead(*shard.published.append_nanos.lock());
             let (reply, answer) = oneshot::channel();
             // If the shard's inbox is full, no closed timestamp is pushed for that shard this time.
-            if shard.inbox.try_send(Request::PushClosedTimestamp { lead_nanos, reply }).is_ok() {
+            let lists_writes = readers.needs_pending_writes();
+            let request = Request::PushClosedTimestamp { lead_nanos, lists_writes, reply };
+            if shard.inbox.try_send(request).is_ok() {
                 answers.push(answer);
             }
         }
         let answered = futures::future::join_all(answers).await;
         answered.into_iter().filter_map(|answer| answer.ok()?).collect()
+    }
+
+    /// An upper bound on the last commit in the closed `interval` that writes a key of `ranges`, whether
+    /// or not it is durable yet. It is the end of the interval unless this node has listed all its commits.
+    pub fn last_pending_write(
+        &self,
+        ranges: &[(Bytes, Bytes)],
+        interval: (Timestamp, Timestamp),
+    ) -> Timestamp {
+        let mut last = Timestamp::ZERO;
+        for shard in &self.router.shards {
+            match &*shard.published.pending.read() {
+                Some(pending) => last = last.max(pending.last_write(ranges, interval)),
+                None => return interval.1,
+            }
+        }
+        last
+    }
+
+    /// How many of the commits that the shards have listed wrote a system row.
+    pub(crate) fn system_commits(&self) -> u64 {
+        let count = |shard: &LocalShard| {
+            shard.published.pending.read().as_ref().map_or(0, PendingWrites::system_commits)
+        };
+        self.router.shards.iter().map(count).sum()
     }
 
     /// Handles an RPC from another node. A request for a shard that this node does not lead has no

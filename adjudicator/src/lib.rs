@@ -26,6 +26,8 @@
 //! | `remote` | the interface to shards on other nodes |
 //! | `metrics` | the metrics of one shard |
 //! | `timestamp_lead` | chooses how far commit timestamps run ahead of the clock, and how often to push closed timestamps |
+//! | `short_lead` | decides when the lead is shortened for commits from other regions |
+//! | `pending_writes` | the keys of a leader's appended commits, for reads above the watermark |
 //! | `machine` | the state machine, with the rules of the commit protocol |
 //! | `handover` | the state that moves in a planned leader transfer |
 //! | `fences` | locks on the keys of undecided transactions |
@@ -47,12 +49,14 @@ pub mod handover;
 pub mod machine;
 mod metrics;
 mod outcomes;
+mod pending_writes;
 pub mod push;
 pub mod remote;
 mod routed_commit;
 mod routing;
 pub mod rpc;
 mod schema_history;
+mod short_lead;
 mod sorted_keys;
 mod task;
 mod timestamp_lead;

@@ -30,6 +30,7 @@ use transport::{Caller, Class, Route, Service, Transport};
 
 use crate::cluster::Cluster;
 use crate::remote::ShardLeader;
+use crate::short_lead::ShortLead;
 use crate::timestamp_lead::{Quantile, Readers};
 
 const WIRE_VERSION: u8 = 1;
@@ -72,6 +73,9 @@ fn decode(bytes: &Bytes) -> Option<PushMessage> {
     (*version == WIRE_VERSION).then(|| postcard::from_bytes(rest).ok()).flatten()
 }
 
+/// Tells whether the lead may be short while these other nodes are reading.
+type ShortLeadCondition = Box<dyn Fn(&[u64]) -> bool + Send + Sync>;
+
 /// Exchanges closed timestamps with other nodes. It pushes those of the shards that this node leads
 /// to subscribed nodes, and subscribes to those of the other shards.
 pub struct ClosedTimestampPusher {
@@ -80,6 +84,8 @@ pub struct ClosedTimestampPusher {
     clock: Arc<dyn Clock>,
     sink: Arc<dyn ClosedTimestampSink>,
     readers: Mutex<Readers>,
+    short_lead: Mutex<ShortLead>,
+    may_shorten_lead: OnceLock<ShortLeadCondition>,
     push_now: Notify,
     /// Whether any subscribed node is distant, which means that pushed closed timestamps take at
     /// least `NEAR_NANOS` to reach it.
@@ -127,6 +133,8 @@ impl ClosedTimestampPusher {
             clock,
             sink,
             readers: Mutex::default(),
+            short_lead: Mutex::default(),
+            may_shorten_lead: OnceLock::new(),
             push_now: Notify::new(),
             has_distant_readers,
             reading_nodes,
@@ -162,6 +170,12 @@ impl ClosedTimestampPusher {
     /// next one need not wait for a distant leader. Only the first call counts.
     pub fn expect_readers_while(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
         self.expects_readers.get_or_init(|| Box::new(condition));
+    }
+
+    /// Permits a short lead whenever `condition` holds for the other reading nodes. Only the first call
+    /// counts. This node's own readers then need [`Cluster::last_pending_write`] to avoid waits.
+    pub fn shorten_lead_if(&self, condition: impl Fn(&[u64]) -> bool + Send + Sync + 'static) {
+        self.may_shorten_lead.get_or_init(|| Box::new(condition));
     }
 
     /// Sets the node from which this one streams `journal`, which is then told of its readers too.
@@ -269,15 +283,34 @@ impl ClosedTimestampPusher {
         }
     }
 
+    /// Notes that another node has asked to commit user rows.
+    pub(crate) fn on_remote_write(&self) {
+        self.short_lead.lock().note_remote_commit(self.elapsed_ms());
+    }
+
+    /// Returns the subscribed nodes, and all readers with the lead that they now get.
+    fn update_readers(&self) -> (Vec<u64>, Readers) {
+        let now_ms = self.elapsed_ms();
+        let (nodes, mut readers) = {
+            let mut readers = self.readers.lock();
+            (readers.active_nodes(now_ms), readers.clone())
+        };
+        if let Some(condition) = self.may_shorten_lead.get() {
+            let system_commits = self.cluster.system_commits();
+            let mut lead = self.short_lead.lock();
+            lead.note_system_commits(now_ms, system_commits);
+            let mode = lead.mode(now_ms, || readers.longest_delay().is_some() && condition(&nodes));
+            readers.set_mode(mode);
+            self.readers.lock().set_mode(mode);
+        }
+        (nodes, readers)
+    }
+
     async fn push_loop(self: Arc<Self>) {
         loop {
             self.push_now.notified().await;
             loop {
-                let now_ms = self.elapsed_ms();
-                let (nodes, readers) = {
-                    let mut readers = self.readers.lock();
-                    (readers.active_nodes(now_ms), readers.clone())
-                };
+                let (nodes, readers) = self.update_readers();
                 let has_distant_readers = readers.longest_delay().is_some();
                 self.has_distant_readers.send_if_modified(|known| {
                     std::mem::replace(known, has_distant_readers) != has_distant_readers

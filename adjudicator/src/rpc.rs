@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use protocol::adjudication::ShardMessage;
 use protocol::journal::BoxFuture;
+use protocol::key::{FIRST_USER_TABLE, table_of};
 use protocol::transaction::Outcome;
 use protocol::{ServiceId, ShardId};
 use serde::Serialize;
@@ -140,6 +141,22 @@ impl ShardService {
     }
 }
 
+/// Whether `request` is a commit that writes more than system rows, unlike most background work.
+fn writes_user_rows(request: &ShardRequest) -> bool {
+    let is_user_row = |key: &[u8]| table_of(key).is_some_and(|table| table.0 >= FIRST_USER_TABLE);
+    match request {
+        ShardRequest::Decide(ShardMessage::Commit(commit)) => {
+            !commit.row_deltas.is_empty() || commit.writes.iter().any(|one| is_user_row(one.key))
+        }
+        ShardRequest::Decide(ShardMessage::Prepare(prepare)) => {
+            prepare.deciding_part.as_ref().is_some_and(|part| {
+                !part.row_deltas.is_empty() || part.writes.iter().any(|one| is_user_row(one.key))
+            })
+        }
+        _ => false,
+    }
+}
+
 impl Service for ShardService {
     fn request(
         &self,
@@ -149,6 +166,9 @@ impl Service for ShardService {
         let (cluster, pusher) = (self.cluster.clone(), self.pusher.clone());
         Box::pin(async move {
             let (shard, request) = decode::<ShardRequest>(body)?;
+            if writes_user_rows(&request) {
+                pusher.on_remote_write();
+            }
             let answer = cluster.handle_request(shard, request).await;
             if matches!(answer, ShardResponse::Outcome(Outcome::Committed { .. })) {
                 pusher.on_remote_commit();

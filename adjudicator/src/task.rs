@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
@@ -31,6 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::handover::Handover;
 use crate::machine::{Adjudicator, Input, Output};
 use crate::metrics::Metrics;
+use crate::pending_writes::PendingWrites;
 use crate::remote::ShardState;
 use crate::timestamp_lead::Quantile;
 
@@ -90,6 +91,8 @@ pub(crate) enum Request {
     /// are `lead_nanos` ahead of the clock. See [`Input::PushClosedTimestamp`].
     PushClosedTimestamp {
         lead_nanos: u64,
+        /// Whether the shard keeps [`Published::pending`] from now on.
+        lists_writes: bool,
         reply: oneshot::Sender<Option<PushedClosedTimestamp>>,
     },
     Delivered {
@@ -146,13 +149,16 @@ pub(crate) struct Published {
     /// The journal's measured append latency, which determines how far ahead of the clock the shard
     /// chooses commit timestamps. See [`Quantile::append_latency`].
     pub append_nanos: Mutex<Option<u64>>,
+    /// The keys of the shard's appended commits. `None` unless the lead is short, or lately was.
+    pub pending: RwLock<Option<PendingWrites>>,
 }
 
 impl Published {
     pub fn new(machine: Adjudicator, clock: Arc<dyn Clock>) -> Published {
-        let (open_votes, closed, append_nanos) = Default::default();
+        let (open_votes, closed, append_nanos, pending) = Default::default();
         let metrics = Metrics::new(ShardId(machine.journal().0));
-        Published { machine: Mutex::new(machine), clock, metrics, open_votes, closed, append_nanos }
+        let machine = Mutex::new(machine);
+        Published { machine, clock, metrics, open_votes, closed, append_nanos, pending }
     }
 
     /// Closes `at_least` on the caller's thread. Returns `None` if the shard's task must do it,
@@ -324,6 +330,7 @@ impl ShardTask {
         match leadership {
             Ok(_) if fires(Site::LeadRetried) => self.lead_after(LEAD_RETRY),
             Ok(leadership) => {
+                *self.published.pending.write() = None;
                 self.step(Input::LeadershipGained(leadership));
                 if self.machine().has_adopted() {
                     metrics::counter!("quorate_adjudicator_handovers_total").increment(1);
@@ -366,7 +373,8 @@ impl ShardTask {
                 self.close_requests.insert(token, reply);
                 self.step(Input::CloseTimestamp { token, at_least });
             }
-            Request::PushClosedTimestamp { lead_nanos, reply } => {
+            Request::PushClosedTimestamp { lead_nanos, lists_writes, reply } => {
+                self.list_writes(lists_writes);
                 self.next_token += 1;
                 let token = self.next_token;
                 self.push_requests.insert(token, reply);
@@ -399,6 +407,14 @@ impl ShardTask {
         }
     }
 
+    fn list_writes(&self, is_wanted: bool) {
+        let highest_used = self.machine().highest_used();
+        let mut pending = self.published.pending.write();
+        if is_wanted != pending.is_some() {
+            *pending = is_wanted.then(|| PendingWrites::after(highest_used));
+        }
+    }
+
     fn step(&mut self, input: Input) {
         if let Input::Appended { result, .. } = &input {
             self.deposed =
@@ -424,6 +440,9 @@ impl ShardTask {
         match output {
             Output::Append { number, entry } => {
                 self.metrics.entry();
+                if let Some(pending) = self.published.pending.write().as_mut() {
+                    pending.note_append(&entry);
+                }
                 self.close_early(&entry);
                 let append = self.journal.append(entry);
                 let begun = tokio::time::Instant::now();
@@ -445,6 +464,10 @@ impl ShardTask {
             }
             Output::Pushed { token, closed } => {
                 self.metrics.closed_timestamp();
+                if let Some((pending, closed)) = self.published.pending.write().as_mut().zip(closed)
+                {
+                    pending.note_closed(&closed);
+                }
                 if let Some(reply) = self.push_requests.remove(&token) {
                     let _ = reply.send(closed);
                 }

@@ -19,8 +19,12 @@
 //! faster than waiting for a push. The leader uses a lead even if all readers are nearby. The lead
 //! keeps them from waiting for entries in flight, and lets one closed timestamp serve all
 //! transactions that start within the lead.
+//!
+//! While other regions commit, the lead may be [shortened](crate::short_lead) to what their readers need.
 
 use std::collections::{BTreeMap, VecDeque};
+
+use crate::short_lead::LeadMode;
 
 const MILLI: u64 = 1_000_000;
 /// Journal appends count as slow if even the fastest recent one took at least this long. That means
@@ -35,6 +39,8 @@ const DELAY_MAX: u64 = 1_000 * MILLI;
 /// The interval between pushes of closed timestamps is the network delay to the farthest subscriber
 /// divided by this number, but at least `INTERVAL_MIN` and at most `INTERVAL_MAX`.
 const PUSHES_PER_DELAY: u64 = 4;
+/// The same divisor for a short lead, which adds one interval to each distant commit.
+const SHORT_PUSHES_PER_DELAY: u64 = 8;
 const INTERVAL_MIN: u64 = 2 * MILLI;
 const INTERVAL_MAX: u64 = 10 * MILLI;
 /// The interval between pushes of closed timestamps while all subscribers are nearby. Such pushes
@@ -104,6 +110,7 @@ pub struct Readers {
     /// The time until which this node needs closed timestamps for its own transactions. Zero if it
     /// needs none.
     local_until_ms: u64,
+    mode: LeadMode,
 }
 
 impl Readers {
@@ -127,6 +134,15 @@ impl Readers {
         self.by_node.is_empty() && self.local_until_ms == 0
     }
 
+    pub fn set_mode(&mut self, mode: LeadMode) {
+        self.mode = mode;
+    }
+
+    /// Whether the shards must list the keys of their commits.
+    pub fn needs_pending_writes(&self) -> bool {
+        self.mode != LeadMode::Normal && !self.is_empty()
+    }
+
     /// Drops expired subscriptions and returns the remaining remote nodes.
     pub fn active_nodes(&mut self, now_ms: u64) -> Vec<u64> {
         if self.local_until_ms <= now_ms {
@@ -147,8 +163,12 @@ impl Readers {
     /// The time until closed timestamps are next pushed to the subscribed nodes, in nanoseconds.
     pub fn interval(&self) -> u64 {
         let is_new = self.by_node.values().any(|subscriber| subscriber.delay.is_none());
+        let pushes = match self.mode {
+            LeadMode::Short => SHORT_PUSHES_PER_DELAY,
+            LeadMode::Normal | LeadMode::Listing => PUSHES_PER_DELAY,
+        };
         match self.longest_delay() {
-            Some(delay) => (delay / PUSHES_PER_DELAY).clamp(INTERVAL_MIN, INTERVAL_MAX),
+            Some(delay) => (delay / pushes).clamp(INTERVAL_MIN, INTERVAL_MAX),
             None if is_new => INTERVAL_MAX,
             None => INTERVAL_NEAR,
         }
@@ -159,7 +179,12 @@ impl Readers {
     /// timestamps. The lead is at most `DELAY_MAX`, so that a stall of the journal does not
     /// put later commits and ceilings far ahead of the clock.
     pub fn lead(&self, append: Option<u64>) -> u64 {
-        append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX)
+        let normal = append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX);
+        match self.longest_delay().filter(|_| self.mode == LeadMode::Short) {
+            // A voter has synced an entry one delay before the leader hears of that.
+            Some(delay) => normal.min(delay.max(normal.saturating_sub(delay)) + self.interval()),
+            None => normal,
+        }
     }
 }
 
@@ -196,6 +221,17 @@ mod tests {
         readers.subscribe(3, 1_000, Some(60 * MILLI));
         assert_eq!(readers.interval(), INTERVAL_MAX);
         assert_eq!((readers.lead(Some(30 * MILLI)), readers.lead(None)), (30 * MILLI, 0));
+    }
+
+    #[test]
+    fn short_lead_covers_the_way_to_a_voter_and_its_disk() {
+        let mut readers = Readers::default();
+        readers.subscribe(2, 1_000, Some(40 * MILLI));
+        readers.set_mode(LeadMode::Short);
+        let leads = [80, 90, 20].map(|append| readers.lead(Some(append * MILLI)) / MILLI);
+        assert_eq!((readers.interval(), leads), (5 * MILLI, [45, 55, 20]));
+        readers.set_mode(LeadMode::Listing);
+        assert_eq!(readers.lead(Some(80 * MILLI)), 80 * MILLI);
     }
 
     #[test]

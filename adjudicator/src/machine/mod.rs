@@ -206,6 +206,10 @@ impl Adjudicator {
         self.ceiling
     }
 
+    pub(crate) fn highest_used(&self) -> Timestamp {
+        self.highest_used
+    }
+
     /// The number of transactions that this shard has voted for without knowing the outcome yet.
     pub fn open_votes(&self) -> usize {
         self.fences.len()

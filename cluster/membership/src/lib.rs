@@ -25,7 +25,7 @@
 //! | log compaction | [`trimming`], [`resync`] |
 //! | bad blocks and differing replicas | [`repair`], [`comparison`] |
 //! | loss of quorum | [`recovery`] |
-//! | requests that cross nodes | [`commit`], [`remote_reads`] |
+//! | requests that cross nodes | [`commit`], [`remote_reads`], `short_lead` |
 //! | agreement on time and formats | [`clocks`], [`cluster_version`] |
 //!
 //! Example with a crash: an operator decommissions node 3, which commits its state as *leaving*.
@@ -67,6 +67,7 @@ pub mod remote_reads;
 pub mod repair;
 pub mod replacement;
 pub mod resync;
+mod short_lead;
 mod snapshot;
 mod stale_data_check;
 pub mod streams;

@@ -50,7 +50,7 @@ use crate::repair::{Missing, RepairState};
 use crate::resync::{Cause, Resync};
 use crate::{
     ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
-    Platform,
+    Platform, short_lead,
 };
 
 /// How long the node of a single-node cluster may take to replay its journals at startup.
@@ -206,6 +206,19 @@ impl Member {
 
     pub fn pusher(&self) -> &Arc<ClosedTimestampPusher> {
         &self.pusher
+    }
+
+    pub fn adjudicators(&self) -> &Cluster {
+        &self.adjudicators
+    }
+
+    /// Lets commits from other regions shorten the timestamp lead. The caller's sessions must be able to
+    /// read above the watermark.
+    pub fn permit_short_lead(&self) {
+        let context = Arc::downgrade(&self.context);
+        self.pusher.shorten_lead_if(move |readers| {
+            context.upgrade().is_some_and(|context| short_lead::is_possible(&context, readers))
+        });
     }
 
     pub fn commits(&self) -> &Arc<dyn Commit> {

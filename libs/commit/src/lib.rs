@@ -19,6 +19,7 @@
 //! | --- | --- |
 //! | [`snapshots`] | chooses snapshots, and waits for storage |
 //! | [`uncertain_reads`] | delays a reply until the commits that it shows are past on every clock |
+//! | [`pending_reads`] | reads above the watermark, which wait only for the pending commits that write their keys |
 //! | `committer` | starts a commit's task; small internal transactions |
 //! | [`amend`] | what is added to a request after its transaction has built it |
 //! | [`submit`] | submits a request, and again after a temporary refusal |
@@ -49,6 +50,7 @@ pub mod lock_log;
 mod mutation;
 pub mod outcome;
 pub mod overlay;
+pub mod pending_reads;
 mod placement;
 pub mod previous_definitions;
 pub mod reclaim;
@@ -61,6 +63,7 @@ pub mod uncertain_reads;
 
 pub use committer::{CommitFailure, Committer, SessionCommit, micros_of, timestamp_of};
 pub use mutation::Mutation;
+pub use pending_reads::PendingReads;
 pub use seams::{Host, Node};
 pub use staged::guard::Guard;
 pub use staged::storage::StagedStorage;

@@ -44,6 +44,9 @@ pub enum Mutation {
     // The rules of uncertain reads.
     ReplyBeforeReadsArePast,
     NoteOnlyStartOfRange,
+    // The rules of reads above the watermark.
+    IgnorePendingWrites,
+    IgnorePendingWritesInRange,
 }
 
 thread_local! {

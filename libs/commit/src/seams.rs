@@ -42,6 +42,14 @@ pub trait Node: Send + Sync {
         ranges: Vec<KeyRange>,
         interval: (Timestamp, Timestamp),
     ) -> BoxFuture<Timestamp>;
+
+    /// Like [`Node::last_write`], for an interval above the watermark. It counts the commits that are not
+    /// durable yet. A node that does not know all commits of the interval returns its end.
+    fn last_pending_write(
+        &self,
+        ranges: &[KeyRange],
+        interval: (Timestamp, Timestamp),
+    ) -> Timestamp;
 }
 
 /// The process that runs the protocol. A read of storage may wait for other nodes, so every task

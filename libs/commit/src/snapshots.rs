@@ -9,6 +9,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::interruptible::POLL_INTERVAL;
+use crate::pending_reads::{last_commit_in, needed_watermark};
 use crate::uncertain_reads::UncertainReads;
 use crate::{Committer, micros_of};
 
@@ -129,7 +130,7 @@ impl Committer {
 
     /// Like [`Committer::fresh_snapshot`]. If `reads` is given, only the catalog's changes are certainly in
     /// the past. The caller must then note its reads there, and call [`Committer::wait_for_reads`] before
-    /// it returns any result.
+    /// it returns any result. The snapshot may then also be [above the watermark](crate::pending_reads).
     pub async fn fresh_snapshot_for(
         &self,
         least: Timestamp,
@@ -143,17 +144,21 @@ impl Committer {
             true => least.max(self.clock.now().latest).max(self.node.reader_begins()),
             false => least,
         };
-        self.wait_for_storage(least).await?;
+        let needed = match is_cluster && reads.is_some() {
+            true => needed_watermark(&*self.node, &*self.storage, least, Vec::new),
+            false => least,
+        };
+        self.wait_for_storage(needed).await?;
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
         if self.node.others_commit() {
-            let mut must_pass = snapshot.min(self.storage.changed_at());
+            let mut must_pass = last_commit_in(&*self.storage, snapshot);
             if let Some(reads) = reads.filter(|_| must_pass >= self.clock.now().earliest) {
                 reads.note_snapshot(must_pass);
                 must_pass = must_pass.min(self.storage.catalog_changed_at());
             }
             self.sleep_until_past(must_pass).await;
         }
-        debug_assert!(least <= snapshot && snapshot <= self.storage.watermark());
+        debug_assert!(least <= snapshot && needed <= self.storage.watermark());
         Ok(snapshot)
     }
 
@@ -194,7 +199,7 @@ impl Committer {
     /// snapshot without it.
     pub async fn wait_until_past(&self, snapshot: Timestamp) {
         if self.node.others_commit() {
-            self.sleep_until_past(snapshot.min(self.storage.changed_at())).await;
+            self.sleep_until_past(last_commit_in(&*self.storage, snapshot)).await;
         }
     }
 

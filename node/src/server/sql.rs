@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use commit::{Guard, StagedStorage};
+use commit::{Guard, PendingReads, StagedStorage};
 use exit::Exit;
 use gateway::{ClientListener, Gateway, GatewayConfig};
 use protocol::adjudication::Commit;
@@ -21,7 +21,7 @@ use crate::cli::StartOptions;
 use crate::server::access::Access;
 use crate::sql::flow_control::FlowControl;
 use crate::sql::node_view::View;
-use crate::sql::processors::{self, Processors};
+use crate::sql::processors::{self, Isolation, Processors};
 use crate::sql::{bootstrap, peers};
 
 /// Starts the SQL services, and returns a function that opens the gateway. Also returns the admin
@@ -52,6 +52,10 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     member.pusher().expect_readers_while(move || {
         membership::streams::regions::are_several(&membership) && !sessions.clients().is_empty()
     });
+    // A child process cannot read above the watermark.
+    if options.qp_isolation == Isolation::Thread {
+        member.permit_short_lead();
+    }
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();
     let (access, sessions) = (status.access.clone(), status.sessions.clone());
     let replication = status.replication.clone();
@@ -80,6 +84,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         wal_directory: directory.file("journal"),
         home_regions: directory.identity.home_regions.clone(),
         shards: member.shards(),
+        adjudicators: member.adjudicators().clone(),
         pusher: member.pusher().clone(),
         backup: status.backup.clone(),
         replication: status.replication.clone(),
@@ -140,7 +145,9 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// outcomes up unchanged.
 fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) -> Arc<dyn Commit> {
     let Server { member, client_writes, rpc, .. } = server;
-    let gate = Gate::new(member.commits().clone(), member.storage().clone());
+    let own =
+        PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
+    let gate = Gate::new(member.commits().clone(), Arc::new(own));
     let guarded = Guarded { commits: Arc::new(gate), client_writes: client_writes.clone() };
     let flow_control = FlowControl::new(Arc::new(guarded), member, rpc);
     Arc::new(Guard { commit: Arc::new(flow_control), storage, clock: member.clock().clone(), node })

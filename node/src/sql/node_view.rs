@@ -40,6 +40,7 @@ pub struct View {
     pub wal_directory: PathBuf,
     pub home_regions: Vec<String>,
     pub shards: ShardMap,
+    pub adjudicators: adjudicator::Cluster,
     pub pusher: Arc<ClosedTimestampPusher>,
     pub backup: Arc<BackupService>,
     pub replication: Arc<Replication>,
@@ -211,6 +212,14 @@ impl commit::Node for View {
 
     fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
         Box::pin(std::future::ready(()))
+    }
+
+    fn last_pending_write(
+        &self,
+        ranges: &[KeyRange],
+        interval: (Timestamp, Timestamp),
+    ) -> Timestamp {
+        self.adjudicators.last_pending_write(ranges, interval)
     }
 
     fn last_write(

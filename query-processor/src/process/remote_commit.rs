@@ -86,6 +86,14 @@ impl commit::Node for RemoteNodeView {
         self.rpc.known.floor()
     }
 
+    fn last_pending_write(
+        &self,
+        _ranges: &[commit::uncertain_reads::KeyRange],
+        interval: (Timestamp, Timestamp),
+    ) -> Timestamp {
+        interval.1
+    }
+
     /// Without an answer, any commit may have written the keys.
     fn last_write(
         &self,

@@ -39,7 +39,9 @@ impl Directory for CatalogDirectory {
         Box::pin(async move {
             let is_stalled = *stalled_at.lock() == Some(services.storage.watermark());
             let timeout = if is_stalled { STALLED_TIMEOUT } else { CATCH_UP_TIMEOUT };
-            let snapshot = services.committer.fresh_snapshot(Timestamp::ZERO);
+            // A login reads only the catalog, so it need not wait for writes of other rows.
+            let reads = commit::uncertain_reads::UncertainReads::default();
+            let snapshot = services.committer.fresh_snapshot_for(Timestamp::ZERO, Some(&reads));
             let is_current = matches!(tokio::time::timeout(timeout, snapshot).await, Ok(Ok(_)));
             *stalled_at.lock() = (!is_current).then(|| services.storage.watermark());
             is_current

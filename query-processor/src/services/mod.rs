@@ -139,7 +139,8 @@ impl Services {
     ) -> Arc<Services> {
         let (directory, reserve_bytes) = (config.spill_directory.clone(), config.disk_reserve);
         let local = Arc::new(TemporaryRows::new(Disk { directory, reserve_bytes }));
-        let storage = Arc::new(WithTemporaryRows { stored: storage, local: Arc::clone(&local) });
+        let stored = commit::with_pending_reads(storage, node.clone());
+        let storage = Arc::new(WithTemporaryRows { stored, local: Arc::clone(&local) });
         let shared = |services: &Weak<Services>| SharedServices::local(services, local);
         Services::with_shared(storage, commit, clock, registry, node, config, shared)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use commit::overlay::{Empty, Overlay};
+use commit::pending_reads::last_commit_in;
 use commit::uncertain_reads::UncertainReads;
 use executor::environment::ReadRequest;
 use executor::large_values::{ReadPoint, RecordSource};
@@ -412,9 +413,11 @@ impl Transaction {
             let storage = &*self.storage;
             // `is_same` tells whether storage is known to have the same rows at timestamps `other`
             // and `tau`. A node that reads its rows from another node does not see every change, so
-            // it cannot rely on `changed_at`.
+            // it cannot rely on the last commit.
             let is_same = |other: Timestamp| {
-                other == tau || !storage.is_remote() && storage.changed_at() <= other.min(tau)
+                other == tau
+                    || !storage.is_remote()
+                        && last_commit_in(storage, other.max(tau)) <= other.min(tau)
             };
             let skipped = inner
                 .writes

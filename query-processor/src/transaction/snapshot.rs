@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use commit::pending_reads::last_commit_in;
 use protocol::Timestamp;
 use protocol::transaction::{Check, ConflictClass};
 use types::SqlResult;
@@ -33,14 +34,15 @@ pub enum Validation {
 
 impl Transaction {
     /// Moves the snapshot forward to `tau`, if `validation` allows it. This is the only function that
-    /// changes `tau_start`. Storage must have reached `tau`.
+    /// changes `tau_start`. Storage must have reached `tau`, unless that is a new READ COMMITTED snapshot.
     ///
     /// Returns [`Comparison::Same`] if the snapshot is now at or after `tau`. Any other result leaves
     /// the snapshot where it was.
     pub fn move_snapshot(&self, tau: Timestamp, validation: Validation) -> SqlResult<Comparison> {
         let inner = self.inner.lock();
         let (before, storage) = (self.tau_start(), &*self.storage);
-        assert!(tau <= before || tau <= storage.watermark(), "storage has not reached {tau:?}");
+        let is_readable = validation == Validation::ReadCommitted || tau <= storage.watermark();
+        assert!(tau <= before || is_readable, "storage has not reached {tau:?}");
         // The reads of tables that this transaction has created cannot be compared, and neither can
         // those of a fixed snapshot, which the read set reports as unknown.
         let has_fresh_tables = !inner.fresh.is_empty();
@@ -70,7 +72,7 @@ impl Transaction {
             // Each move adds work to COMMIT, so the snapshot stays if nothing has committed since.
             Validation::ReadCommitted => {
                 let is_open = self.timestamps().is_some_and(|all| !all.is_sealed());
-                let moves = is_open && storage.changed_at() > before;
+                let moves = is_open && last_commit_in(storage, tau) > before;
                 Ok(if moves { Comparison::Same } else { Comparison::Unknown })
             }
         };

@@ -17,6 +17,7 @@ use runtime::Clock;
 use tokio::time::Instant;
 
 use crate::claim::{Claim, data_conflict};
+use crate::pending_reads::needed_watermark;
 use crate::revalidation::{Invalid, catch_up};
 use crate::staged::blocks::BlockReader;
 use crate::staged::state::{Phase, State, decided_by};
@@ -52,7 +53,10 @@ impl Guard {
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
         let tables = amend::for_attempt(&mut request, &*self.storage, self.node.cluster_version());
         let tau = request.tau_start;
-        if tables.is_empty() || tau <= self.storage.watermark() && self.storage.is_quiet(tau) {
+        let has_system_rows = || {
+            needed_watermark(&*self.node, &*self.storage, tau, Vec::new) <= self.storage.watermark()
+        };
+        if tables.is_empty() || has_system_rows() && self.storage.is_quiet(tau) {
             return self.forward(session, request);
         }
         let guard = self.clone();

@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use commit::acknowledgement::Acknowledgement;
 use commit::amend::{self, Additions};
-use commit::{CommitFailure, Host, SessionCommit, micros_of};
+use commit::pending_reads::BlockOn;
+use commit::{CommitFailure, Host, Node, PendingReads, SessionCommit, micros_of};
 use protocol::TableId;
 use protocol::journal::BoxFuture;
+use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Refusal};
 use tokio::runtime::Handle;
 use types::Oid;
@@ -95,6 +97,19 @@ impl Services {
             }
         })
     }
+}
+
+/// Lets sessions read above the watermark of `applied`. While a read waits on a connection's thread,
+/// another thread serves the other connections.
+pub(super) fn with_pending_reads(
+    applied: Arc<dyn ReadStorage>,
+    node: Arc<dyn Node>,
+) -> Arc<dyn ReadStorage> {
+    let runtime = Handle::current();
+    let block_on: BlockOn = Box::new(move |future| {
+        blocking(|| tokio::task::block_in_place(|| runtime.block_on(future)));
+    });
+    Arc::new(PendingReads { applied, node, block_on: Some(block_on) })
 }
 
 /// Runs the tasks of commits on the process's tokio runtime.

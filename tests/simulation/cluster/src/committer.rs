@@ -4,8 +4,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::pending_reads::BlockOn;
 use commit::staged::state::is_block;
-use commit::{Committer, Guard, Host, StagedStorage};
+use commit::{Committer, Guard, Host, PendingReads, StagedStorage};
 use futures::future::join_all;
 use membership::Member;
 use membership::remote_reads::RemoteReplicas;
@@ -38,6 +39,9 @@ pub fn connect(member: &Arc<Member>, setup: &Setup) -> (Arc<dyn ReadStorage>, Ar
     let guard =
         Guard { commit, storage: storage.clone(), clock: clock.clone(), node: node.clone() };
     let (host, lease) = (Box::new(Fibers(Handle::current())), setup.plan.large_commit_lease());
+    let block_on: BlockOn = Box::new(|future| fibers::block_on(future));
+    let storage: Arc<dyn ReadStorage> =
+        Arc::new(PendingReads { applied: storage, node: node.clone(), block_on: Some(block_on) });
     (storage.clone(), Committer::new(storage, Arc::new(guard), clock, node, host, lease))
 }
 
@@ -67,6 +71,14 @@ impl commit::Node for View {
 
     fn refresh_clock(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
+    }
+
+    fn last_pending_write(
+        &self,
+        ranges: &[commit::uncertain_reads::KeyRange],
+        interval: (Timestamp, Timestamp),
+    ) -> Timestamp {
+        self.0.adjudicators().last_pending_write(ranges, interval)
     }
 
     fn last_write(

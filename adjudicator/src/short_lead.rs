@@ -1,0 +1,108 @@
+//! Decides when a leader uses the *short lead*, without I/O or a clock.
+//!
+//! With the normal timestamp lead, a commit from a distant voter is durable half a round trip before its
+//! timestamp is past. The short lead covers only the way to the readers, and so ends that wait. But then the
+//! leader's own watermark lags the clock, and its reads must wait for the pending writes that they touch.
+//!
+//! | condition | lead |
+//! | --- | --- |
+//! | no other node has committed user rows lately | normal: nobody would gain |
+//! | the reads of some node would always wait | normal |
+//! | commits often write system rows, for which every snapshot waits | normal |
+//! | otherwise | short |
+//!
+//! Only latency depends on this choice.
+
+use std::collections::VecDeque;
+
+/// The lead stays short for this long after a commit from another node.
+const SHORT_MS: u64 = 10_000;
+/// Writes are listed for this much longer, until the commits with a short lead have been applied.
+const LISTED_MS: u64 = 2_000;
+/// Commits of system rows are frequent if this many pushes within `FREQUENT_MS` find a new one.
+const FREQUENT_COMMITS: usize = 3;
+const FREQUENT_MS: u64 = 1_000;
+/// Frequent commits of system rows keep the lead normal for this long.
+const SUSPENDED_MS: u64 = 2_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeadMode {
+    #[default]
+    Normal,
+    /// The lead is normal, but the shards list their pending writes.
+    Listing,
+    /// The lead is short, and the shards list their pending writes.
+    Short,
+}
+
+/// All times are milliseconds on the caller's clock.
+#[derive(Debug, Default)]
+pub struct ShortLead {
+    wanted_until: u64,
+    listed_until: u64,
+    suspended_until: u64,
+    system_commits: u64,
+    /// The last times at which `system_commits` has risen.
+    system_times: VecDeque<u64>,
+}
+
+impl ShortLead {
+    pub fn note_remote_commit(&mut self, now: u64) {
+        self.wanted_until = now + SHORT_MS;
+    }
+
+    /// Takes the number of listed commits that have written system rows.
+    pub fn note_system_commits(&mut self, now: u64, count: u64) {
+        if count <= std::mem::replace(&mut self.system_commits, count) {
+            return;
+        }
+        self.system_times.push_back(now);
+        if self.system_times.len() == FREQUENT_COMMITS
+            && self.system_times.pop_front().is_some_and(|first| now < first + FREQUENT_MS)
+        {
+            self.suspended_until = now + SUSPENDED_MS;
+        }
+    }
+
+    /// `is_possible` tells whether every reading node can do with a short lead.
+    pub fn mode(&mut self, now: u64, is_possible: impl FnOnce() -> bool) -> LeadMode {
+        if now < self.wanted_until && is_possible() {
+            self.listed_until = now + LISTED_MS;
+            if now >= self.suspended_until {
+                return LeadMode::Short;
+            }
+        }
+        if now < self.listed_until { LeadMode::Listing } else { LeadMode::Normal }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lead_is_short_only_after_a_remote_commit_and_writes_stay_listed_afterwards() {
+        let mut lead = ShortLead::default();
+        assert_eq!(lead.mode(0, || true), LeadMode::Normal);
+        lead.note_remote_commit(0);
+        assert_eq!(lead.mode(1, || false), LeadMode::Normal);
+        assert_eq!(lead.mode(2, || true), LeadMode::Short);
+        assert_eq!(lead.mode(3, || false), LeadMode::Listing);
+        assert_eq!(lead.mode(SHORT_MS - 1, || true), LeadMode::Short);
+        assert_eq!(lead.mode(SHORT_MS, || true), LeadMode::Listing);
+        assert_eq!(lead.mode(SHORT_MS + LISTED_MS, || true), LeadMode::Normal);
+    }
+
+    #[test]
+    fn only_frequent_commits_of_system_rows_suspend_the_short_lead() {
+        let mut lead = ShortLead::default();
+        lead.note_remote_commit(0);
+        for (now, count) in [(0, 1), (600, 9), (700, 9), (1_200, 10), (1_300, 0)] {
+            lead.note_system_commits(now, count);
+            assert_eq!(lead.mode(now, || true), LeadMode::Short, "at {now}");
+        }
+        lead.note_system_commits(1_400, 1);
+        assert_eq!(lead.mode(1_400, || true), LeadMode::Listing);
+        assert_eq!(lead.mode(1_400 + SUSPENDED_MS, || true), LeadMode::Short);
+    }
+}
