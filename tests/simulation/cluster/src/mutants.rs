@@ -36,6 +36,7 @@ pub enum Mutant {
     Moves(storage::moves::Mutation),
     Commit(commit::Mutation),
     Reads(commit::Mutation),
+    Pending(commit::Mutation),
     Journal(journal::Mutation),
 }
 
@@ -54,6 +55,7 @@ impl Mutant {
             Mutant::Commit(_) => Some("large:calm"),
             Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
             Mutant::Reads(_) => Some("clocks"),
+            Mutant::Pending(_) => Some("distant"),
             Mutant::Journal(_) => Some("damage"),
             _ => None,
         }
@@ -252,4 +254,9 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
         Mutant::Journal(journal::Mutation::SkipStorageCheck),
     ),
     ("a learner counts itself towards a quorum", Mutant::Journal(journal::Mutation::CountLearner)),
+    ("a read does not wait for pending writes", Mutant::Pending(Rule::IgnorePendingWrites)),
+    (
+        "a scan waits only for pending writes of its first key",
+        Mutant::Pending(Rule::IgnorePendingWritesInRange),
+    ),
 ];

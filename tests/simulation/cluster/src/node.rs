@@ -250,7 +250,10 @@ impl Node {
             if self.plan.has_large {
                 large::start(self, setup);
             }
-            if self.plan.mix.contains("clocks") {
+            if self.plan.has_short_lead() {
+                self.member.permit_short_lead();
+            }
+            if self.plan.mix.contains("clocks") || self.plan.has_short_lead() {
                 crate::uncertain_reads::start(self, setup);
             }
             if self.plan.changes_placement {

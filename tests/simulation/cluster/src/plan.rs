@@ -48,6 +48,8 @@ const GAINS: (&str, &str) = ("gains", include_str!("../../plans/gains.toml"));
 const TENANTS: (&str, &str) = ("tenants", include_str!("../../plans/tenants.toml"));
 /// The fault mix in which synced bytes of a WAL are damaged.
 const DAMAGE: (&str, &str) = ("damage", include_str!("../../plans/damage.toml"));
+/// The fault mix in which leaders read above their watermark.
+const DISTANT: (&str, &str) = ("distant", include_str!("../../plans/distant.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -311,7 +313,7 @@ impl Plan {
             Some(wanted) => {
                 match MIXES
                     .iter()
-                    .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE])
+                    .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {
@@ -437,6 +439,11 @@ impl Plan {
             Some(Mutant::Request(omission)) => Some(omission),
             _ => None,
         }
+    }
+
+    /// Whether leaders may use the short timestamp lead, and clients read above the watermark.
+    pub fn has_short_lead(&self) -> bool {
+        self.mix == DISTANT.0
     }
 
     pub fn is(&self, mutant: Mutant) -> bool {

@@ -7,6 +7,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use commit::pending_reads::last_commit_in;
+use commit::uncertain_reads::UncertainReads;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::{CommitRequest, Outcome};
@@ -112,12 +114,19 @@ async fn answer(node: &Node, snapshot: &mut Option<Snapshot>, ask: Request) -> R
 }
 
 async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Response, String> {
-    let storage = node.member.storage();
     // The snapshot must not be older than `INITIAL_COMMIT`, the commit timestamp of the initial
     // rows. That timestamp was not chosen by an adjudicator, so a clock that exceeds its error
     // bound may still show an earlier time.
     let fresh = match node.plan.is(Mutant::LocalSnapshot) {
         true => Ok(node.committer.readable_up_to().max(INITIAL_COMMIT)),
+        false if node.plan.has_short_lead() => {
+            let reads = UncertainReads::default();
+            let fresh = node.committer.fresh_snapshot_for(INITIAL_COMMIT, Some(&reads)).await;
+            if let Ok(tau) = fresh {
+                node.committer.wait_until_past(tau).await;
+            }
+            fresh
+        }
         false => node.committer.fresh_snapshot(INITIAL_COMMIT).await,
     };
     let fresh = fresh.map_err(|error| error.to_string())?;
@@ -125,8 +134,8 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
         0 => fresh,
         ago => Timestamp(fresh.minus_nanos(ago).0.max(START)),
     };
-    *open = Some(Snapshot { tau, _pin: storage.pin_snapshot(tau) });
-    Ok(Response::Began { tau, last: tau.min(storage.changed_at()) })
+    *open = Some(Snapshot { tau, _pin: node.rows.pin_snapshot(tau) });
+    Ok(Response::Began { tau, last: last_commit_in(&*node.rows, tau) })
 }
 
 fn scan(

@@ -1,9 +1,11 @@
-//! A reader on each node of the `clocks` plan, which waits out clock uncertainty as a SQL session does.
+//! A reader on each node of the `clocks` and `distant` plans, which takes snapshots and waits as a SQL session does.
 //!
 //! When the wait ends, the rows must be those of a timestamp that is certainly past. Otherwise a later
 //! snapshot on a slower clock could lack a commit that the reader has shown to its client.
 //!
-//! Checks: L1
+//! Rows that were read above the watermark must also be those that storage has once it has reached the snapshot.
+//!
+//! Checks: I2, L1
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,10 @@ use crate::world::INITIAL_COMMIT;
 pub const MARKS: [&str; 2] = [WAITED, RETURNED_EARLY];
 const WAITED: &str = "uncertain reads: waited for a write";
 const RETURNED_EARLY: &str = "uncertain reads: returned before the snapshot's last commit was past";
+/// The events that a campaign of the `distant` plan must reach.
+pub const PENDING_MARKS: [&str; 2] = [READ_ABOVE, WAITED_FOR_PENDING];
+const READ_ABOVE: &str = "pending reads: returned above the watermark";
+const WAITED_FOR_PENDING: &str = "pending reads: waited for a write";
 const PAUSE_MILLIS_MAX: u64 = 60;
 
 struct Reader {
@@ -67,7 +73,13 @@ impl Reader {
         } else {
             self.reads.note_range(&range.0, &range.1);
         }
+        let watermark = node.rows.watermark();
         let shown = self.rows(range.clone(), tau)?;
+        if node.rows.watermark() > watermark && tau > watermark {
+            node.trace.mark(WAITED_FOR_PENDING);
+        } else if tau > watermark {
+            node.trace.mark(READ_ABOVE);
+        }
         let before = node.member.clock().now().earliest;
         block_on(node.committer.wait_for_reads(&self.reads));
         let earliest = node.member.clock().now().earliest;
@@ -76,6 +88,16 @@ impl Reader {
         }
         if last_commit >= earliest {
             node.trace.mark(RETURNED_EARLY);
+        }
+        if tau > watermark {
+            block_on(node.committer.wait_for_storage(tau)).ok()?;
+            if self.rows(range.clone(), tau)? != shown {
+                let number = node.number;
+                node.trace.fault(format!(
+                    "Pending: node {number} misses a write of {range:?} between {watermark} and {tau}"
+                ));
+                return None;
+            }
         }
         let past = tau.min(earliest.previous()).max(INITIAL_COMMIT);
         if self.rows(range.clone(), past)? != shown {

@@ -43,7 +43,9 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     if let Some(Mutant::Moves(mutation)) = plan.mutant {
         storage::moves::Mutation::inject(Some(mutation));
     }
-    if let Some(Mutant::Commit(mutation) | Mutant::Reads(mutation)) = plan.mutant {
+    if let Some(Mutant::Commit(mutation) | Mutant::Reads(mutation) | Mutant::Pending(mutation)) =
+        plan.mutant
+    {
         mutation.inject();
     }
     if let Some(Mutant::Journal(mutation)) = plan.mutant {

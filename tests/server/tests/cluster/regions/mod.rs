@@ -8,4 +8,5 @@ mod local_reads;
 mod migrations;
 mod needs_setup;
 mod row_locks;
+mod short_lead;
 mod temporary_tables;
