@@ -275,7 +275,7 @@ impl Storage {
     }
 
     /// An upper bound on the timestamp of the last commit in `from..=up_to` that changed what a read of
-    /// `ranges` returns, on any node. It is at most `up_to`, which the watermark must have reached.
+    /// `ranges` returns, on any node. It is at most `up_to`, and counts only applied commits.
     pub fn last_write(
         &self,
         ranges: &[(Bytes, Bytes)],

@@ -252,3 +252,18 @@ impl ReadStorage for PendingReads {
 pub fn last_commit_in(storage: &dyn ReadStorage, tau: Timestamp) -> Timestamp {
     if tau > storage.watermark() { tau } else { tau.min(storage.changed_at()) }
 }
+
+/// The part of [`Node::last_write`] that lies above the watermark. It must be called before storage is asked
+/// for the rest, so that no commit is applied unnoticed in between.
+pub fn last_write_above_watermark(
+    node: &dyn Node,
+    storage: &dyn ReadStorage,
+    ranges: &[KeyRange],
+    (from, up_to): (Timestamp, Timestamp),
+) -> Timestamp {
+    let watermark = storage.watermark();
+    if up_to <= watermark {
+        return Timestamp::ZERO;
+    }
+    node.last_pending_write(ranges, (from.max(watermark.next()), up_to))
+}

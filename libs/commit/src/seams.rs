@@ -36,14 +36,14 @@ pub trait Node: Send + Sync {
     fn refresh_clock(&self) -> BoxFuture<()>;
 
     /// An upper bound on the timestamp of the last commit in the closed `interval` that changed a key of
-    /// `ranges`. It is at most the end of the interval, which storage has reached.
+    /// `ranges`. It is at most the end of the interval, which must not be after a snapshot of this node.
     fn last_write(
         &self,
         ranges: Vec<KeyRange>,
         interval: (Timestamp, Timestamp),
     ) -> BoxFuture<Timestamp>;
 
-    /// Like [`Node::last_write`], for an interval above the watermark. It counts the commits that are not
+    /// Like [`Node::last_write`], for any interval above the watermark. It counts the commits that are not
     /// durable yet. A node that does not know all commits of the interval returns its end.
     fn last_pending_write(
         &self,

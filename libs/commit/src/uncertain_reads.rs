@@ -124,12 +124,6 @@ impl Committer {
             (noted.ranges.clone(), noted.must_pass)
         };
         if !ranges.is_empty() && !Mutation::ReplyBeforeReadsArePast.is_active() {
-            // A worker may have noted a read that still waits for a pending commit.
-            let watermark = self.storage.watermark();
-            if last_commit > watermark {
-                let pending = (watermark.next(), last_commit);
-                must_pass = must_pass.max(self.node.last_pending_write(&ranges, pending));
-            }
             let last_write = self.node.last_write(ranges.clone(), (earliest, last_commit)).await;
             must_pass = must_pass.max(last_write);
         }

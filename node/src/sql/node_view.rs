@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
+use commit::pending_reads::last_write_above_watermark;
 use commit::uncertain_reads::KeyRange;
 use membership::cluster_version::Versions;
 use membership::heartbeat::Heartbeats;
@@ -227,7 +228,8 @@ impl commit::Node for View {
         ranges: Vec<KeyRange>,
         interval: (Timestamp, Timestamp),
     ) -> protocol::journal::BoxFuture<Timestamp> {
-        Box::pin(std::future::ready(self.replica.last_write(&ranges, interval)))
+        let pending = last_write_above_watermark(self, &*self.storage, &ranges, interval);
+        Box::pin(std::future::ready(pending.max(self.replica.last_write(&ranges, interval))))
     }
 }
 

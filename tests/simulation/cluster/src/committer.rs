@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use commit::pending_reads::BlockOn;
+use commit::pending_reads::{BlockOn, last_write_above_watermark};
 use commit::staged::state::is_block;
 use commit::{Committer, Guard, Host, PendingReads, StagedStorage};
 use futures::future::join_all;
@@ -86,7 +86,9 @@ impl commit::Node for View {
         ranges: Vec<commit::uncertain_reads::KeyRange>,
         interval: (Timestamp, Timestamp),
     ) -> BoxFuture<Timestamp> {
-        Box::pin(std::future::ready(self.0.storage().last_write(&ranges, interval)))
+        let storage = &**self.0.storage();
+        let pending = last_write_above_watermark(self, storage, &ranges, interval);
+        Box::pin(std::future::ready(pending.max(storage.last_write(&ranges, interval))))
     }
 }
 
