@@ -255,7 +255,7 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         self.holders().iter().map(class).min()
     }
 
-    /// The class in which a commit must check the lock's key, if it replaces one owner's part
+    /// The class in which a commit must check the grant key, if it replaces one owner's part
     /// `before` with this one. Only a grant of a stronger mode depends on the parts of other owners,
     /// and shared grants do not conflict with each other.
     pub fn grant_class(&self, before: &ReentrantLock<O>) -> Option<ConflictClass> {

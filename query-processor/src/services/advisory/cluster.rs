@@ -167,7 +167,7 @@ impl ClusterLocks {
     }
 
     /// Like [`ClusterLocks::change`], but returns `None` if the first commit loses to another
-    /// session's grant. A distant session would lose each retry too.
+    /// session's grant of a conflicting mode. A distant session would lose each retry too.
     fn change_unless_overtaken<T>(
         services: &Services,
         actor: Actor,
@@ -185,7 +185,7 @@ impl ClusterLocks {
             match services.block_on(async { services.committer.commit_visibly(request).await }) {
                 Ok(_) => return Ok(Some(result)),
                 Err(CommitFailure::Refused(Refusal::Data { key, .. }))
-                    if key == rows::lock_key(name) =>
+                    if key == rows::grant_key(name) =>
                 {
                     return Ok(None);
                 }

@@ -2,18 +2,23 @@
 //!
 //! ```text
 //!  locks ‖ 1 ‖ database ‖ key                       the combined row: a [`Lock`] with several owners
+//!  locks ‖ 1 ‖ database ‖ key ‖ 0                   the grant key, which has no row
 //!  locks ‖ 1 ‖ database ‖ key ‖ node ‖ epoch ‖ pid  an owner's row: a [`Lock`] with one owner
 //! ```
 //!
 //! Before [`Feature::AdvisoryHolders`], a lock has only its combined row, and all its changes
-//! conflict. Afterwards an owner's entries move to the owner's row when they next change, and the key
-//! of the combined row orders the grants:
+//! conflict. Afterwards an owner's entries move to the owner's row when they next change, and a change
+//! has these conflict classes:
 //!
-//! | change | conflict class on that key |
-//! | --- | --- |
-//! | an exclusive grant, or any change of the combined row | exclusive |
-//! | a shared grant | key share |
-//! | queueing, a release, or a grant of a mode that the owner already has | none |
+//! | change | on the grant key | on the combined row |
+//! | --- | --- | --- |
+//! | an exclusive grant | exclusive | key share |
+//! | a shared grant | key share | key share |
+//! | queueing, a release, or a grant of a mode that the owner already has | none | none |
+//! | also, any change that rewrites the combined row | | exclusive |
+//!
+//! So a conflict on the grant key proves that another session has got the lock in a conflicting mode.
+//! A conflict on the combined row proves nothing: a waiter may only have left it.
 //!
 //! A lock is the union of its rows, so locks that were taken before an upgrade still exclude. Reads
 //! leave out the sessions whose lease is no longer valid, and the next change deletes their entries.
@@ -46,6 +51,10 @@ pub fn lock_key(name: LockName) -> Bytes {
         &object.to_be_bytes(),
         &part.to_be_bytes(),
     ])
+}
+
+pub fn grant_key(name: LockName) -> Bytes {
+    [&lock_key(name)[..], &[0]].concat().into()
 }
 
 fn owner_key(name: LockName, LockOwner { node, epoch, process_id }: LockOwner) -> Bytes {
@@ -125,18 +134,21 @@ impl LockRows {
         changed.retain(|owner| before.get(owner) != after.get(owner));
         let mut combined = self.combined.clone();
         retain(&mut combined, |owner| !changed.contains(&owner));
-        let mut class = exclusive.filter(|_| combined != self.combined);
-        let (unused, mut writes) = (Lock::default(), Vec::new());
+        let (unused, mut writes, mut grant) = (Lock::default(), Vec::new(), None);
         for owner in changed {
             let part = after.get(&owner).unwrap_or(&unused);
             let granted = part.grant_class(before.get(&owner).unwrap_or(&unused));
-            class = class.into_iter().chain(granted).min();
+            grant = grant.into_iter().chain(granted).min();
             // The check keeps every change of a lock on the lock's shard.
             writes.push(write(owner_key(name, owner), part, exclusive));
         }
-        if class.is_some() {
-            writes.insert(0, write(lock_key(name), &combined, class));
+        if combined != self.combined {
+            writes.push(write(lock_key(name), &combined, exclusive));
+        } else if grant.is_some() {
+            // A node without the feature may be granting the lock in the combined row.
+            writes.push(write(lock_key(name), &combined, Some(ConflictClass::KeyShare)));
         }
+        writes.extend(grant.map(|_| write(grant_key(name), &unused, grant)));
         writes
     }
 }
@@ -196,24 +208,61 @@ mod tests {
         rows.lock(has_lease)
     }
 
-    /// Changes the lock in `table`. Returns the conflict class of that change on the lock's key.
-    fn change(
-        table: &mut BTreeMap<Bytes, Bytes>,
-        has_feature: bool,
-        change: impl FnOnce(&mut Lock),
-    ) -> Option<ConflictClass> {
+    type Table = BTreeMap<Bytes, Bytes>;
+
+    fn prepare(table: &Table, has_feature: bool, change: impl FnOnce(&mut Lock)) -> Vec<Write> {
         let mut rows = LockRows::default();
         table.iter().for_each(|(key, value)| rows.add(key, value).expect("written by the test"));
         let mut lock = rows.lock(|_| true);
         change(&mut lock);
-        let writes = rows.writes(NAME, &lock, has_feature);
+        rows.writes(NAME, &lock, has_feature)
+    }
+
+    /// Changes the lock in `table`. Returns the conflict class of that change on the grant key.
+    fn change(
+        table: &mut Table,
+        has_feature: bool,
+        change: impl FnOnce(&mut Lock),
+    ) -> Option<ConflictClass> {
+        let writes = prepare(table, has_feature, change);
         for Write { key, value, .. } in writes.clone() {
             match value {
                 Some(value) => table.insert(key, value),
                 None => table.remove(&key),
             };
         }
-        writes.iter().find(|write| write.key == lock_key(NAME)).and_then(|write| write.class)
+        writes.iter().find(|write| write.key == grant_key(NAME)).and_then(|write| write.class)
+    }
+
+    /// The keys on which two concurrent commits conflict.
+    fn conflicts(mine: &[Write], other: &[Write]) -> Vec<Bytes> {
+        let conflict = |one: &Write, other: &Write| {
+            let classes = one.class.zip(other.class).filter(|_| one.key == other.key);
+            classes.is_some_and(|(one, other)| commit::claim::classes_conflict(one, other))
+        };
+        let refused = mine.iter().filter(|one| other.iter().any(|other| conflict(one, other)));
+        refused.map(|write| write.key.clone()).collect()
+    }
+
+    #[test]
+    fn advisory_grant_loses_on_the_grant_key_only_to_a_conflicting_grant() {
+        let take =
+            |owner, mode| move |lock: &mut Lock| assert!(lock.try_acquire(owner, mode, Session));
+        let table = &mut Table::new();
+        for (mine, other) in [(Shared, Shared), (Shared, Exclusive), (Exclusive, Shared)] {
+            let with = |has_feature| {
+                let other = prepare(table, has_feature, take(ONE, other));
+                conflicts(&prepare(table, true, take(TWO, mine)), &other)
+            };
+            assert_eq!(with(true), Vec::from_iter((mine != other).then(|| grant_key(NAME))));
+            assert_eq!(with(false), [lock_key(NAME)]);
+        }
+        // A holder from before the upgrade releases the lock, or takes it again.
+        change(table, false, take(ONE, Shared));
+        let mine = prepare(table, true, take(TWO, Shared));
+        let release = prepare(table, true, |lock| lock.release_scopes(ONE, &[Session]));
+        assert_eq!(conflicts(&mine, &release), [lock_key(NAME)]);
+        assert_eq!(conflicts(&mine, &prepare(table, true, take(ONE, Shared))), [lock_key(NAME)]);
     }
 
     #[test]

@@ -55,7 +55,7 @@ struct Session {
 #[derive(Clone, Default)]
 struct State {
     rows: BTreeMap<usize, Lock>,
-    /// The classes in which commits have checked the lock's key.
+    /// The classes in which commits have checked the lock's grant key.
     history: Vec<ConflictClass>,
     sessions: Vec<Session>,
 }
