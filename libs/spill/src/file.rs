@@ -14,6 +14,8 @@ use crate::cipher::Cipher;
 
 /// A write is encrypted in a buffer of at most this size.
 const WRITE_BYTES: usize = 64 << 10;
+/// An [`Extent`] begins at a multiple of this, because a file system frees only whole blocks.
+const BLOCK_BYTES: u64 = 4 << 10;
 
 /// What a temporary file belongs to. This selects the wording of its errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +114,11 @@ impl TemporaryFile {
         Ok(start)
     }
 
+    /// The offset of the next append.
+    pub fn end(&self) -> u64 {
+        self.end.load(Relaxed)
+    }
+
     /// Fills all of `bytes`. Reading past the end of the file is an error.
     pub fn read_at(&self, bytes: &mut [u8], offset: u64) -> SqlResult<()> {
         self.handle.read_exact_at(bytes, offset).map_err(|error| self.read_error(&error))?;
@@ -145,9 +152,71 @@ impl Drop for TemporaryFile {
     }
 }
 
+/// Consecutive bytes of a file that other extents may share. The extents of a file must be written one
+/// after the other.
+pub struct Extent {
+    file: Arc<TemporaryFile>,
+    start: u64,
+    end: u64,
+}
+
+impl Extent {
+    pub fn begin(file: Arc<TemporaryFile>) -> Extent {
+        let start = file.end().next_multiple_of(BLOCK_BYTES);
+        file.end.fetch_max(start, Relaxed);
+        Extent { file, start, end: start }
+    }
+
+    /// See [`TemporaryFile::append`].
+    pub fn append(&mut self, bytes: &[u8]) -> SqlResult<u64> {
+        assert_eq!(self.end, self.file.end(), "only the last extent of a file grows");
+        let appended = self.file.append(bytes);
+        self.end = self.file.end();
+        appended
+    }
+
+    /// See [`TemporaryFile::read_at`].
+    pub fn read_at(&self, bytes: &mut [u8], offset: u64) -> SqlResult<()> {
+        self.file.read_at(bytes, offset)
+    }
+}
+
+impl Drop for Extent {
+    fn drop(&mut self) {
+        // Where holes are not supported, the space is freed when the file is closed.
+        #[cfg(target_os = "linux")]
+        if Arc::strong_count(&self.file) > 1 {
+            use rustix::fs::{FallocateFlags, fallocate};
+            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            let bytes = self.end.next_multiple_of(BLOCK_BYTES) - self.start;
+            let _ = fallocate(&self.file.handle, hole, self.start, bytes);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
+
+    #[test]
+    fn dropped_extent_frees_its_blocks_and_keeps_its_neighbours() {
+        let file = TemporaryFile::create(&std::env::temp_dir(), FileOwner::Transaction);
+        let file = Arc::new(file.expect("created"));
+        let [first, large, last] = [10, 1 << 20, 10].map(|bytes| {
+            let mut extent = Extent::begin(Arc::clone(&file));
+            extent.append(&vec![7; bytes + 1]).expect("written");
+            extent
+        });
+        drop(large);
+        assert!(file.handle.metadata().expect("open").blocks() * 512 < 1 << 19);
+        for extent in [first, last] {
+            let mut bytes = [0; 11];
+            extent.read_at(&mut bytes, extent.start).expect("read");
+            assert_eq!(bytes, [7; 11]);
+        }
+    }
 
     #[test]
     fn temporary_file_errors_have_expected_message_and_sqlstate() {

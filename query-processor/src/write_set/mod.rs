@@ -17,6 +17,7 @@ mod spilled;
 mod tests;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use commit::overlay::{Change, Changes, scan_order};
@@ -24,11 +25,13 @@ use protocol::key::{FIRST_USER_TABLE, prefix_end};
 use protocol::run::{Run, RunBuilder};
 use protocol::storage::{Direction, ReadError};
 use protocol::transaction::{ConflictClass, RowDelta};
+use spill::{FileOwner, TemporaryFile};
 use types::SqlResult;
 
 use self::emptied::EmptiedRanges;
 use self::memory::Memory;
 use self::packed::Entry;
+use self::spilled::NextFile;
 pub use self::spilled::Spilled;
 use crate::write_set::buffered_write::BufferedWrite;
 
@@ -301,19 +304,27 @@ impl WriteSet {
 
     /// Moves all user rows to disk. A failure loses no writes.
     pub fn spill(&mut self, directory: &Path) -> SqlResult<()> {
+        self.spill_to(&mut || {
+            TemporaryFile::create(directory, FileOwner::Transaction).map(Arc::new)
+        })
+    }
+
+    /// Like [`WriteSet::spill`], into files that other write sets may share.
+    pub fn spill_to(&mut self, next_file: NextFile<'_>) -> SqlResult<()> {
         if self.sizes.user.versions == 0 {
             return Ok(());
         }
+        let file = next_file()?;
         let mut memory = self.memory.change(None, 0);
         let user = memory.range(FIRST_USER_KEY, None);
         let user = user.map(|entry| (Bytes::copy_from_slice(entry.key), entry.versions()));
-        self.spilled.add(directory, memory.len(), user)?;
+        self.spilled.add(file, memory.len(), user)?;
         memory.remove_if((FIRST_USER_KEY, None), 0, |_| true);
         assert!(memory.len() <= self.sizes.system.versions, "only system rows stay after a spill");
         drop(memory);
         self.sizes.user = Size::default();
         metrics::counter!("quorate_txn_spills_total").increment(1);
-        self.spilled.compact(directory)
+        self.spilled.compact(next_file)
     }
 
     /// Removes the spill files from the write set.

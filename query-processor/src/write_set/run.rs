@@ -5,7 +5,6 @@
 //! its encoded versions, newest first. The last key of each block and a Bloom filter stay in
 //! memory.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use commit::claim::{self, Claim};
 use parking_lot::Mutex;
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
-use spill::{FileOwner, TemporaryFile};
+use spill::{Extent, TemporaryFile};
 use types::SqlResult;
 
 use crate::errors;
@@ -33,7 +32,7 @@ struct BlockHandle {
 }
 
 pub struct IndexedRun {
-    file: TemporaryFile,
+    file: Extent,
     first_key: Bytes,
     blocks: Vec<BlockHandle>,
     bloom: Vec<u64>,
@@ -43,14 +42,14 @@ pub struct IndexedRun {
 }
 
 impl IndexedRun {
-    /// Writes a run from at most `keys` entries in ascending key order.
+    /// Appends a run to `file`, from at most `keys` entries in ascending key order.
     pub fn write(
-        directory: &Path,
+        file: Arc<TemporaryFile>,
         keys: usize,
         entries: impl Iterator<Item = SqlResult<(Bytes, Vec<u8>)>>,
     ) -> SqlResult<IndexedRun> {
         let mut run = IndexedRun {
-            file: TemporaryFile::create(directory, FileOwner::Transaction)?,
+            file: Extent::begin(file),
             first_key: Bytes::new(),
             blocks: Vec::new(),
             bloom: vec![0; keys / KEYS_PER_WORD + 1],

@@ -6,7 +6,6 @@
 //! lock) with an empty key. A run is never modified: a rollback only hides the versions of the
 //! undone steps.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -17,7 +16,7 @@ use protocol::storage::{Direction, ReadError};
 use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;
 use smallvec::SmallVec;
-use spill::{Cursor, Merge};
+use spill::{Cursor, Merge, TemporaryFile};
 use types::SqlResult;
 
 use crate::errors;
@@ -30,6 +29,9 @@ use crate::write_set::{Step, Version};
 const FAN_IN: Threshold = Threshold::new(8, 2..=4);
 /// The size of a stored version without its value.
 const HEADER_BYTES: usize = 22;
+
+/// Provides the file to which the next run is appended.
+pub type NextFile<'a> = &'a mut dyn FnMut() -> SqlResult<Arc<TemporaryFile>>;
 
 #[derive(Clone)]
 struct SpilledRun {
@@ -110,7 +112,7 @@ impl Spilled {
     /// versions oldest first.
     pub fn add(
         &mut self,
-        directory: &Path,
+        file: Arc<TemporaryFile>,
         keys: usize,
         entries: impl Iterator<Item = (Bytes, SmallVec<[Version; 1]>)>,
     ) -> SqlResult<()> {
@@ -121,7 +123,7 @@ impl Spilled {
             versions.iter().rev().for_each(|version| encode(version, &mut bytes));
             Ok((key, bytes))
         });
-        self.push(IndexedRun::write(directory, keys, entries)?, 0);
+        self.push(IndexedRun::write(file, keys, entries)?, 0);
         Ok(())
     }
 
@@ -140,7 +142,7 @@ impl Spilled {
 
     /// Merges spilled runs (sorted files) so that their number stays logarithmic in the number of
     /// writes. A failure loses no writes.
-    pub fn compact(&mut self, directory: &Path) -> SqlResult<()> {
+    pub fn compact(&mut self, next_file: NextFile<'_>) -> SqlResult<()> {
         while let Some(first) = self.0.len().checked_sub(FAN_IN.get())
             && let level = self.0[first].level
             && self.0[first..].iter().all(|spill| spill.level == level)
@@ -158,7 +160,7 @@ impl Spilled {
             let entries =
                 entries.filter(|entry| !entry.as_ref().is_ok_and(|(_, bytes)| bytes.is_empty()));
             let run = IndexedRun::write(
-                directory,
+                next_file()?,
                 spills.iter().map(|spill| spill.run.keys()).sum(),
                 entries,
             )?;

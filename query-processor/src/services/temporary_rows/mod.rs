@@ -36,12 +36,13 @@ use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
 pub use self::disk::Disk;
+use self::disk::SessionFile;
 pub use self::storage::WithTemporaryRows;
 use self::table::Table;
 use crate::services::Services;
 use crate::services::temporary_tables::is_local;
 
-/// The memory of one session's rows. Above it, the largest tables move to temporary files.
+/// The memory of one session's rows. Above it, the largest tables move to a temporary file.
 const SESSION_BYTES: Threshold = Threshold::new(8 << 20, 512..=8 << 10);
 /// While the node is short of memory, [`SESSION_BYTES`] is divided by this.
 const SHORTAGE_DIVISOR: usize = 16;
@@ -81,6 +82,8 @@ pub struct TemporaryRows {
     tables: RwLock<Tables>,
     /// The role of each session that has written, and the memory of its rows.
     memory: Mutex<HashMap<i32, (Oid, usize)>>,
+    /// The file of each session that has written. It is locked before any table.
+    files: Mutex<HashMap<i32, Arc<Mutex<SessionFile>>>>,
 }
 
 #[derive(Default)]
@@ -91,7 +94,8 @@ struct Tables {
 
 impl TemporaryRows {
     pub fn new(disk: Disk) -> TemporaryRows {
-        TemporaryRows { disk, tables: RwLock::default(), memory: Mutex::default() }
+        let (tables, memory, files) = Default::default();
+        TemporaryRows { disk, tables, memory, files }
     }
 
     /// The table that contains `key`, if it has ever had a row.
@@ -136,10 +140,13 @@ impl TemporaryRows {
 
     fn write(&self, process_id: i32, share: Share, commit: u64, rows: &[Change]) -> SqlResult<()> {
         let bytes_max = self.allowance(process_id, share);
+        let new_file = || Arc::new(Mutex::new(SessionFile::new(self.disk.clone())));
+        let file = Arc::clone(self.files.lock().entry(process_id).or_insert_with(new_file));
+        let mut file = file.lock();
         for rows in rows.chunk_by(|left, right| table_of(&left.0) == table_of(&right.0)) {
             let key = &rows[0].0;
             let table = self.table(key).unwrap_or_else(|| self.create(process_id, key));
-            table.lock().write(commit, rows, &self.disk, bytes_max)?;
+            table.lock().write(commit, rows, &mut file, bytes_max)?;
         }
         let mut tables = self.tables_of(process_id);
         let mut bytes: usize = tables.iter().map(|table| table.lock().memory_bytes()).sum();
@@ -151,7 +158,7 @@ impl TemporaryRows {
         {
             let mut largest = largest.lock();
             bytes = bytes.saturating_sub(largest.memory_bytes());
-            largest.spill(&self.disk)?;
+            largest.spill(&mut file)?;
         }
         Ok(())
     }
@@ -203,6 +210,7 @@ impl TemporaryRowService for TemporaryRows {
 
     fn end_session(&self, process_id: i32) {
         self.memory.lock().remove(&process_id);
+        self.files.lock().remove(&process_id);
         // The rows are freed after the lock is released.
         let _rows = {
             let mut tables = self.tables.write();

@@ -7,7 +7,7 @@ use protocol::threshold::Threshold;
 use types::SqlResult;
 
 use crate::errors;
-use crate::services::temporary_rows::Disk;
+use crate::services::temporary_rows::disk::SessionFile;
 use crate::services::temporary_tables::local_keys;
 use crate::write_set::{Size, Step, WriteSet};
 
@@ -41,17 +41,17 @@ impl Table {
         self.rows.user_size().memory_bytes()
     }
 
-    pub fn spill(&mut self, disk: &Disk) -> SqlResult<()> {
-        disk.spill(&mut self.rows, self.base.bytes + self.added.bytes)
+    pub fn spill(&mut self, file: &mut SessionFile) -> SqlResult<()> {
+        file.spill(&mut self.rows, self.base.bytes + self.added.bytes)
     }
 
-    /// Writes `rows` as a part of `commit`. A compaction may come first, which spills to `disk`
+    /// Writes `rows` as a part of `commit`. A compaction may come first, which spills to `file`
     /// above `bytes_max`.
     pub fn write(
         &mut self,
         commit: u64,
         rows: &[Change],
-        disk: &Disk,
+        file: &mut SessionFile,
         bytes_max: usize,
     ) -> SqlResult<()> {
         if self.commit != Some(commit) {
@@ -61,7 +61,7 @@ impl Table {
             if self.added.versions > self.base.versions / 2 + COMPACTED_VERSIONS_MIN.get()
                 || self.added.bytes > self.base.bytes + COMPACTED_BYTES_MIN.get()
             {
-                self.compact(disk, bytes_max)?;
+                self.compact(file, bytes_max)?;
             }
             (self.commit, self.step) = (Some(commit), self.step + 1);
         }
@@ -74,7 +74,7 @@ impl Table {
     }
 
     /// Drops the deleted rows and the old versions. A failure changes nothing.
-    fn compact(&mut self, disk: &Disk, bytes_max: usize) -> SqlResult<()> {
+    fn compact(&mut self, file: &mut SessionFile, bytes_max: usize) -> SqlResult<()> {
         let (mut rows, mut size, (start, end)) =
             (WriteSet::default(), Size::default(), local_keys());
         for change in self.scan((&start, &end), Direction::Ascending).into_iter().flatten() {
@@ -83,7 +83,7 @@ impl Table {
             size.add(&key, value.len());
             rows.put(key, Some(Bytes::copy_from_slice(&value)), self.step);
             if rows.user_size().memory_bytes() > bytes_max {
-                disk.spill(&mut rows, size.bytes)?;
+                file.spill(&mut rows, size.bytes)?;
             }
         }
         (self.rows, self.base, self.added) = (rows, size, Size::default());

@@ -136,3 +136,30 @@ fn temporary_rows_do_not_spill_into_the_disk_reserve() {
     let error = write_large_row(&store, 2, 10).expect_err("the row must spill");
     assert_eq!(error.sqlstate(), "53100");
 }
+
+#[test]
+fn spilled_tables_of_a_session_share_one_open_file() {
+    let path = std::env::temp_dir().join(format!("temporary-rows-{}", std::process::id()));
+    std::fs::create_dir_all(&path).expect("created");
+    let path = path.canonicalize().expect("it exists");
+    let open_files = || {
+        let files = std::fs::read_dir("/proc/self/fd").expect("listed").flatten();
+        let targets = files.filter_map(|file| std::fs::read_link(file.path()).ok());
+        targets.filter(|target| target.starts_with(&path)).count()
+    };
+    let store = TemporaryRows::new(Disk { directory: path.clone(), reserve_bytes: 0 });
+    let (share, mut expected) = (Share { role: 10, bytes: 0 }, BTreeMap::new());
+    for table in 0..50_u8 {
+        let (key, value) = (key(table.into(), 1, 0), Bytes::from(vec![table; SESSION_BYTES_MIN]));
+        expected.insert(key.clone(), value.clone());
+        let (commit, rows) = (table.into(), vec![(key, Some(value))]);
+        store.update(Update::Write { process_id: SESSION, share, commit, rows }).expect("written");
+    }
+    assert_eq!(open_files(), 1);
+    let (dropped, _) = expected.pop_first().expect("a row");
+    store.update(Update::Remove { prefixes: vec![dropped[..4].to_vec()] }).expect("removed");
+    assert!(contents(&store) == expected);
+    store.end_session(SESSION);
+    assert_eq!(open_files(), 0);
+    std::fs::remove_dir(&path).expect("its files have no names");
+}
