@@ -166,7 +166,7 @@ async fn wait_for_input(
         wire::TransactionStatus::Error => "idle in transaction (aborted)",
     };
     session.live.became(state, now);
-    settle_locks(&session.cell).await;
+    settle_locks(&session.services, &session.cell).await;
     if session.client.flush().await.is_err() {
         return Next::End;
     }

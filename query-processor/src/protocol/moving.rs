@@ -54,7 +54,7 @@ pub fn may_move(session: &Session, pipeline: Pipeline) -> bool {
 /// Requires [`may_move`].
 pub async fn hand_over(mut session: Session, idle_since: Option<i64>) -> Served {
     roll_back(&mut session);
-    settle_locks(&session.cell).await;
+    settle_locks(&session.services, &session.cell).await;
     report_state(&mut session, idle_since, true);
     if session.client.flush().await.is_err() {
         return close_session(session).await;

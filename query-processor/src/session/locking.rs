@@ -2,6 +2,7 @@
 //! locks, waits for locks, and restarts the statement when necessary.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use commit::CommitFailure;
 use commit::revalidation::Invalid;
@@ -371,8 +372,11 @@ pub(super) fn release_with_commit(
 /// Waits until other nodes have applied this session's lock requests and releases. A client can
 /// then assume that these requests and releases take effect before anything that it does next. In
 /// another region, the release after a commit and the locks of an optimistic transaction are exempt.
-pub async fn settle_locks(cell: &SessionCell) {
+pub async fn settle_locks(services: &Services, cell: &SessionCell) {
     if let Some(handle) = cell.unsettled_locks() {
+        let began = Instant::now();
         Box::pin(handle.settled()).await;
+        cell.trace
+            .count_at_reply(|costs| services.diagnosis.count_if_distant(costs, began.elapsed()));
     }
 }

@@ -85,6 +85,8 @@ struct State {
     /// The entry of the running statement. It stays after the statement's end, so that it gets the costs
     /// of an implicit commit.
     counters: Option<Arc<Counters>>,
+    /// The entry of the last statement that has ended, which gets the costs of sending the reply.
+    ended: Option<Arc<Counters>>,
     /// The costs that no entry has got yet.
     costs: Costs,
     application: Arc<str>,
@@ -191,6 +193,16 @@ impl Trace {
         change(&mut self.state.lock().costs);
     }
 
+    /// Counts costs for the last statement, which may have ended.
+    pub fn count_at_reply(&self, change: impl FnOnce(&mut Costs)) {
+        let (state, mut costs) = (self.state.lock(), Costs::default());
+        change(&mut costs);
+        let counters = state.counters.as_ref().or(state.ended.as_ref());
+        if let Some(counters) = counters.filter(|_| costs != Costs::default()) {
+            counters.add_costs(&costs);
+        }
+    }
+
     /// The costs of the running statement so far.
     pub fn costs(&self) -> Costs {
         self.state.lock().costs
@@ -235,7 +247,8 @@ impl Trace {
     pub fn end_statement(&self) {
         let mut state = self.state.lock();
         state.flush();
-        (state.began, state.counters, state.finding) = (None, None, None);
+        state.ended = state.counters.take().or(state.ended.take());
+        (state.began, state.finding) = (None, None);
         state.costs = Costs::default();
     }
 
