@@ -20,7 +20,7 @@ use bytes::Bytes;
 use protocol::TableId;
 use protocol::key::{PREFIX_BYTES, home_of, prefix, table_of};
 
-use crate::message::Owner;
+use crate::message::{Owner, RowLock};
 
 /// Distinguishes announcements from the other keys with index number zero.
 const TAG: u8 = 2;
@@ -28,6 +28,8 @@ const HEADER_BYTES: usize = PREFIX_BYTES + 1 + 8 + 4;
 /// How many keys of each other session are returned on each side of a new key. Rows sort by their
 /// values, so one on each side suffices for a constraint on one range.
 const NEIGHBOURS: usize = 16;
+/// The most keys that are returned for all announcements of one request.
+const NEIGHBOURS_PER_REQUEST: usize = 128;
 
 /// The key that announces `row` in `group`. `group` is a prefix of the constraint's index keys.
 pub fn key(group: &[u8], row: &[u8]) -> Bytes {
@@ -85,6 +87,18 @@ impl Announcements {
         found.dedup();
         found
     }
+
+    /// [`Announcements::near`] for the announcements among `locks`. `None` if there are too many.
+    pub fn near_any(&self, owner: Owner, locks: &[RowLock]) -> Option<Vec<Bytes>> {
+        let mut found = BTreeSet::new();
+        for lock in locks {
+            found.extend(self.near(owner, &lock.key));
+            if found.len() > NEIGHBOURS_PER_REQUEST {
+                return None;
+            }
+        }
+        Some(found.into_iter().collect())
+    }
 }
 
 #[cfg(test)]
@@ -93,7 +107,7 @@ mod tests {
     use protocol::key::{ShardMap, spread_table};
 
     use super::*;
-    use crate::{Acquire, LockTable, Mode, Wait};
+    use crate::{Acquire, LockTable, Mode, Status, Wait};
 
     fn group(room: u8) -> Vec<u8> {
         [&prefix(spread_table(20_000), 2)[..], &[room]].concat()
@@ -141,6 +155,33 @@ mod tests {
         (0..100).for_each(|row| drop(announce(table, (1, row.into()), 1, 2 * row)));
         let near = announce(table, (2, 0), 1, 101);
         assert!(near.len() == 2 * NEIGHBOURS && near.contains(&100) && near.contains(&102));
+    }
+
+    #[test]
+    fn statement_announces_all_its_rows_with_one_request() {
+        let table = &mut LockTable::new(1 << 20);
+        let locks = |room, rows: &[u8]| {
+            let lock = |row: &u8| {
+                let (key, sequence) = (key(&group(room), &[*row]), u64::from(*row));
+                RowLock { key, mode: Mode::KeyWrite, sequence, is_kept: true }
+            };
+            Vec::from_iter(rows.iter().map(lock))
+        };
+        announce(table, (1, 0), 1, 5);
+        announce(table, (1, 1), 1, 6);
+        table.release(owner(1), 1..2, Timestamp(7));
+        let (grant, others) = table.announce_all(owner(2), &locks(1, &[1, 9]));
+        assert_eq!((grant.status, grant.horizon), (Status::Granted, Timestamp(7)));
+        assert_eq!(others, [key(&group(1), &[5])]);
+        assert_eq!(announce(table, (3, 0), 1, 7), [1, 5, 9]);
+
+        let all = Vec::from_iter(0..=u8::MAX);
+        table.announce_all(owner(1), &locks(2, &all));
+        let mut crowded = locks(2, &all);
+        crowded.iter_mut().for_each(|lock| lock.key = [&lock.key[..], &[0]].concat().into());
+        let held = table.held_bytes();
+        assert_eq!(table.announce_all(owner(2), &crowded).0.status, Status::Busy);
+        assert_eq!(table.held_bytes(), held);
     }
 
     #[test]

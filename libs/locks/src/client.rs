@@ -173,10 +173,10 @@ impl Handle {
     }
 
     /// Sends [`Request::AcquireAll`]. The sequence numbers of `locks` must ascend. Unless the locks
-    /// are granted, the caller must release them.
-    pub async fn acquire_all(&self, locks: Vec<RowLock>) -> Grant {
+    /// are granted, the caller must release them. The result is as for [`Handle::announce`].
+    pub async fn acquire_all(&self, locks: Vec<RowLock>) -> (Grant, Vec<Bytes>) {
         let last = locks.last().map_or(0, |last| last.sequence);
-        grant_of(self.request(last, Request::AcquireAll { owner: self.owner, locks }).await)
+        announced(self.request(last, Request::AcquireAll { owner: self.owner, locks }).await)
     }
 
     /// The sequence numbers of the candidates must ascend. Returns `None` if a leader did not answer.
@@ -191,10 +191,7 @@ impl Handle {
     /// Locks the key of an [announcement](crate::announcement). Also returns the nearest
     /// announcements of other sessions in its group.
     pub async fn announce(&self, request: Acquire) -> (Grant, Vec<Bytes>) {
-        match self.request(request.sequence, Request::Announce(request)).await {
-            Response::Announced(grant, others) => (grant, others),
-            other => (grant_of(other), Vec::new()),
-        }
+        announced(self.request(request.sequence, Request::Announce(request)).await)
     }
 
     async fn request(&self, sequence: u64, request: Request) -> Response {
@@ -334,6 +331,13 @@ impl Handle {
             }
             done.await;
         }
+    }
+}
+
+fn announced(response: Response) -> (Grant, Vec<Bytes>) {
+    match response {
+        Response::Announced(grant, others) => (grant, others),
+        other => (grant_of(other), Vec::new()),
     }
 }
 

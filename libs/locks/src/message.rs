@@ -154,7 +154,8 @@ pub enum Request {
     /// Locks the key of an [announcement](crate::announcement). Needs cluster version 4.
     Announce(Acquire),
     /// Takes row locks without waiting. Each lock table takes all of its part, or none. If a lock is
-    /// busy, [`Grant::granted`] is its position. Needs `Feature::StatementLocks`.
+    /// busy, [`Grant::granted`] is its position. The answer is [`Response::Announced`], because some of
+    /// the locks may be announcements. Needs `Feature::StatementLocks`.
     AcquireAll {
         owner: Owner,
         locks: Vec<RowLock>,
@@ -182,7 +183,7 @@ pub enum Response {
     /// handed to the shard's next leader. This response occurs only after such a handover, which
     /// uses an `Import` request.
     Moved,
-    /// The grant of an announcement, and the nearest announcements of other sessions in its group.
+    /// The grant of announcements, and the nearest announcements of other sessions in their groups.
     Announced(Grant, Vec<Bytes>),
     Chosen(Chosen),
     /// The answer to [`Request::Locate`] for another region.

@@ -128,7 +128,7 @@ impl Router for NodeRouter {
                     Box::pin(self.announce(request, &mut targets)).await
                 }
                 (Target::Cluster, Request::AcquireAll { owner, locks }) => {
-                    Response::Grant(Box::pin(self.acquire_all(owner, locks, &mut targets)).await)
+                    Box::pin(self.acquire_all(owner, locks, &mut targets)).await
                 }
                 (Target::Cluster, Request::Choose(choice)) => {
                     Box::pin(self.choose(choice, &mut targets)).await

@@ -155,10 +155,14 @@ impl Server {
         (!state.departures.include_any(&request.keys)).then(|| state.table.announce(request))
     }
 
-    /// Like [`Server::acquire`], for [`LockTable::acquire_all`].
-    pub(crate) fn acquire_all(&self, owner: Owner, locks: &[RowLock]) -> Option<Grant> {
+    /// Like [`Server::acquire`], for [`LockTable::announce_all`].
+    pub(crate) fn acquire_all(
+        &self,
+        owner: Owner,
+        locks: &[RowLock],
+    ) -> Option<(Grant, Vec<Bytes>)> {
         let mut state = self.0.lock();
-        (!state.has_departed(locks)).then(|| state.table.acquire_all(owner, locks))
+        (!state.has_departed(locks)).then(|| state.table.announce_all(owner, locks))
     }
 
     /// Like [`Server::acquire`], for [`LockTable::choose`].

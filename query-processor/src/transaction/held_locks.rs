@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Acquire, Awaited, Handle, Mode, ModeSet, RowLock, Wait};
 use parking_lot::Mutex;
 use protocol::threshold::Threshold;
@@ -93,6 +94,8 @@ struct State {
     are_hints: bool,
     collecting: Collecting,
     collected: Vec<Collected>,
+    /// The searches that rely on collected announcements, each with the timestamp at which it has read.
+    searches: Vec<(AnnouncedSearch, Timestamp)>,
     collected_bytes: usize,
     /// A key whose lock has just been found busy, so that the next request for it can queue at once.
     busy: Option<Bytes>,
@@ -206,10 +209,24 @@ impl HeldLocks {
         state.collected_bytes += key.len();
     }
 
+    /// Keeps `search` if its announcement may only have been collected.
+    pub fn note_search(&self, search: AnnouncedSearch, read_at: Timestamp) {
+        let mut state = self.0.lock();
+        if !state.collected.is_empty() {
+            state.collected_bytes += search.group.len() + search.row.len();
+            state.searches.push((search, read_at));
+        }
+    }
+
+    pub fn take_searches(&self) -> Vec<(AnnouncedSearch, Timestamp)> {
+        std::mem::take(&mut self.0.lock().searches)
+    }
+
     /// The caller must get these locks granted, or pass them to [`HeldLocks::give_up`].
     pub fn take_collected(&self) -> Vec<Collected> {
         let mut state = self.0.lock();
         state.collected_bytes = 0;
+        state.searches.clear();
         std::mem::take(&mut state.collected)
     }
 

@@ -16,6 +16,7 @@ use planner::plan::LockWait;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::environment::Environment;
+use crate::modify::exclusion::AnnouncedSearch;
 
 /// The result of trying to lock rows that were read at the statement's snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,13 @@ pub enum CandidatesEnd {
     Prefix,
 }
 
+/// One table's part of the rows that are offered to [`Locks::choose_rows`].
+pub struct OfferedKeys {
+    /// One key for each row.
+    pub keys: Vec<Bytes>,
+    pub mode: Mode,
+}
+
 /// The result of [`Locks::choose_rows`].
 pub struct ChosenRows {
     /// The positions of the rows that were locked, in ascending order.
@@ -69,17 +77,16 @@ pub trait Locks {
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
     /// How many rows beyond those that it needs SKIP LOCKED should offer to [`Locks::choose_rows`].
-    /// `None` if it should lock its rows one at a time.
+    /// `None` if SKIP LOCKED and NOWAIT should lock their rows one at a time.
     fn spare_rows(&self) -> Option<usize>;
 
-    /// For SKIP LOCKED, locks up to `count` of the first rows at `keys` that are free. Returns `None`
-    /// if the caller must use [`Locks::lock_rows`] instead.
-    fn choose_rows(
-        &self,
-        keys: &[Bytes],
-        mode: Mode,
-        count: usize,
-    ) -> SqlResult<Option<ChosenRows>>;
+    /// For SKIP LOCKED, locks up to `count` of the first rows whose keys are free in all `tables`.
+    /// Returns `None` if the caller must use [`Locks::lock_rows`] instead.
+    fn choose_rows(&self, tables: &[OfferedKeys], count: usize) -> SqlResult<Option<ChosenRows>>;
+
+    /// For NOWAIT in an optimistic transaction, takes the `wanted` locks that precede the first busy
+    /// one, or none. [`Locks::lock_rows`] then needs no request for them.
+    fn lock_ahead(&self, wanted: Vec<(Bytes, Mode)>) -> SqlResult<()>;
 
     /// Hints that [`Locks::lock_rows`] will be called for each of these rows on other nodes.
     fn expect_rows(&self, keys: Vec<Bytes>);
@@ -123,6 +130,10 @@ pub trait Locks {
         row: &[u8],
         conflicts: &dyn Fn(&[u8]) -> SqlResult<bool>,
     ) -> SqlResult<bool>;
+
+    /// Reports the search that has followed [`Locks::announce`]. A statement that requests its locks at
+    /// its end verifies the search then.
+    fn note_search(&self, search: AnnouncedSearch);
 
     /// Locks a table that the statement uses implicitly, such as the other side of a foreign key.
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()>;

@@ -220,6 +220,8 @@ pub struct Statement {
 pub struct Effects {
     /// The statement calls a volatile function or locks rows.
     pub is_volatile: bool,
+    /// The statement is volatile for another reason than its row locks.
+    pub calls_volatile: bool,
     /// The statement has a locking clause without SKIP LOCKED.
     pub waits_for_rows: bool,
     /// The plan may reuse a result that would differ after a change of a setting.

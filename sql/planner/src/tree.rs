@@ -88,7 +88,9 @@ pub fn effects(root: &mut Bound, columns: &mut Columns) -> Effects {
     let mut found = Effects::default();
     for bound in columns.ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
         each_statement_node(bound, &mut columns.subqueries, &mut |node| {
-            found.is_volatile = found.is_volatile || is_volatile_node(node);
+            let locks_rows = matches!(node, Logical::Lock { .. });
+            found.calls_volatile = found.calls_volatile || !locks_rows && is_volatile_node(node);
+            found.is_volatile |= found.calls_volatile || locks_rows;
             found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
                 if tables.iter().any(|table| table.3 != LockWait::SkipLocked));
         });

@@ -104,7 +104,7 @@ impl NodeRouter {
                 None => return self.moved(),
             },
             Request::AcquireAll { owner, locks } => match self.server.acquire_all(owner, &locks) {
-                Some(grant) => return Response::Grant(grant),
+                Some((grant, others)) => return Response::Announced(grant, others),
                 None => return self.moved(),
             },
             Request::Choose(choice) => match Box::pin(self.server.choose(&choice)).await {

@@ -47,37 +47,39 @@ impl NodeRouter {
         owner: Owner,
         locks: Vec<RowLock>,
         targets: &mut Vec<Target>,
-    ) -> Grant {
+    ) -> Response {
         let mut all =
             Grant { granted: locks.len(), horizon: Timestamp::ZERO, status: Status::Granted };
-        let Some(parts) = self.divide(locks) else { return Grant::UNAVAILABLE };
-        let (mut calls, mut places) = (Vec::new(), Vec::new());
+        let Some(parts) = self.divide(locks) else { return Response::Done };
+        let (mut calls, mut places, mut others) = (Vec::new(), Vec::new(), Vec::new());
         for (node, Part { shards, positions, locks }) in parts {
             targets.push(Target::Leader { node, shards });
             calls.push(self.send(node, Request::AcquireAll { owner, locks }));
             places.push(positions);
         }
         for (response, positions) in join_all(calls).await.into_iter().zip(places) {
-            let Some(Response::Grant(grant)) = response else { return Grant::UNAVAILABLE };
+            let Some(Response::Announced(grant, near)) = response else { return Response::Done };
+            others.extend(near);
             if grant.status == Status::Granted {
                 all.horizon = all.horizon.max(grant.horizon);
             } else if let Some(&position) = positions.get(grant.granted) {
                 (all.granted, all.status) = (all.granted.min(position), grant.status);
             } else {
-                return Grant::UNAVAILABLE;
+                return Response::Done;
             }
         }
-        all
+        Response::Announced(all, others)
     }
 
     /// Each leader that is asked grants up to `count` candidates, and the session releases the surplus.
-    /// Other sessions skip the surplus meanwhile. So a session that is near the first candidate's
-    /// leader asks only that leader, for the candidates before the first one with another leader.
+    /// Other sessions skip the surplus meanwhile. So if there can be one, a session that is near the
+    /// first candidate's leader asks only that leader, up to the first candidate with another leader.
     pub(super) async fn choose(&self, mut choice: Choice, targets: &mut Vec<Target>) -> Response {
         let mut candidates = std::mem::take(&mut choice.candidates);
         let total = candidates.len();
         let first = candidates.first().and_then(|first| self.leader_of(&first.key));
-        if first.is_some_and(|node| !self.network.is_distant(node))
+        if choice.count < total
+            && first.is_some_and(|node| !self.network.is_distant(node))
             && let Some(other) = candidates.iter().position(|one| self.leader_of(&one.key) != first)
         {
             candidates.truncate(other);

@@ -18,11 +18,11 @@ use serde::{Deserialize, Serialize};
 
 use self::horizons::Horizons;
 pub use self::transfer::RowLocks;
-use crate::announcement::Announcements;
+use crate::announcement::{self, Announcements};
 use crate::deadlock::shortest_path;
 use crate::lease::Leases;
 use crate::lock::Claimant;
-use crate::message::{Acquire, Entry, Grant, Owner, Status, Wait, Waiting};
+use crate::message::{Acquire, Entry, Grant, Owner, RowLock, Status, Wait, Waiting};
 use crate::mode::Mode;
 
 /// By default, a session loses its locks if its lease is not renewed for this many ticks.
@@ -189,6 +189,20 @@ impl LockTable {
         let grant = Grant { horizon: self.horizons.latest(), ..self.acquire(request) };
         let others = request.keys.first().map(|key| self.announcements.near(request.owner, key));
         (grant, others.unwrap_or_default())
+    }
+
+    /// [`LockTable::acquire_all`], which treats the announcements among `locks` as
+    /// [`LockTable::announce`] does. They count as busy if they have too many neighbours.
+    pub fn announce_all(&mut self, owner: Owner, locks: &[RowLock]) -> (Grant, Vec<Bytes>) {
+        let is_announcement = |lock: &RowLock| announcement::parts(&lock.key).is_some();
+        let Some(first) = locks.iter().position(is_announcement) else {
+            return (self.acquire_all(owner, locks), Vec::new());
+        };
+        let horizon = self.horizons.latest();
+        match self.announcements.near_any(owner, locks) {
+            Some(others) => (Grant { horizon, ..self.acquire_all(owner, locks) }, others),
+            None => (Grant { granted: first, horizon, status: Status::Busy }, Vec::new()),
+        }
     }
 
     fn acquire_key(&mut self, request: &Acquire, claim: Claim, key: &Bytes) -> Status {

@@ -1,16 +1,20 @@
-//! Lets the leaders choose the rows of SKIP LOCKED.
+//! Lets the leaders choose the rows of SKIP LOCKED, and takes the locks of NOWAIT together.
 //!
 //! By the time a request from another region arrives, nearer workers have taken the first rows of its
 //! snapshot. So the statement offers many rows, and the leader grants the first ones that are free and
 //! that it does not suspect of having changed. The leader knows no rows, only when their locks were
 //! released, by a hash of the key. The statement therefore checks in storage, and asks again for the
 //! suspected rows that have not changed.
+//!
+//! The row of a join has a key in each locked table. The tables are asked in parallel, and usually grant
+//! the same rows. If not, the second request also completes the rows that were granted in part.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use executor::locking::{ChosenRows, Locks};
-use locks::{Choice, Mode, RowLock, Verdict};
+use executor::locking::{ChosenRows, Locks, OfferedKeys};
+use futures::future::join_all;
+use locks::{Choice, Handle, Mode, RowLock, Status, Verdict};
 use protocol::{Feature, Timestamp};
 use types::SqlResult;
 
@@ -29,7 +33,22 @@ const SPARE_ROWS_BETWEEN_REGIONS: usize = 64;
 struct Answer {
     sequence: u64,
     verdict: Verdict,
+    /// Whether the key is free, and its row has changed since the statement's snapshot.
+    has_changed: bool,
 }
+
+impl Answer {
+    fn is_free(&self) -> bool {
+        matches!(self.verdict, Verdict::Granted | Verdict::MayHaveChanged)
+    }
+
+    fn is_skipped(&self) -> bool {
+        self.verdict == Verdict::Busy || self.has_changed
+    }
+}
+
+/// The answers for each table, by the position of the row.
+type Answers = Vec<Vec<Answer>>;
 
 /// See [`Locks::spare_rows`].
 pub(super) fn spare_rows(environment: &StatementEnvironment) -> Option<usize> {
@@ -41,42 +60,106 @@ pub(super) fn spare_rows(environment: &StatementEnvironment) -> Option<usize> {
 /// See [`Locks::choose_rows`].
 pub(super) fn choose_rows(
     environment: &StatementEnvironment,
-    keys: &[Bytes],
-    mode: Mode,
+    tables: &[OfferedKeys],
     count: usize,
 ) -> SqlResult<Option<ChosenRows>> {
     let skips_changed = environment.locks_writes() == environment.reads_latest();
     let since = if skips_changed { environment.snapshot() } else { Timestamp::MAX };
-    let mut answers = ask(environment, keys, mode, count, since)?;
-    let mut changed = changed_rows(environment, keys, mode, &answers)?;
-    let is_unchanged =
-        |at: &usize| answers[*at].verdict == Verdict::MayHaveChanged && !changed.contains(at);
-    let unchanged: Vec<usize> = (0..keys.len()).filter(is_unchanged).collect();
-    if !unchanged.is_empty() {
-        let again: Vec<Bytes> = unchanged.iter().map(|at| keys[*at].clone()).collect();
-        let second = ask(environment, &again, mode, count, Timestamp::MAX)?;
-        unchanged.into_iter().zip(second).for_each(|(at, answer)| answers[at] = answer);
+    let mut answers = ask(environment, tables, count, since)?;
+    find_changes(environment, tables, &mut answers)?;
+    let missing = missing_locks(&answers, count);
+    if missing.iter().any(|rows| !rows.is_empty()) {
+        let again = tables.iter().zip(&missing).map(|(table, rows)| keys_at(table, rows));
+        let second = ask(environment, &Vec::from_iter(again), count, Timestamp::MAX)?;
+        for ((answers, rows), second) in answers.iter_mut().zip(missing).zip(second) {
+            rows.into_iter().zip(second).for_each(|(row, answer)| answers[row] = answer);
+        }
         // The snapshot may have moved, and COMMIT validates the rows only from there on.
-        changed = changed_rows(environment, keys, mode, &answers)?;
+        find_changes(environment, tables, &mut answers)?;
     }
     let mut chosen = ChosenRows { locked: Vec::new(), examined: 0 };
-    for (position, answer) in answers.iter().enumerate() {
-        match answer.verdict {
-            _ if chosen.locked.len() == count => break,
-            Verdict::NotExamined => break,
-            Verdict::Granted if !changed.contains(&position) => chosen.locked.push(position),
-            Verdict::Granted if !skips_changed => {
-                return Err(conflict_on(environment, &keys[position]));
+    while chosen.locked.len() < count && chosen.examined < answers.first().map_or(0, Vec::len) {
+        let row = chosen.examined;
+        let parts = || answers.iter().map(|table| table[row]);
+        if let Some(table) = parts().position(|part| part.is_skipped()) {
+            if answers[table][row].has_changed && !skips_changed {
+                return Err(conflict_on(environment, &tables[table].keys[row]));
             }
-            Verdict::Granted | Verdict::Busy | Verdict::MayHaveChanged => {}
+        } else if parts().all(|part| part.verdict == Verdict::Granted) {
+            chosen.locked.push(row);
+        } else {
+            break;
         }
         chosen.examined += 1;
     }
     release_surplus(environment, &answers, &chosen.locked);
-    let locked: Vec<Bytes> = chosen.locked.iter().map(|at| keys[*at].clone()).collect();
-    environment.transaction.locks.add(&locked, mode);
-    note_locked(environment, locked.into(), mode);
+    for table in tables {
+        let OfferedKeys { keys, mode } = keys_at(table, &chosen.locked);
+        environment.transaction.locks.add(&keys, mode);
+        note_locked(environment, keys.into(), mode);
+    }
     Ok(Some(chosen).filter(|chosen| chosen.examined > 0))
+}
+
+fn keys_at(table: &OfferedKeys, rows: &[usize]) -> OfferedKeys {
+    OfferedKeys {
+        keys: rows.iter().map(|row| table.keys[*row].clone()).collect(),
+        mode: table.mode,
+    }
+}
+
+/// For each table, the rows that lack their lock there although nothing speaks against them. The rows
+/// after `count` locked ones are not needed.
+fn missing_locks(answers: &[Vec<Answer>], count: usize) -> Vec<Vec<usize>> {
+    let (mut missing, mut locked) = (vec![Vec::new(); answers.len()], 0);
+    for row in 0..answers.first().map_or(0, Vec::len) {
+        let parts = || answers.iter().map(|table| table[row]);
+        if locked == count {
+            break;
+        }
+        if parts().any(|part| part.is_skipped()) || !parts().any(|part| part.is_free()) {
+            continue;
+        }
+        locked += usize::from(parts().all(|part| part.verdict == Verdict::Granted));
+        for (rows, part) in missing.iter_mut().zip(parts()) {
+            rows.extend((part.verdict != Verdict::Granted).then_some(row));
+        }
+    }
+    missing
+}
+
+/// See [`Locks::lock_ahead`]. If a lock is busy, a second request takes those before it.
+pub(super) fn lock_ahead(
+    environment: &StatementEnvironment,
+    mut wanted: Vec<(Bytes, Mode)>,
+) -> SqlResult<()> {
+    let (services, transaction) = (&environment.services, &environment.transaction);
+    let held = &transaction.locks;
+    wanted.retain(|(key, mode)| transaction.is_shared(key) && !held.holds(key, *mode));
+    for _ in 0..2 {
+        if wanted.len() < 2 || !held.has_room() {
+            break;
+        }
+        let handle = lock_handle(environment);
+        let first = handle.next_sequence();
+        let locks = wanted.iter().map(|(key, mode)| new_lock(handle, key, *mode)).collect();
+        let grant = block_on_lock(services, async {
+            let (grant, _) = await_answer(environment, handle.acquire_all(locks), None).await?;
+            held.raise_horizon(grant.horizon);
+            catch_up_with_holders(services, transaction).await.map(|()| grant)
+        })?;
+        if grant.status == Status::Granted {
+            wanted.iter().for_each(|(key, mode)| held.add(std::slice::from_ref(key), *mode));
+            break;
+        }
+        held.withdraw(first..handle.next_sequence());
+        wanted.truncate(grant.granted);
+    }
+    Ok(())
+}
+
+fn new_lock(handle: &Handle, key: &Bytes, mode: Mode) -> RowLock {
+    RowLock { key: key.clone(), mode, sequence: handle.new_sequence(), is_kept: true }
 }
 
 /// Locks a row for NOWAIT in a cluster with several regions, where a lock can outlast the reply to its
@@ -95,7 +178,8 @@ pub(super) fn lock_unless_busy(
     {
         return Ok(None);
     }
-    Ok(match ask(environment, keys, mode, 1, Timestamp::MAX)?[0].verdict {
+    let offered = [OfferedKeys { keys: keys.to_vec(), mode }];
+    Ok(match ask(environment, &offered, 1, Timestamp::MAX)?[0][0].verdict {
         Verdict::Granted => {
             held.add(keys, mode);
             Some(true)
@@ -105,54 +189,69 @@ pub(super) fn lock_unless_busy(
     })
 }
 
-/// Sends one request, and returns an answer for each key. On return, storage has applied the commits
-/// of the earlier holders of the keys that were free.
+/// Sends a request for each table, in parallel, and returns an answer for each key. On return, storage
+/// has applied the commits of the earlier holders of the keys that were free.
 fn ask(
     environment: &StatementEnvironment,
-    keys: &[Bytes],
-    mode: Mode,
+    tables: &[OfferedKeys],
     count: usize,
     since: Timestamp,
-) -> SqlResult<Vec<Answer>> {
+) -> SqlResult<Answers> {
     let (handle, transaction) = (lock_handle(environment), &environment.transaction);
     let first = handle.next_sequence();
-    let candidate = |key: &Bytes| RowLock {
-        key: key.clone(),
-        mode,
-        sequence: handle.new_sequence(),
-        is_kept: true,
-    };
-    let (owner, candidates) = (handle.owner(), keys.iter().map(candidate).collect());
-    let choice = Choice { owner, candidates, count, since, awaits_commits: true };
-    let verdicts = block_on_lock(&environment.services, async {
-        let Some(chosen) = await_answer(environment, handle.choose(choice), None).await? else {
-            transaction.locks.withdraw(first..handle.next_sequence());
-            return Ok(vec![Verdict::NotExamined; keys.len()]);
+    let (mut answers, mut requests) = (Answers::new(), Vec::new());
+    for OfferedKeys { keys, mode } in tables {
+        let candidates = Vec::from_iter(keys.iter().map(|key| new_lock(handle, key, *mode)));
+        let unknown = |lock: &RowLock| Answer {
+            sequence: lock.sequence,
+            verdict: Verdict::NotExamined,
+            has_changed: false,
         };
-        transaction.locks.raise_horizon(chosen.horizon);
-        catch_up_with_holders(&environment.services, transaction).await.map(|()| chosen.verdicts)
+        answers.push(candidates.iter().map(unknown).collect());
+        let choice =
+            Choice { owner: handle.owner(), candidates, count, since, awaits_commits: true };
+        requests.extend((!keys.is_empty()).then(|| handle.choose(choice)));
+    }
+    let replies = block_on_lock(&environment.services, async {
+        let replies = await_answer(environment, join_all(requests), None).await?;
+        let Some(replies) = replies.into_iter().collect::<Option<Vec<_>>>() else {
+            transaction.locks.withdraw(first..handle.next_sequence());
+            return Ok(Vec::new());
+        };
+        replies.iter().for_each(|chosen| transaction.locks.raise_horizon(chosen.horizon));
+        catch_up_with_holders(&environment.services, transaction).await.map(|()| replies)
     })?;
-    Ok((first..).zip(verdicts).map(|(sequence, verdict)| Answer { sequence, verdict }).collect())
+    for (answers, chosen) in answers.iter_mut().filter(|table| !table.is_empty()).zip(replies) {
+        answers.iter_mut().zip(chosen.verdicts).for_each(|(one, verdict)| one.verdict = verdict);
+    }
+    Ok(answers)
 }
 
-/// The positions of the free rows that have changed since the statement's snapshot.
-fn changed_rows(
+/// Sets [`Answer::has_changed`]. A join may offer a key several times.
+fn find_changes(
     environment: &StatementEnvironment,
-    keys: &[Bytes],
-    mode: Mode,
-    answers: &[Answer],
-) -> SqlResult<HashSet<usize>> {
-    let is_free =
-        |at: &usize| matches!(answers[*at].verdict, Verdict::Granted | Verdict::MayHaveChanged);
-    let positions: Vec<usize> = (0..keys.len()).filter(is_free).collect();
-    let free: Vec<Bytes> = positions.iter().map(|at| keys[*at].clone()).collect();
-    Ok(changed_keys(environment, &free, mode)?.iter().map(|one| positions[one.position]).collect())
+    tables: &[OfferedKeys],
+    answers: &mut [Vec<Answer>],
+) -> SqlResult<()> {
+    for (OfferedKeys { keys, mode }, answers) in tables.iter().zip(answers) {
+        let free = keys.iter().zip(answers.iter()).filter(|(_, answer)| answer.is_free());
+        let mut free = Vec::from_iter(free.map(|(key, _)| key.clone()));
+        free.sort_unstable();
+        free.dedup();
+        let changed = changed_keys(environment, &free, *mode)?;
+        let changed: HashSet<&Bytes> = changed.iter().map(|one| &free[one.position]).collect();
+        for (key, answer) in keys.iter().zip(answers.iter_mut()) {
+            answer.has_changed = answer.is_free() && changed.contains(key);
+        }
+    }
+    Ok(())
 }
 
-/// Releases the granted locks that are not at the positions `kept`.
-fn release_surplus(environment: &StatementEnvironment, answers: &[Answer], kept: &[usize]) {
+/// Releases the granted locks of the rows that are not at the positions `kept`.
+fn release_surplus(environment: &StatementEnvironment, answers: &[Vec<Answer>], kept: &[usize]) {
     let is_kept = |position: usize| kept.binary_search(&position).is_ok();
-    let granted = answers.iter().enumerate().filter(|(_, one)| one.verdict == Verdict::Granted);
+    let all = answers.iter().flat_map(|table| table.iter().enumerate());
+    let granted = all.filter(|(_, one)| one.verdict == Verdict::Granted);
     let mut granted: Vec<_> = granted.map(|(at, one)| (one.sequence, is_kept(at))).collect();
     granted.sort_unstable();
     for run in granted.chunk_by(|one, next| one.1 == next.1).filter(|run| !run[0].1) {

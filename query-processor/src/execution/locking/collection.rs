@@ -22,12 +22,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use locks::{Mode, Status};
+use locks::{Mode, Status, announcement};
 use protocol::Feature;
 use protocol::transaction::ConflictClass;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::announcements::are_confirmed;
 use crate::execution::locking::rows::{changed_keys, class_of};
 use crate::execution::locking::waits::{
     await_answer, block_on_lock, catch_up_with_holders, lock_handle,
@@ -150,43 +151,53 @@ pub(super) fn abandon(environment: &StatementEnvironment) -> SqlError {
 
 fn try_confirm(environment: &StatementEnvironment) -> SqlResult<bool> {
     let held = &environment.transaction.locks;
-    let collected = held.take_collected();
+    let (searches, collected) = (held.take_searches(), held.take_collected());
     let Some(first) = collected.first() else { return Ok(held.collecting() != Collecting::Failed) };
-    let is_granted = block_on_lock(&environment.services, request(environment, &collected));
-    let is_valid = is_granted.clone().and_then(|is_granted| {
-        if is_granted { are_unchanged(environment, &collected) } else { Ok(false) }
-    });
+    let granted = block_on_lock(&environment.services, request(environment, &collected));
+    let is_valid = match &granted {
+        Ok(Some(others)) if are_confirmed(environment, &collected, &searches, others) => {
+            are_unchanged(environment, &collected)
+        }
+        Ok(_) => Ok(false),
+        Err(error) => Err(error.clone()),
+    };
     if !matches!(is_valid, Ok(true)) {
         // The next execution begins with the same lock, so a contended row need not be waited for
         // again. The key of a new row is the exception: it must not stay locked if it exists by now.
-        let keeps_first = matches!(is_granted, Ok(true)) && first.lock.mode != Mode::KeyWrite;
+        let keeps_first = matches!(granted, Ok(Some(_))) && first.lock.mode != Mode::KeyWrite;
         held.give_up(&collected[usize::from(keeps_first)..]);
     }
     is_valid
 }
 
-/// Returns whether the locks were granted.
-async fn request(environment: &StatementEnvironment, collected: &[Collected]) -> SqlResult<bool> {
+/// If the locks were granted, returns the neighbours of the announcements among them.
+async fn request(
+    environment: &StatementEnvironment,
+    collected: &[Collected],
+) -> SqlResult<Option<Vec<Bytes>>> {
     let (held, locks) = (&environment.transaction.locks, collected.iter());
     let answer = lock_handle(environment).acquire_all(locks.map(|one| one.lock.clone()).collect());
-    let grant = await_answer(environment, answer, None).await?;
+    let (grant, others) = await_answer(environment, answer, None).await?;
     if grant.status != Status::Granted {
         if let Some(busy) = collected.get(grant.granted).filter(|_| grant.status == Status::Busy) {
             held.note_busy(busy.lock.key.clone());
         }
-        return Ok(false);
+        return Ok(None);
     }
     held.raise_horizon(grant.horizon);
-    catch_up_with_holders(&environment.services, &environment.transaction).await.map(|()| true)
+    catch_up_with_holders(&environment.services, &environment.transaction)
+        .await
+        .map(|()| Some(others))
 }
 
 /// Whether the statement would have done the same if it had held the locks when it read their keys.
 fn are_unchanged(environment: &StatementEnvironment, collected: &[Collected]) -> SqlResult<bool> {
     let transaction = &environment.transaction;
+    let on_rows = || collected.iter().filter(|one| announcement::parts(&one.lock.key).is_none());
     if let Some(timestamps) = transaction.timestamps() {
         let mark = collected.iter().map(|one| one.claims).min().unwrap_or_default();
         let latest = transaction.tau_start();
-        let unclaimed = collected.iter().filter_map(|Collected { lock, read_at, .. }| {
+        let unclaimed = on_rows().filter_map(|Collected { lock, read_at, .. }| {
             let class = class_of(lock.mode);
             let claim = || (lock.key.clone(), class.unwrap_or(ConflictClass::KeyShare), *read_at);
             (class.is_none() || !lock.is_kept).then(claim)
@@ -196,7 +207,7 @@ fn are_unchanged(environment: &StatementEnvironment, collected: &[Collected]) ->
             || timestamps.are_valid_since(storage, (mark, latest), unclaimed.collect()));
     }
     for mode in [Mode::KeyShare, Mode::Update] {
-        let alike = collected.iter().filter(|one| one.lock.mode.is_weak() == mode.is_weak());
+        let alike = on_rows().filter(|one| one.lock.mode.is_weak() == mode.is_weak());
         let keys: Vec<Bytes> = alike.map(|one| one.lock.key.clone()).collect();
         if !changed_keys(environment, &keys, mode)?.is_empty() {
             return Ok(false);

@@ -5,7 +5,8 @@
 //! | [`waits`] | one request: waiting, `lock_timeout`, deadlock detection |
 //! | [`rows`] | row locks, and the check that a locked row is the one that was read |
 //! | [`collection`] | one request for all row locks of a statement |
-//! | [`choice`] | one request for the rows of SKIP LOCKED |
+//! | [`announcements`] | the rows of exclusion constraints in that request |
+//! | [`choice`] | one request for the rows of SKIP LOCKED or NOWAIT |
 //! | [`tables`] | table locks, and the check that a locked table has the planned definition |
 //! | [`objects`] | one round trip for all locks of a DDL statement |
 //! | [`attempt`] | the statement's snapshot, and its restart after a row has changed |
@@ -13,6 +14,7 @@
 //! | [`views`] | `pg_locks` and `pg_blocking_pids` |
 
 pub(crate) mod advisory_counts;
+mod announcements;
 pub(crate) mod attempt;
 mod candidates;
 mod choice;

@@ -12,7 +12,10 @@
 use bytes::Bytes;
 use catalog::Relation;
 use executor::environment::Environment;
-use executor::locking::{CandidatesEnd, ChosenRows, Locked, Locks, OnDuplicate, outdated};
+use executor::locking::{
+    CandidatesEnd, ChosenRows, Locked, Locks, OfferedKeys, OnDuplicate, outdated,
+};
+use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
 use protocol::Feature;
@@ -31,7 +34,7 @@ use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
 };
-use crate::execution::locking::{choice, collection, key_changes};
+use crate::execution::locking::{announcements, choice, collection, key_changes};
 use crate::statistics::conflicts::Finding;
 use crate::transaction::Transaction;
 
@@ -198,13 +201,11 @@ impl Locks for StatementEnvironment {
         choice::spare_rows(self)
     }
 
-    fn choose_rows(
-        &self,
-        keys: &[Bytes],
-        mode: Mode,
-        count: usize,
-    ) -> SqlResult<Option<ChosenRows>> {
-        if shared_keys(&self.transaction, &self.modes, keys).len() < keys.len()
+    fn choose_rows(&self, tables: &[OfferedKeys], count: usize) -> SqlResult<Option<ChosenRows>> {
+        let is_shared = |OfferedKeys { keys, .. }: &OfferedKeys| {
+            shared_keys(&self.transaction, &self.modes, keys).len() == keys.len()
+        };
+        if !tables.iter().all(is_shared)
             || !self.transaction.locks.has_room()
             || self.attempt.is_outdated()
         {
@@ -212,7 +213,11 @@ impl Locks for StatementEnvironment {
         }
         collection::confirm(self)?;
         self.transaction.spill_timestamps(self.spill_directory())?;
-        choice::choose_rows(self, keys, mode, count)
+        choice::choose_rows(self, tables, count)
+    }
+
+    fn lock_ahead(&self, wanted: Vec<(Bytes, Mode)>) -> SqlResult<()> {
+        if self.modes.is_read_only() { Ok(()) } else { choice::lock_ahead(self, wanted) }
     }
 
     fn expect_rows(&self, keys: Vec<Bytes>) {
@@ -325,13 +330,15 @@ impl Locks for StatementEnvironment {
         {
             return Ok(false);
         }
-        collection::stop(self)?;
         // Above READ COMMITTED, the check at COMMIT could not see the rows that others have added.
         let prefers_group =
             !self.reads_latest() || transaction.deferred_count() >= MAXIMUM_ANNOUNCEMENTS.get();
-        // The session's nonce keeps the keys of equal rows apart.
-        let nonce = lock_handle(self).owner().nonce.to_be_bytes();
-        let key = announcement::key(group, &[row, &nonce].concat());
+        let key = announcements::key(lock_handle(self).owner(), group, row);
+        let takes_group = prefers_group && !held.holds(&key, Mode::KeyWrite);
+        let wanted = if takes_group { announcement::key(group, &[]) } else { key.clone() };
+        if collection::collect(self, &[wanted], Mode::KeyWrite)? {
+            return Ok(!takes_group);
+        }
         while !held.holds(&key, Mode::KeyWrite) {
             let mark = transaction.concurrency_mark();
             if prefers_group {
@@ -346,8 +353,7 @@ impl Locks for StatementEnvironment {
                 return Ok(false);
             };
             for other in others {
-                let row = announcement::parts(&other).map_or(&[][..], |parts| parts.1);
-                if row.is_empty() || conflicts(&row[..row.len().saturating_sub(nonce.len())])? {
+                if announcements::row_of(&other).map_or(Ok(true), conflicts)? {
                     transaction.unlock_since(mark);
                     if acquire_in_place(self, &[other], Mode::Probe, Mode::Probe)?
                         != Outcome::Granted
@@ -359,6 +365,10 @@ impl Locks for StatementEnvironment {
             }
         }
         Ok(true)
+    }
+
+    fn note_search(&self, search: AnnouncedSearch) {
+        self.transaction.locks.note_search(search, self.transaction.tau_start());
     }
 
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {

@@ -29,7 +29,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Gap, RangeCheck};
 use types::range::{Bound, Range};
-use types::{Datum, Row, SqlError, SqlResult, sqlstate};
+use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use super::errors;
 use super::writer::index_values;
@@ -145,7 +145,13 @@ impl Search<'_> {
     pub fn with_group_lock(&self) -> SqlResult<Conflict> {
         let Some(range) = self.range()? else { return Ok(None) };
         locking::lock_key(self.env, &range.lock, Mode::KeyWrite)?;
-        scan(self, &range, true)
+        let (found, start) = scan(self, &range)?;
+        if found.is_none() {
+            // COMMIT checks that the searched gap has stayed empty.
+            self.env
+                .guard(Gap { floor: range.start, range: RangeCheck { start, end: range.end } })?;
+        }
+        Ok(found)
     }
 
     /// Like [`Search::with_group_lock`], but does not make the writers of other rows in the group
@@ -154,12 +160,23 @@ impl Search<'_> {
         let locks = locking::for_writes(self.env).filter(|_| self.exclusion.condition.is_some());
         let Some(locks) = locks else { return self.with_group_lock() };
         let Some(range) = self.range()? else { return Ok(None) };
-        let Some(row) = self.announcement() else { return self.with_group_lock() };
+        let Some(row) = self.announcement().map(Bytes::from) else { return self.with_group_lock() };
         let (mut is_announced, mut found) = (false, None);
         locks.unlock_if(&mut || {
-            is_announced =
-                locks.announce(&range.lock, &row, &|other| self.conflicts_with(other))?;
-            found = if is_announced { scan(self, &range, false)? } else { None };
+            let conflicts =
+                |other: &[u8]| rows_conflict(self.exclusion, (&row[..], other), self.scope);
+            is_announced = locks.announce(&range.lock, &row, &conflicts)?;
+            if is_announced {
+                let start;
+                (found, start) = scan(self, &range)?;
+                locks.note_search(AnnouncedSearch {
+                    table: self.codec.relation().oid,
+                    constraint: self.exclusion.constraint,
+                    group: range.lock.clone(),
+                    row: row.clone(),
+                    range: RangeCheck { start, end: range.end.clone() },
+                });
+            }
             Ok(found.is_some())
         })?;
         if !is_announced {
@@ -192,27 +209,49 @@ impl Search<'_> {
             bytes.len() <= MAXIMUM_ANNOUNCED_BYTES && self.values.iter().all(spill::is_decodable);
         fits.then_some(bytes)
     }
+}
 
-    fn conflicts_with(&self, announcement: &[u8]) -> SqlResult<bool> {
-        let malformed = || internal("malformed announcement of a row");
+/// Whether two [announced](Search::announcement) rows conflict.
+fn rows_conflict(
+    exclusion: &Exclusion,
+    (own, other): (&[u8], &[u8]),
+    scope: &Scope<'_>,
+) -> SqlResult<bool> {
+    let (malformed, mut both) = (|| internal("malformed announcement of a row"), Row::new());
+    for announcement in [own, other] {
         let (rest, length) = announcement.split_last_chunk().ok_or_else(malformed)?;
         let mut rest =
             rest.get(usize::from(u16::from_be_bytes(*length))..).ok_or_else(malformed)?;
-        let mut both = self.values.to_vec();
         while !rest.is_empty() {
             both.push(spill::read_datum(&mut rest).map_err(|_| malformed())?);
         }
-        holds(self.exclusion.condition.as_ref(), &both, self.scope)
+    }
+    holds(exclusion.condition.as_ref(), &both, scope)
+}
+
+/// The search for the conflicts of an announced row.
+pub struct AnnouncedSearch {
+    table: Oid,
+    constraint: Oid,
+    pub group: Bytes,
+    pub row: Bytes,
+    /// The index entries on which the result depends.
+    pub range: RangeCheck,
+}
+
+impl AnnouncedSearch {
+    /// Whether the row may conflict with `other`, which was announced in the same group.
+    pub fn may_conflict_with(&self, env: &dyn Environment, other: &[u8]) -> SqlResult<bool> {
+        let target = env.target(self.table)?;
+        let exclusion = target.exclusions.iter().find(|one| one.constraint == self.constraint);
+        let Some(exclusion) = exclusion else { return Ok(true) };
+        rows_conflict(exclusion, (&self.row[..], other), &Scope::detached(env, &[], &[]))
     }
 }
 
-/// Searches the index. With `guards`, COMMIT checks that the searched gap has stayed empty.
-fn scan(checked: &Search<'_>, search: &SearchRange, guards: bool) -> SqlResult<Conflict> {
+/// Searches the index backwards. Also returns the key at which the search has ended.
+fn scan(checked: &Search<'_>, search: &SearchRange) -> SqlResult<(Conflict, Bytes)> {
     let Search { env, codec, exclusion, values, own, scope } = *checked;
-    let guard_from = |start: Bytes| {
-        let range = RangeCheck { start, end: search.end.clone() };
-        if guards { env.guard(Gap { floor: search.start.clone(), range }) } else { Ok(()) }
-    };
     let mut cursor = env.scan_latest(ReadRequest {
         start: search.start.clone(),
         end: search.end.clone(),
@@ -238,16 +277,14 @@ fn scan(checked: &Search<'_>, search: &SearchRange, guards: bool) -> SqlResult<C
             };
             let both: Row = values.iter().chain(&other).cloned().collect();
             if holds(exclusion.condition.as_ref(), &both, scope)? {
-                return Ok(Some((row_key, other)));
+                return Ok((Some((row_key, other)), entry.key));
             }
             if search.last_decides {
-                guard_from(entry.key.slice_ref(indexed_part(&entry.key, &entry.value)?))?;
-                return Ok(None);
+                return Ok((None, entry.key.slice_ref(indexed_part(&entry.key, &entry.value)?)));
             }
         }
         if !more {
-            guard_from(search.start.clone())?;
-            return Ok(None);
+            return Ok((None, search.start.clone()));
         }
     }
 }

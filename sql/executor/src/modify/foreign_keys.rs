@@ -430,22 +430,13 @@ pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlR
         }
         let run =
             |checks: &[DeferredCheck]| checks.iter().try_for_each(|check| run_deferred(env, check));
-        if checks.len() > 1
-            && locking::for_writes(env).is_some()
-            && checks.iter().all(|check| is_parent_check(env, check))
-        {
+        if checks.len() > 1 && checks.iter().all(|check| check.trigger.is_none()) {
             locking::lock_together(env, || run(checks))?;
         } else {
             run(checks)?;
         }
     }
     Ok(())
-}
-
-fn is_parent_check(env: &dyn Environment, check: &DeferredCheck) -> bool {
-    let is_checked = |key: &OutgoingKey| key.constraint.oid == check.constraint;
-    check.trigger.is_none()
-        && env.target(check.child).is_ok_and(|target| target.outgoing.iter().any(is_checked))
 }
 
 /// Runs a deferred constraint check or trigger.

@@ -8,7 +8,7 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use crate::batch::Batch;
 use crate::candidates;
 use crate::context::{Context, internal};
-use crate::locking::{CandidatesEnd, Locked, Locks, Mode, outdated};
+use crate::locking::{CandidatesEnd, Locked, Locks, Mode, OfferedKeys, outdated};
 use crate::node::{BATCH_ROWS, Input};
 
 /// How many rows beyond a LIMIT a restart may use in place of those that no longer match.
@@ -20,6 +20,8 @@ pub struct LockRowsState {
     /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
     expected_rows: usize,
+    /// Whether the consumer has said that it may stop early.
+    may_stop: bool,
     /// The number of the next rows that [`Locks::expect_rows`] was told of.
     announced_rows: usize,
     /// Whether this node's rows are the statement's candidates. `None` before the first row.
@@ -27,6 +29,8 @@ pub struct LockRowsState {
     /// Set while SKIP LOCKED lets the lock service choose its rows: how many it offers beyond those
     /// that it needs. The number grows whenever too few are free.
     offered_spares: Option<usize>,
+    /// Set if NOWAIT locks rows ahead: the number of the next rows for which it has tried that.
+    locked_ahead: Option<usize>,
 }
 
 impl LockRowsState {
@@ -35,14 +39,16 @@ impl LockRowsState {
             input: Input::new(input),
             batch_rows: 1,
             expected_rows: 0,
+            may_stop: false,
             announced_rows: 0,
             has_candidates: None,
             offered_spares: None,
+            locked_ahead: None,
         }
     }
 
     pub fn expect_rows(&mut self, input: &Plan, rows: usize) {
-        self.expected_rows = rows;
+        (self.expected_rows, self.may_stop) = (rows, true);
         // Expect a few extra rows, because rows that other transactions have locked may be skipped.
         self.input.node.expect_rows(input, rows.saturating_add(3));
     }
@@ -56,9 +62,13 @@ impl LockRowsState {
         is_limited: bool,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        if self.has_candidates.is_none()
-            && matches!(tables, [only] if only.wait == LockWait::SkipLocked)
-        {
+        let all_use = |wait| tables.iter().all(|table| table.wait == wait);
+        if self.has_candidates.is_none() && all_use(LockWait::NoWait) {
+            // In locking mode, the statement requests all its locks at its end.
+            let locks = context.env().locks().filter(|locks| !locks.locks_writes());
+            self.locked_ahead = locks.and_then(|locks| locks.spare_rows()).map(|_| 0);
+        }
+        if self.has_candidates.is_none() && all_use(LockWait::SkipLocked) {
             self.offered_spares = context.env().locks().and_then(|locks| locks.spare_rows());
             if let Some(spares) = self.offered_spares.filter(|_| self.expected_rows > 0) {
                 self.input.node.expect_rows(input, self.expected_rows.saturating_add(spares));
@@ -66,7 +76,7 @@ impl LockRowsState {
         }
         let has_candidates = *self.has_candidates.get_or_insert_with(|| {
             // A node that may run once for each outer row has no single set of candidates.
-            tables.iter().all(|table| table.wait == LockWait::Block)
+            all_use(LockWait::Block)
                 && (context.statement().exec_parameters == 0 || candidates::has_own_filter(input))
                 && candidates::claim(input, context).is_some()
         });
@@ -107,8 +117,58 @@ impl LockRowsState {
         Ok(())
     }
 
+    /// The number of rows to lock with the next request, of which the caller has read the first. If the
+    /// consumer is known to need them, they are gathered from several batches, as of several partitions.
+    fn gather(&mut self, source: &Rows<'_>, is_limited: bool) -> SqlResult<usize> {
+        let count = match self.expected_rows {
+            expected if is_limited => expected.clamp(1, BATCH_ROWS.get()),
+            0 if self.may_stop => return Ok(self.batch_rows),
+            0 if source.are_result() => BATCH_ROWS.get(),
+            expected if source.are_result() => expected.min(BATCH_ROWS.get()),
+            // A surplus lock of NOWAIT causes no error, but one of SKIP LOCKED hides a job from others.
+            0 if self.locked_ahead.is_some() => return Ok(BATCH_ROWS.get()),
+            0 => return Ok(self.batch_rows),
+            expected => return Ok(expected.min(self.batch_rows)),
+        };
+        if self.input.buffered().len() + 1 < count
+            && !source.context.statement().effects.calls_volatile
+        {
+            let mut batch = Batch::new();
+            while !self.input.is_between_batches() || batch.has_room(count - 1) {
+                let Some(row) = source.next(&mut self.input)? else { break };
+                batch.push(row);
+            }
+            self.input.continue_with(batch);
+        }
+        Ok(count)
+    }
+
+    fn count_locked(&mut self, rows: usize) {
+        self.expected_rows = self.expected_rows.saturating_sub(rows);
+        self.batch_rows = (self.batch_rows + rows).min(BATCH_ROWS.get());
+    }
+
+    /// Requests the NOWAIT locks of `first` and of the following rows together. A busy row raises its
+    /// error only when the consumer reaches it.
+    fn lock_ahead(&mut self, first: &Row, source: &Rows<'_>, is_limited: bool) -> SqlResult<()> {
+        let (Some(0), Some(locks)) = (self.locked_ahead, source.context.env().locks()) else {
+            self.locked_ahead = self.locked_ahead.map(|left| left.saturating_sub(1));
+            return Ok(());
+        };
+        let count = self.gather(source, is_limited)?.min(self.input.buffered().len() + 1);
+        let mut wanted = Vec::new();
+        for row in std::iter::once(first.as_slice()).chain(self.input.buffered()).take(count) {
+            for table in source.tables {
+                wanted.extend(key_of(row, table)?.map(|key| (key, mode_and_class(table).0)));
+            }
+        }
+        self.locked_ahead = Some(count - 1);
+        self.count_locked(count);
+        locks.lock_ahead(wanted)
+    }
+
     /// Offers `first` and the following rows of its batch to the lock service, and returns those that
-    /// it has locked. Returns `None`, and reads no row, if they must be locked one at a time.
+    /// it has locked. Returns `None`, and consumes no row, if they must be locked one at a time.
     fn choose(
         &mut self,
         first: &Row,
@@ -116,45 +176,36 @@ impl LockRowsState {
         is_limited: bool,
     ) -> SqlResult<Option<Vec<Row>>> {
         let env = source.context.env();
-        let (Some(spares), Some(locks), [table]) =
-            (self.offered_spares.take(), env.locks(), source.tables)
-        else {
+        let (Some(spares), Some(locks)) = (self.offered_spares.take(), env.locks()) else {
             return Ok(None);
         };
-        let count = match self.expected_rows {
-            expected if is_limited => expected.max(1),
-            0 => self.batch_rows,
-            expected => expected.min(self.batch_rows),
-        };
-        let offered = std::iter::once(first.as_slice()).chain(self.input.buffered());
-        let mut keys = Vec::new();
-        for row in offered.take(count.saturating_add(spares)) {
-            let Some(key) = key_of(row, table)? else { return Ok(None) };
-            keys.push(key);
+        let count = self.gather(source, is_limited)?;
+        let mut tables = Vec::with_capacity(source.tables.len());
+        for table in source.tables {
+            let offered = std::iter::once(first.as_slice()).chain(self.input.buffered());
+            let mut keys = Vec::new();
+            for row in offered.take(count + spares) {
+                let Some(key) = key_of(row, table)? else { return Ok(None) };
+                keys.push(key);
+            }
+            tables.push(OfferedKeys { keys, mode: source.chosen_mode(table, locks) });
         }
-        let (mut mode, class) = mode_and_class(table);
-        // The lock for a deletion is free whenever that of FOR UPDATE is, and saves a second request.
-        if let Operator::Delete(delete) = &source.context.statement().root.operator
-            && delete.target.relation.oid == table.relation.oid
-            && mode == Mode::Update
-            && locks.locks_writes()
-        {
-            mode = Mode::KeyWrite;
-        }
-        let Some(chosen) = locks.choose_rows(&keys, mode, count)? else { return Ok(None) };
+        let Some(chosen) = locks.choose_rows(&tables, count)? else { return Ok(None) };
         let mut rows = Vec::with_capacity(chosen.locked.len());
-        for (position, key) in keys.into_iter().enumerate().take(chosen.examined) {
+        for position in 0..chosen.examined {
             let row =
                 if position == 0 { Some(first.clone()) } else { source.next(&mut self.input)? };
             if chosen.locked.binary_search(&position).is_ok() {
-                env.check(Check { key, class })?;
+                for (table, offered) in source.tables.iter().zip(&tables) {
+                    let (key, class) = (offered.keys[position].clone(), mode_and_class(table).1);
+                    env.check(Check { key, class })?;
+                }
                 rows.extend(row);
             }
         }
         let growth = if rows.len() < count { 4 } else { 1 };
         self.offered_spares = Some((spares * growth).min(BATCH_ROWS.get()));
-        self.expected_rows = self.expected_rows.saturating_sub(rows.len());
-        self.batch_rows = (self.batch_rows + rows.len()).min(BATCH_ROWS.get());
+        self.count_locked(rows.len());
         Ok(Some(rows))
     }
 
@@ -168,6 +219,7 @@ impl LockRowsState {
                 Some(rows) => return Ok(Some(Batch::from_iter(rows))),
                 None => {}
             }
+            self.lock_ahead(&first, source, is_limited)?;
             match self.announced_rows.checked_sub(1) {
                 Some(left) => self.announced_rows = left,
                 None if may_batch => {}
@@ -200,6 +252,26 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
+    /// Whether each of these rows becomes a row of the statement's result.
+    fn are_result(&self) -> bool {
+        let mut plan = &self.context.statement().root;
+        while let Operator::Project { input, .. } = &plan.operator {
+            plan = input;
+        }
+        matches!(&plan.operator, Operator::LockRows { input, .. } if std::ptr::eq(&**input, self.input))
+    }
+
+    /// The mode in which SKIP LOCKED locks the rows of `table`. The lock for a deletion is free whenever
+    /// that of FOR UPDATE is, and saves a second request.
+    fn chosen_mode(&self, table: &LockTarget, locks: &dyn Locks) -> Mode {
+        let root = &self.context.statement().root.operator;
+        let deletes = matches!(root, Operator::Delete(delete) if delete.target.relation.oid == table.relation.oid);
+        match mode_and_class(table).0 {
+            Mode::Update if deletes && locks.locks_writes() => Mode::KeyWrite,
+            mode => mode,
+        }
+    }
+
     fn next(&self, reader: &mut Input) -> SqlResult<Option<Row>> {
         let Some(locks) = self.locks else { return reader.next_row(self.input, self.context) };
         while let Some(row) = reader.next_row(self.input, self.context)? {

@@ -27,7 +27,17 @@ const SCHEMA: &str = "
     insert into parent values (1);
     create table wish (item int references item deferrable initially deferred);
     create table job (id int primary key);
-    insert into job select generate_series(1, 2000)";
+    insert into job select generate_series(1, 2000);
+    create table shelf (id int primary key);
+    insert into shelf select generate_series(1, 1500);
+    create table task (id int primary key) partition by hash (id);
+    create table task_0 partition of task for values with (modulus 3, remainder 0);
+    create table task_1 partition of task for values with (modulus 3, remainder 1);
+    create table task_2 partition of task for values with (modulus 3, remainder 2);
+    insert into task select generate_series(1, 1500);
+    create extension btree_gist;
+    create table booking (room int, days int4range, exclude using gist (room with =, days with &&));
+    create table offer (days int4range, exclude using gist (days with &&) initially deferred)";
 
 /// A stall of the machine can add a wait or time, so one good attempt of this many is enough.
 const ATTEMPTS: usize = 12;
@@ -36,6 +46,10 @@ const ATTEMPTS: usize = 12;
 fn far_session_sends_one_lock_request_for_each_statement() {
     let regions = Regions::apart(&["east", "west", "witness"], Options::default(), SCHEMA);
     assert_statements_take_one_request(&regions);
+    assert_locks_without_waiting_take_one_request(&regions);
+    assert_join_skips_rows_that_are_locked_in_any_table(&regions);
+    assert_nowait_fails_only_at_the_locked_row(&regions);
+    assert_exclusion_constraint_takes_one_request(&regions);
     assert_optimistic_lock_is_not_awaited(&regions);
     assert_committed_locks_block_nobody(&regions);
     assert_child_that_arrives_before_the_lock_is_seen(&regions);
@@ -103,6 +117,98 @@ fn assert_statements_take_one_request(regions: &Regions) {
     });
     let is_balanced = "select -sum(stock) = (select count(*) from pick) from item";
     assert_eq!(values(&far.run(is_balanced)), ["t"]);
+}
+
+/// ROLLBACK waits for the release, which is the second wait.
+fn assert_locks_without_waiting_take_one_request(regions: &Regions) {
+    for mode in ["optimistic", "locking"] {
+        let mut far = regions.session(FAR, mode);
+        for (from, limit) in [
+            ("item where id between 101 and 120", ""),
+            ("item join shelf using (id) where id between 101 and 120", ""),
+            ("item join shelf using (id) where id > 100 order by id", "limit 20"),
+            ("task where id between 101 and 120", ""),
+            ("task where id between 101 and 125", "limit 20"),
+        ] {
+            for option in ["skip locked", "nowait"] {
+                let query = format!("select id from {from} {limit} for update {option}");
+                assert_waits(regions, &format!("{query} ({mode})"), 2, |_| {
+                    assert_eq!(values(&far.run(&format!("begin; {query}"))).len(), 20);
+                    far.run("rollback");
+                });
+            }
+        }
+    }
+}
+
+fn assert_join_skips_rows_that_are_locked_in_any_table(regions: &Regions) {
+    let mut near = regions.session(NEAR, "locking");
+    let mut other = regions.session(NEAR, "locking");
+    near.run("begin; select from shelf where id in (131, 134) for update");
+    near.run("select from item where id = 132 for update");
+    for mode in ["optimistic", "locking"] {
+        let mut far = regions.session(FAR, mode);
+        let take = "begin; select id from item join shelf using (id) where id > 130
+                    order by id limit 2 for update skip locked";
+        assert_eq!(values(&far.run(take)), ["133", "135"]);
+        for (table, free) in
+            [("item", ["131", "134", "136"].as_slice()), ("shelf", &["132", "136"])]
+        {
+            let rest = format!(
+                "select id from {table} where id between 131 and 136 order by id
+                 for update skip locked"
+            );
+            let is_released = || (values(&other.run(&rest)) == free).then_some(());
+            assert!(tests::wait::poll(100 * ROUND_TRIP, is_released).is_some(), "{table}, {mode}");
+        }
+        far.run("rollback");
+    }
+    near.run("rollback");
+}
+
+fn assert_nowait_fails_only_at_the_locked_row(regions: &Regions) {
+    let (mut far, mut near) =
+        (regions.session(FAR, "optimistic"), regions.session(NEAR, "locking"));
+    near.run("begin; select from item where id = 145 for update");
+    let query = "select id from item where id > 140 order by id";
+    let first = format!("begin; select * from ({query} for update nowait) rows limit 4");
+    assert_eq!(values(&far.run(&first)), ["141", "142", "143", "144"]);
+    assert_eq!(errors(&far.query(&format!("{query} limit 9 for update nowait"))), "55P03");
+    far.run("rollback");
+    near.run("rollback");
+}
+
+fn assert_exclusion_constraint_takes_one_request(regions: &Regions) {
+    let (mut far, mut near) = (regions.session(FAR, "locking"), regions.session(NEAR, "locking"));
+    let days = |attempt: usize| {
+        format!("int4range(g, g + 1) from generate_series({attempt}00, {attempt}09) g")
+    };
+    near.run("begin; insert into booking values (1, '[1,5)')");
+    for (level, room) in [("read committed", 1), ("repeatable read", 3)] {
+        far.run(&format!("begin isolation level {level}"));
+        assert_waits(regions, level, 1, |attempt| {
+            far.run(&format!("insert into booking select {room} + g % 2, {}", days(attempt)));
+        });
+        far.run("rollback");
+    }
+    assert_waits(regions, "deferred rows, their group and a commit", 3, |attempt| {
+        far.run(&format!("insert into offer select {}", days(attempt)));
+    });
+
+    // The statement waits for a conflicting row, and sees one that commits before its request.
+    far.send(&frontend::query("begin; insert into booking values (2, '[1,2)'), (1, '[4,6)')"));
+    let is_waiting = "select count(*) from pg_locks where not granted";
+    let waits = || (values(&near.run(is_waiting)) == ["1"]).then_some(());
+    assert!(tests::wait::poll(100 * ROUND_TRIP, waits).is_some(), "the statement did not wait");
+    near.run("commit; begin; insert into booking values (1, '[11,15)')");
+    assert_eq!(errors(&far.until_ready()), "23P01");
+    far.run("rollback; begin");
+    far.send(&frontend::query(
+        "insert into booking select 1, '[14,16)' where pg_sleep(1)::text = ''",
+    ));
+    near.run("commit");
+    assert_eq!(errors(&far.until_ready()), "23P01");
+    far.run("rollback");
 }
 
 fn assert_optimistic_lock_is_not_awaited(regions: &Regions) {
