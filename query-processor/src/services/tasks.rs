@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore};
 use types::SqlResult;
@@ -105,5 +106,11 @@ impl Services {
     /// first moves its other tasks to another thread.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         blocking(|| tokio::task::block_in_place(|| self.tasks.runtime.block_on(future)))
+    }
+
+    /// Blocks like [`Services::block_on`] for `time`, which does not count as a wait for another region.
+    pub fn pause(&self, time: Duration) {
+        let sleep = async { tokio::time::sleep(time).await };
+        tokio::task::block_in_place(|| self.tasks.runtime.block_on(sleep));
     }
 }

@@ -57,7 +57,7 @@ pub fn sessions_in(
             }
         }
         environment.check_interrupts_now()?;
-        environment.services.block_on(tokio::time::sleep(POLL_INTERVAL));
+        environment.services.pause(POLL_INTERVAL);
     }
 }
 

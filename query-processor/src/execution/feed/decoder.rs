@@ -96,7 +96,7 @@ impl Cursor {
                 Err(error) if tries >= READ_TRIES => return Err(error),
                 Err(_) => tries += 1,
             }
-            self.services.block_on(async { tokio::time::sleep(READ_PAUSE).await });
+            self.services.pause(READ_PAUSE);
             interruptible::check_thread()?;
         }
     }

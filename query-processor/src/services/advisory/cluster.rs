@@ -209,7 +209,7 @@ impl ClusterLocks {
         let services = self.services()?;
         let delay = STARTUP_DELAY.saturating_sub(self.began.elapsed());
         if !delay.is_zero() {
-            services.block_on(tokio::time::sleep(delay));
+            services.pause(delay);
         }
         // Wait until local storage has all acknowledged commits, so that a lock that was released
         // on any node is seen to be free.
@@ -533,7 +533,7 @@ fn wait(
     let deadline = waiter.timeout.map(|timeout| Instant::now() + timeout);
     let (mut pause, mut searched_at) = (FIRST_POLL, Instant::now());
     loop {
-        services.block_on(tokio::time::sleep(pause));
+        services.pause(pause);
         pause = (pause * 2).min(LONGEST_POLL);
         (waiter.interrupted)()?;
         if deadline.is_some_and(|deadline| Instant::now() >= deadline) {

@@ -31,6 +31,7 @@ pub struct SubmittedCommit {
 }
 
 /// A transaction whose commit has been decided, or has an unknown outcome.
+#[derive(Clone)]
 struct Record {
     id: TransactionId,
     party: Party,
@@ -97,6 +98,19 @@ impl History {
         recent.records.push_back(record);
     }
 
+    /// Copies the commits that were decided at or after the time `oldest`. Every commit needs the
+    /// mutex, so a search must not hold it.
+    fn since(&self, oldest: i64) -> Recent {
+        let recent = self.0.lock();
+        let wanted = recent.records.iter().rev().take_while(|record| record.at >= oldest);
+        let (records, keys) =
+            wanted.fold((0, 0), |(records, keys), one| (records + 1, keys + one.key_count));
+        Recent {
+            records: recent.records.range(recent.records.len() - records..).cloned().collect(),
+            keys: recent.keys.range(recent.keys.len() - keys..).copied().collect(),
+        }
+    }
+
     /// Finds the winners among this node's commits, in one pass.
     pub fn winners(&self, searches: &[Search], location: &Location) -> Winners {
         let (mut by_id, mut by_key) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
@@ -107,13 +121,9 @@ impl History {
             }
         }
         let oldest = searches.iter().map(|one| micros_of(one.snapshot)).min().unwrap_or(i64::MAX);
-        let (recent, mut winners) = (self.0.lock(), Winners::new());
-        let mut start = recent.keys.len();
-        let count = (recent.records.iter().rev())
-            .take_while(|record| record.at >= oldest - TIMESTAMP_LEAD_MICROS)
-            .inspect(|record| start -= record.key_count)
-            .count();
-        for record in recent.records.range(recent.records.len() - count..) {
+        let recent = self.since(oldest - TIMESTAMP_LEAD_MICROS);
+        let (mut winners, mut start) = (Winners::new(), 0);
+        for record in &recent.records {
             let keys = recent.keys.range(start..start + record.key_count);
             start += record.key_count;
             let mut found = by_id.get(&commit_number(record.id)).cloned().unwrap_or_default();
