@@ -69,17 +69,18 @@ fn migration_commits_once_for_each_table() {
     indexes_of_concurrent_transactions_have_different_ids(&regions);
 }
 
-/// A stall of the machine can add a wait, so each statement's best attempt counts.
+/// COMMIT also waits for the release of the table locks. A stall of the machine can add a wait, so each
+/// statement's best attempt counts.
 fn far_statements_wait_for_one_request_and_one_lease(regions: &Regions) {
     let transactions: [&[(&str, u64)]; 2] = [
-        &[("begin; alter table parted add added{n} int", 2), ("commit", 1)],
+        &[("begin; alter table parted add added{n} int", 2), ("commit", 2)],
         &[
             ("begin; create table first{n} (id serial primary key, a int references a)", 2),
             ("create index on first{n} (a)", 0),
             ("create table second{n} (id int primary key)", 0),
             ("create table if not exists third{n} ()", 1),
             ("insert into b values (1, 1), (2, 2) on conflict (id) do update set v = b.v", 1),
-            ("commit", 1),
+            ("commit", 2),
         ],
     ];
     let [mut far, mut writer] = ["locking", "optimistic"].map(|mode| regions.session(FAR, mode));
