@@ -381,7 +381,7 @@ impl Node {
             (State::FunctionScan(state), _) => state.rows_left(),
             (State::Project(rows), Operator::Project { input, .. }) => {
                 limits::check();
-                rows.node.rows_left(input)
+                rows.buffered().len().saturating_add(rows.node.rows_left(input))
             }
             _ => 0,
         }
@@ -594,13 +594,20 @@ impl Input {
                     || planner::walk::has_correlated_subplan(expr)
                     || may_stop && calls_routine(expr, |_| true)
             };
-            match self.node.next(plan, context)? {
+            let batch = self.node.next(plan, context)?;
+            // The input may itself return its rows one at a time, if it calls a volatile function.
+            if let Some(batch) = &batch
+                && !may_stop
+                && context.env().draws_remotely()
+            {
+                let rows = batch.len().saturating_add(self.node.rows_left(plan));
+                if rows > 1 {
+                    sequence_demand::expect(context.env(), expressions.iter(), rows);
+                }
+            }
+            match batch {
                 Some(batch) if batch.len() > 1 && expressions.iter().any(is_lazy) => {
                     lookahead::subqueries(expressions.iter(), batch.iter(), context)?;
-                    if !may_stop && context.env().draws_remotely() {
-                        let rows = batch.len().saturating_add(self.node.rows_left(plan));
-                        sequence_demand::expect(context.env(), expressions.iter(), rows);
-                    }
                     if self.is_eager {
                         return Ok(Some(batch));
                     }

@@ -176,6 +176,7 @@ fn far_statement_draws_its_sequence_values_in_one_request_and_leaves_no_gap() {
         ("t", "(n) select g from generate_series(1, 600) g"),
         ("i", "(n) select g from unnest(array_fill(1, array[300])) g"),
         ("i", "(n) values (1), (2), (3), (4), (5), (6), (7), (8), (9)"),
+        ("i", "(n) select g * random() from generate_series(1, 9) g"),
         ("t", &format!("values {rows}")),
         ("t", "(n) select g from generate_series(1, 90) g where g % 9 = 0 limit 7"),
     ] {
