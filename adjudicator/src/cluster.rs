@@ -103,6 +103,7 @@ impl Cluster {
             clock,
             delivered: Mutex::new(Timestamp::ZERO),
             floor: AtomicU64::new(0),
+            pending_waits: AtomicU64::new(0),
             failed,
         };
         Cluster { router: Arc::new(router) }
@@ -260,7 +261,16 @@ impl Cluster {
                 None => return interval.1,
             }
         }
+        // The end of the interval is the answer for timestamps that no list covers.
+        if (interval.0..interval.1).contains(&last) {
+            self.router.pending_waits.fetch_add(1, Ordering::Relaxed);
+        }
         last
+    }
+
+    /// How often [`Cluster::last_pending_write`] has found a listed commit.
+    pub(crate) fn pending_waits(&self) -> u64 {
+        self.router.pending_waits.load(Ordering::Relaxed)
     }
 
     /// How many of the commits that the shards have listed wrote a system row.

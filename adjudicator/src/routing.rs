@@ -92,6 +92,8 @@ pub(crate) struct Router {
     pub delivered: Mutex<Timestamp>,
     /// The highest floor that any shard has reported to this node.
     pub floor: AtomicU64,
+    /// How often a reader has been told of a listed commit that it must wait for.
+    pub pending_waits: AtomicU64,
     /// A shard whose task has panicked.
     pub failed: watch::Sender<Option<ShardId>>,
 }

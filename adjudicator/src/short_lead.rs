@@ -9,6 +9,7 @@
 //! | no other node has committed user rows lately | normal: nobody would gain |
 //! | the reads of some node would always wait | normal |
 //! | commits often write system rows, for which every snapshot waits | normal |
+//! | the leader's reads wait much more often than other nodes commit | normal |
 //! | otherwise | short |
 //!
 //! Only latency depends on this choice.
@@ -24,6 +25,15 @@ const FREQUENT_COMMITS: usize = 3;
 const FREQUENT_MS: u64 = 1_000;
 /// Frequent commits of system rows keep the lead normal for this long.
 const SUSPENDED_MS: u64 = 2_000;
+/// The waits of the leader's reads are compared with the remote commits over periods of this length. A
+/// commit gains about twice as much time as a wait loses.
+const PERIOD_MS: u64 = 1_000;
+const WAITS_PER_COMMIT_MAX: u64 = 2;
+/// This many waits in a period are always accepted.
+const FREE_WAITS: u64 = 8;
+/// More waits keep the lead normal for this long. They end with the short lead, so only a new trial shows
+/// whether they would return.
+const RETRY_MS: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeadMode {
@@ -44,11 +54,27 @@ pub struct ShortLead {
     system_commits: u64,
     /// The last times at which `system_commits` has risen.
     system_times: VecDeque<u64>,
+    period_ends: u64,
+    commits_in_period: u64,
+    waits_before_period: u64,
 }
 
 impl ShortLead {
     pub fn note_remote_commit(&mut self, now: u64) {
         self.wanted_until = now + SHORT_MS;
+        self.commits_in_period += 1;
+    }
+
+    /// Takes the number of reads that have had to wait for a listed commit.
+    pub fn note_waits(&mut self, now: u64, count: u64) {
+        if now < self.period_ends {
+            return;
+        }
+        let waits = count.saturating_sub(std::mem::replace(&mut self.waits_before_period, count));
+        if waits > FREE_WAITS + WAITS_PER_COMMIT_MAX * std::mem::take(&mut self.commits_in_period) {
+            self.suspended_until = now + RETRY_MS;
+        }
+        self.period_ends = now + PERIOD_MS;
     }
 
     /// Takes the number of listed commits that have written system rows.
@@ -60,7 +86,7 @@ impl ShortLead {
         if self.system_times.len() == FREQUENT_COMMITS
             && self.system_times.pop_front().is_some_and(|first| now < first + FREQUENT_MS)
         {
-            self.suspended_until = now + SUSPENDED_MS;
+            self.suspended_until = self.suspended_until.max(now + SUSPENDED_MS);
         }
     }
 
@@ -91,6 +117,19 @@ mod tests {
         assert_eq!(lead.mode(SHORT_MS - 1, || true), LeadMode::Short);
         assert_eq!(lead.mode(SHORT_MS, || true), LeadMode::Listing);
         assert_eq!(lead.mode(SHORT_MS + LISTED_MS, || true), LeadMode::Normal);
+    }
+
+    #[test]
+    fn short_lead_is_suspended_if_it_delays_more_reads_than_it_hastens_commits() {
+        let mut lead = ShortLead::default();
+        lead.note_waits(0, 0);
+        (0..10).for_each(|now| lead.note_remote_commit(now));
+        lead.note_waits(PERIOD_MS, 20);
+        assert_eq!(lead.mode(PERIOD_MS, || true), LeadMode::Short);
+        lead.note_waits(2 * PERIOD_MS, 40);
+        assert_eq!(lead.mode(2 * PERIOD_MS, || true), LeadMode::Listing);
+        lead.note_remote_commit(RETRY_MS);
+        assert_eq!(lead.mode(2 * PERIOD_MS + RETRY_MS, || true), LeadMode::Short);
     }
 
     #[test]

@@ -162,6 +162,13 @@ impl Committer {
         Ok(snapshot)
     }
 
+    /// Like [`Committer::fresh_snapshot`], but the snapshot may be [above the watermark](crate::pending_reads).
+    pub async fn fresh_snapshot_above_watermark(&self, least: Timestamp) -> SqlResult<Timestamp> {
+        let snapshot = self.fresh_snapshot_for(least, Some(&UncertainReads::default())).await?;
+        self.wait_until_past(snapshot).await;
+        Ok(snapshot)
+    }
+
     async fn until_synchronized(&self) -> SqlResult<()> {
         let wait = async {
             self.node.refresh_clock().await;

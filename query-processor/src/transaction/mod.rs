@@ -347,6 +347,7 @@ impl Transaction {
     /// COMMIT.
     pub fn is_stale(&self, key: &[u8]) -> SqlResult<bool> {
         let at = |tau| self.storage.get(key, tau).map_err(errors::from_read);
+        // The first read waits for a pending write of the key, so it must precede the second.
         Ok(at(self.tau_start())? != at(self.storage.watermark())?)
     }
 

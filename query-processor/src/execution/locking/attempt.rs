@@ -190,7 +190,7 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     };
     let least = transaction.tau_start().max(transaction.lock_horizon.wanted());
     if services.node.others_commit() && refreshed.elapsed() >= FUNCTION_SNAPSHOT_AGE {
-        let fresh = services.committer.fresh_snapshot(least);
+        let fresh = services.committer.fresh_snapshot_above_watermark(least);
         transaction.read_up_to(interruptible::block_on(services, fresh)?);
         transaction.timestamps().into_iter().for_each(|mut all| all.note_refresh());
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use commit::pending_reads::last_commit_in;
-use commit::uncertain_reads::UncertainReads;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::{CommitRequest, Outcome};
@@ -120,12 +119,7 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
     let fresh = match node.plan.is(Mutant::LocalSnapshot) {
         true => Ok(node.committer.readable_up_to().max(INITIAL_COMMIT)),
         false if node.plan.has_short_lead() => {
-            let reads = UncertainReads::default();
-            let fresh = node.committer.fresh_snapshot_for(INITIAL_COMMIT, Some(&reads)).await;
-            if let Ok(tau) = fresh {
-                node.committer.wait_until_past(tau).await;
-            }
-            fresh
+            node.committer.fresh_snapshot_above_watermark(INITIAL_COMMIT).await
         }
         false => node.committer.fresh_snapshot(INITIAL_COMMIT).await,
     };
