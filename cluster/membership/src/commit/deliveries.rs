@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use protocol::journal::{
     BoxFuture, Journal, JournalEntry, JournalError, JournalSink, Leadership, Position,
@@ -137,12 +138,19 @@ impl Journal for ObservedJournal {
     }
 
     fn append(&self, entry: Arc<JournalEntry>) -> BoxFuture<Result<Position, JournalError>> {
-        if let Some(observer) = self.awaited.decision_observer.get()
+        let mut appended = self.journal.append(entry.clone());
+        // An overloaded journal refuses the entry at once. Its commits are then submitted again.
+        let ended = appended.as_mut().now_or_never();
+        if !matches!(ended, Some(Err(_)))
+            && let Some(observer) = self.awaited.decision_observer.get()
             && let JournalEntry::Transactions(all) = entry.as_ref()
         {
             observer(&mut all.iter().map(|one| (one.id, one.tau_commit)));
         }
-        self.journal.append(entry)
+        match ended {
+            Some(result) => Box::pin(std::future::ready(result)),
+            None => appended,
+        }
     }
 
     fn lead(&self) -> BoxFuture<Result<Leadership, JournalError>> {
@@ -152,7 +160,6 @@ impl Journal for ObservedJournal {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
     use protocol::transaction::DecidedTransaction;
 
     use super::*;
