@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::transaction::SchemaUse;
@@ -21,6 +22,8 @@ use crate::statements::online_ddl::is_sole_statement;
 /// How often a statement locks objects and is then evaluated again. A name can contain a new OID, and
 /// so differ in each evaluation. COMMIT checks the objects even if they are not locked.
 const OBJECT_LOCK_ROUNDS: usize = 8;
+/// A generated name that is truncated at a character boundary has at least this many bytes.
+const TRUNCATED_NAME_BYTES: usize = 57;
 
 /// Returns `false` if the catalog changed meanwhile: the caller must then evaluate the statement again.
 /// `rounds` counts how often the statement has locked objects.
@@ -36,7 +39,10 @@ pub(super) async fn lock_for_ddl(
         true => object_locks(&environment.catalog, effects),
         false => ObjectLocks::new(),
     };
-    if !is_sole_statement(session) && fails_on_taken_name(session, statement) {
+    if !is_sole_statement(session)
+        && fails_on_taken_name(session, statement)
+        && !may_give_truncated_name(&environment.catalog, effects)
+    {
         send_names(environment, &tables, &mut objects).await;
     }
     session.client.wait_for_lock(try_together(environment, &tables, &objects)).await?;
@@ -69,6 +75,20 @@ fn fails_on_taken_name(session: &Session, statement: &Statement) -> bool {
                     | Statement::Rename(_)
             ),
         }
+}
+
+/// Tables whose long names begin alike get the same generated names for their indexes and sequences. A
+/// statement that has waited for such a name generates another one.
+fn may_give_truncated_name(catalog: &Catalog, effects: &DdlEffects) -> bool {
+    fn names(relation: &Relation) -> impl Iterator<Item = &String> {
+        std::iter::once(&relation.name).chain(relation.indexes.iter().map(|index| &index.name))
+    }
+    effects.changes.iter().any(|change| {
+        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { return false };
+        let old = catalog.relation(new.oid);
+        let is_new = |name: &String| old.is_none_or(|old| names(old).all(|known| known != name));
+        names(new).any(|name| name.len() >= TRUNCATED_NAME_BYTES && is_new(name))
+    })
 }
 
 /// The table locks of a statement, in order. A relation whose definition changes is locked in at least

@@ -114,6 +114,13 @@ fn taken_name_is_awaited_or_refused(regions: &Regions) {
     near.run("commit");
     assert_eq!(errors(&far.until_ready()), "");
 
+    let long = |end| format!("create table {}{end} (id serial primary key)", "x".repeat(60));
+    near.run(&format!("begin; {}", long(1)));
+    far.send(&tests::wire::frontend::query(&long(2)));
+    assert!(!far.has_answer(ROUND_TRIP), "both statements generate the same truncated names");
+    near.run("commit");
+    assert_eq!(errors(&far.until_ready()), "");
+
     near.run("begin; create table contested (near int)");
     far.run("create table contested (far int)");
     near.run("commit");
