@@ -47,7 +47,7 @@ fn simulator_detects_replies_that_do_not_wait() {
 /// Checks: I2, L1
 #[test]
 fn reads_above_the_watermark_miss_no_commit() {
-    let options = options("distant", 4);
+    let options = options("distant", 2);
     let done = campaign(&options, |_| {});
     if let Some(failed) = done.failed.first() {
         panic!("{:#?}\nreplay: {}", failed.faults, options.replay_command(failed.seed));

@@ -1,10 +1,10 @@
-//! A commit from a distant voter takes one round trip. The leader's reads see it at once, and wait for no
-//! other write.
+//! Commits from a distant voter shorten the timestamp lead. The leader's reads still see them at once, and
+//! wait for no write of another row.
 
 use std::time::Duration;
 
 use tests::Options;
-use tests::regions::{Regions, assert_round_trips};
+use tests::regions::{ROUND_TRIP, Regions};
 use tests::server::metric;
 use tests::wait::poll;
 use tests::wire::values;
@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Checks: L1
 #[test]
-fn distant_commit_takes_one_round_trip_and_the_leader_waits_only_for_what_it_reads() {
+fn distant_commits_shorten_the_lead_and_the_leader_waits_only_for_what_it_reads() {
     let regions = Regions::apart(&["east", "west", "south"], Options::adjudicators(2), SCHEMA);
     let waits =
         || metric(&regions.nodes[0], "quorate_pending_write_waits_total").unwrap_or_default();
@@ -56,9 +56,21 @@ fn distant_commit_takes_one_round_trip_and_the_leader_waits_only_for_what_it_rea
     far.run("create table added ()");
     assert_eq!(values(&near.run("select to_regclass('added') is not null")), ["t"]);
 
-    // With the normal lead, the commit alone takes one and a half round trips.
-    assert_round_trips("a distant commit, and a read of another row", 1.4, |_| {
+    // If the last read waits, the write was pending during the reads before it.
+    let passes_pending_write = poll(LIMIT, || {
+        let before = waits();
         far.run("update t set n = n + 1 where id = 1");
         assert_eq!(values(&near.run("select n from t where id = 2")), ["0"]);
+        let between = waits();
+        near.run("select n from t where id = 1");
+        (between == before && waits() > between).then_some(())
     });
+    assert!(passes_pending_write.is_some(), "a read of another row waits");
+
+    let is_short = poll(LIMIT, || {
+        far.run("update t set n = n + 1 where id = 1");
+        let of_both_shards = metric(&regions.nodes[0], "quorate_adjudicator_lead_seconds")?;
+        (of_both_shards / 2.0 < ROUND_TRIP.as_secs_f64() * 0.8).then_some(())
+    });
+    assert!(is_short.is_some(), "the lead is still a round trip");
 }
