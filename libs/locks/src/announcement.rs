@@ -30,6 +30,9 @@ const HEADER_BYTES: usize = PREFIX_BYTES + 1 + 8 + 4;
 const NEIGHBOURS: usize = 16;
 /// The most keys that are returned for all announcements of one request.
 const NEIGHBOURS_PER_REQUEST: usize = 128;
+/// The most searches for one request, during which the lock table is locked. Each announcement needs
+/// one for each session that has any.
+const SEARCHES_PER_REQUEST: usize = 16_384;
 
 /// The key that announces `row` in `group`. `group` is a prefix of the constraint's index keys.
 pub fn key(group: &[u8], row: &[u8]) -> Bytes {
@@ -88,8 +91,13 @@ impl Announcements {
         found
     }
 
-    /// [`Announcements::near`] for the announcements among `locks`. `None` if there are too many.
+    /// [`Announcements::near`] for the announcements among `locks`. `None` if there are too many
+    /// neighbours, or too many places to search.
     pub fn near_any(&self, owner: Owner, locks: &[RowLock]) -> Option<Vec<Bytes>> {
+        let announced = locks.iter().filter(|lock| parts(&lock.key).is_some()).count();
+        if announced * self.0.len() > SEARCHES_PER_REQUEST {
+            return None;
+        }
         let mut found = BTreeSet::new();
         for lock in locks {
             found.extend(self.near(owner, &lock.key));

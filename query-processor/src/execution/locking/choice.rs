@@ -6,14 +6,13 @@
 //! released, by a hash of the key. The statement therefore checks in storage, and asks again for the
 //! suspected rows that have not changed.
 //!
-//! The row of a join has a key in each locked table. The tables are asked in parallel, and usually grant
-//! the same rows. If not, the second request also completes the rows that were granted in part.
+//! The row of a join has a key in each locked table. Each further table is asked afterwards, for the rows
+//! that the earlier ones have granted. Otherwise two sessions could each get a part of a row, and skip it.
 
 use std::collections::HashSet;
 
 use bytes::Bytes;
 use executor::locking::{ChosenRows, Locks, OfferedKeys};
-use futures::future::join_all;
 use locks::{Choice, Handle, Mode, RowLock, Status, Verdict};
 use protocol::{Feature, Timestamp};
 use types::SqlResult;
@@ -38,6 +37,12 @@ struct Answer {
 }
 
 impl Answer {
+    const NONE: Answer = Answer { sequence: 0, verdict: Verdict::NotExamined, has_changed: false };
+
+    fn is_locked(&self) -> bool {
+        self.verdict == Verdict::Granted && !self.has_changed
+    }
+
     fn is_free(&self) -> bool {
         matches!(self.verdict, Verdict::Granted | Verdict::MayHaveChanged)
     }
@@ -46,9 +51,6 @@ impl Answer {
         self.verdict == Verdict::Busy || self.has_changed
     }
 }
-
-/// The answers for each table, by the position of the row.
-type Answers = Vec<Vec<Answer>>;
 
 /// See [`Locks::spare_rows`].
 pub(super) fn spare_rows(environment: &StatementEnvironment) -> Option<usize> {
@@ -65,20 +67,36 @@ pub(super) fn choose_rows(
 ) -> SqlResult<Option<ChosenRows>> {
     let skips_changed = environment.locks_writes() == environment.reads_latest();
     let since = if skips_changed { environment.snapshot() } else { Timestamp::MAX };
-    let mut answers = ask(environment, tables, count, since)?;
-    find_changes(environment, tables, &mut answers)?;
-    let missing = missing_locks(&answers, count);
-    if missing.iter().any(|rows| !rows.is_empty()) {
-        let again = tables.iter().zip(&missing).map(|(table, rows)| keys_at(table, rows));
-        let second = ask(environment, &Vec::from_iter(again), count, Timestamp::MAX)?;
-        for ((answers, rows), second) in answers.iter_mut().zip(missing).zip(second) {
-            rows.into_iter().zip(second).for_each(|(row, answer)| answers[row] = answer);
+    let rows = tables.first().map_or(0, |first| first.keys.len());
+    let mut answers = vec![vec![Answer::NONE; rows]; tables.len()];
+    let ask_for = |answers: &mut [Vec<Answer>],
+                   table: usize,
+                   rows: Vec<usize>,
+                   since: Timestamp|
+     -> SqlResult<()> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let OfferedKeys { keys, mode } = keys_at(&tables[table], &rows);
+        for (row, answer) in rows.into_iter().zip(ask(environment, &keys, mode, count, since)?) {
+            answers[table][row] = answer;
         }
         // The snapshot may have moved, and COMMIT validates the rows only from there on.
-        find_changes(environment, tables, &mut answers)?;
+        find_changes(environment, tables, answers)
+    };
+    ask_for(&mut answers, 0, (0..rows).collect(), since)?;
+    let is_suspected = |row: &usize| {
+        answers[0][*row].verdict == Verdict::MayHaveChanged && !answers[0][*row].has_changed
+    };
+    let suspected = (0..rows).filter(is_suspected).collect();
+    ask_for(&mut answers, 0, suspected, Timestamp::MAX)?;
+    for table in 1..tables.len() {
+        let is_locked = |row: &usize| answers[..table].iter().all(|one| one[*row].is_locked());
+        let locked = (0..rows).filter(is_locked).take(count).collect();
+        ask_for(&mut answers, table, locked, Timestamp::MAX)?;
     }
     let mut chosen = ChosenRows { locked: Vec::new(), examined: 0 };
-    while chosen.locked.len() < count && chosen.examined < answers.first().map_or(0, Vec::len) {
+    while chosen.locked.len() < count && chosen.examined < rows {
         let row = chosen.examined;
         let parts = || answers.iter().map(|table| table[row]);
         if let Some(table) = parts().position(|part| part.is_skipped()) {
@@ -106,26 +124,6 @@ fn keys_at(table: &OfferedKeys, rows: &[usize]) -> OfferedKeys {
         keys: rows.iter().map(|row| table.keys[*row].clone()).collect(),
         mode: table.mode,
     }
-}
-
-/// For each table, the rows that lack their lock there although nothing speaks against them. The rows
-/// after `count` locked ones are not needed.
-fn missing_locks(answers: &[Vec<Answer>], count: usize) -> Vec<Vec<usize>> {
-    let (mut missing, mut locked) = (vec![Vec::new(); answers.len()], 0);
-    for row in 0..answers.first().map_or(0, Vec::len) {
-        let parts = || answers.iter().map(|table| table[row]);
-        if locked == count {
-            break;
-        }
-        if parts().any(|part| part.is_skipped()) || !parts().any(|part| part.is_free()) {
-            continue;
-        }
-        locked += usize::from(parts().all(|part| part.verdict == Verdict::Granted));
-        for (rows, part) in missing.iter_mut().zip(parts()) {
-            rows.extend((part.verdict != Verdict::Granted).then_some(row));
-        }
-    }
-    missing
 }
 
 /// See [`Locks::lock_ahead`]. If a lock is busy, a second request takes those before it.
@@ -178,8 +176,7 @@ pub(super) fn lock_unless_busy(
     {
         return Ok(None);
     }
-    let offered = [OfferedKeys { keys: keys.to_vec(), mode }];
-    Ok(match ask(environment, &offered, 1, Timestamp::MAX)?[0][0].verdict {
+    Ok(match ask(environment, keys, mode, 1, Timestamp::MAX)?[0].verdict {
         Verdict::Granted => {
             held.add(keys, mode);
             Some(true)
@@ -189,42 +186,29 @@ pub(super) fn lock_unless_busy(
     })
 }
 
-/// Sends a request for each table, in parallel, and returns an answer for each key. On return, storage
-/// has applied the commits of the earlier holders of the keys that were free.
+/// Sends one request, and returns an answer for each key. On return, storage has applied the commits
+/// of the earlier holders of the keys that were free.
 fn ask(
     environment: &StatementEnvironment,
-    tables: &[OfferedKeys],
+    keys: &[Bytes],
+    mode: Mode,
     count: usize,
     since: Timestamp,
-) -> SqlResult<Answers> {
+) -> SqlResult<Vec<Answer>> {
     let (handle, transaction) = (lock_handle(environment), &environment.transaction);
     let first = handle.next_sequence();
-    let (mut answers, mut requests) = (Answers::new(), Vec::new());
-    for OfferedKeys { keys, mode } in tables {
-        let candidates = Vec::from_iter(keys.iter().map(|key| new_lock(handle, key, *mode)));
-        let unknown = |lock: &RowLock| Answer {
-            sequence: lock.sequence,
-            verdict: Verdict::NotExamined,
-            has_changed: false,
-        };
-        answers.push(candidates.iter().map(unknown).collect());
-        let choice =
-            Choice { owner: handle.owner(), candidates, count, since, awaits_commits: true };
-        requests.extend((!keys.is_empty()).then(|| handle.choose(choice)));
-    }
-    let replies = block_on_lock(&environment.services, async {
-        let replies = await_answer(environment, join_all(requests), None).await?;
-        let Some(replies) = replies.into_iter().collect::<Option<Vec<_>>>() else {
+    let candidates = keys.iter().map(|key| new_lock(handle, key, mode)).collect();
+    let choice = Choice { owner: handle.owner(), candidates, count, since, awaits_commits: true };
+    let verdicts = block_on_lock(&environment.services, async {
+        let Some(chosen) = await_answer(environment, handle.choose(choice), None).await? else {
             transaction.locks.withdraw(first..handle.next_sequence());
-            return Ok(Vec::new());
+            return Ok(vec![Verdict::NotExamined; keys.len()]);
         };
-        replies.iter().for_each(|chosen| transaction.locks.raise_horizon(chosen.horizon));
-        catch_up_with_holders(&environment.services, transaction).await.map(|()| replies)
+        transaction.locks.raise_horizon(chosen.horizon);
+        catch_up_with_holders(&environment.services, transaction).await.map(|()| chosen.verdicts)
     })?;
-    for (answers, chosen) in answers.iter_mut().filter(|table| !table.is_empty()).zip(replies) {
-        answers.iter_mut().zip(chosen.verdicts).for_each(|(one, verdict)| one.verdict = verdict);
-    }
-    Ok(answers)
+    let answer = |(sequence, verdict)| Answer { sequence, verdict, has_changed: false };
+    Ok((first..).zip(verdicts).map(answer).collect())
 }
 
 /// Sets [`Answer::has_changed`]. A join may offer a key several times.

@@ -125,8 +125,6 @@ impl LockRowsState {
             0 if self.may_stop => return Ok(self.batch_rows),
             0 if source.are_result() => BATCH_ROWS.get(),
             expected if source.are_result() => expected.min(BATCH_ROWS.get()),
-            // A surplus lock of NOWAIT causes no error, but one of SKIP LOCKED hides a job from others.
-            0 if self.locked_ahead.is_some() => return Ok(BATCH_ROWS.get()),
             0 => return Ok(self.batch_rows),
             expected => return Ok(expected.min(self.batch_rows)),
         };

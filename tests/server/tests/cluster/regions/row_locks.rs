@@ -119,7 +119,7 @@ fn assert_statements_take_one_request(regions: &Regions) {
     assert_eq!(values(&far.run(is_balanced)), ["t"]);
 }
 
-/// ROLLBACK waits for the release, which is the second wait.
+/// SKIP LOCKED takes one request for each table. ROLLBACK waits once more, for the release.
 fn assert_locks_without_waiting_take_one_request(regions: &Regions) {
     for mode in ["optimistic", "locking"] {
         let mut far = regions.session(FAR, mode);
@@ -132,7 +132,8 @@ fn assert_locks_without_waiting_take_one_request(regions: &Regions) {
         ] {
             for option in ["skip locked", "nowait"] {
                 let query = format!("select id from {from} {limit} for update {option}");
-                assert_waits(regions, &format!("{query} ({mode})"), 2, |_| {
+                let waits = 2 + u64::from(from.contains("join") && option == "skip locked");
+                assert_waits(regions, &format!("{query} ({mode})"), waits, |_| {
                     assert_eq!(values(&far.run(&format!("begin; {query}"))).len(), 20);
                     far.run("rollback");
                 });
@@ -164,6 +165,16 @@ fn assert_join_skips_rows_that_are_locked_in_any_table(regions: &Regions) {
         far.run("rollback");
     }
     near.run("rollback");
+
+    let mut workers = [(); 2].map(|()| regions.session(FAR, "locking"));
+    let take =
+        "begin; select id from item join shelf using (id) where id = 137 for update skip locked";
+    for _ in 0..ATTEMPTS {
+        workers.iter_mut().for_each(|worker| worker.send(&frontend::query(take)));
+        let taken = workers.iter_mut().flat_map(|worker| values(&worker.until_ready()));
+        assert_eq!(Vec::from_iter(taken), ["137"], "one of two workers gets a free row");
+        workers.iter_mut().for_each(|worker| drop(worker.run("rollback")));
+    }
 }
 
 fn assert_nowait_fails_only_at_the_locked_row(regions: &Regions) {
@@ -173,6 +184,8 @@ fn assert_nowait_fails_only_at_the_locked_row(regions: &Regions) {
     let query = "select id from item where id > 140 order by id";
     let first = format!("begin; select * from ({query} for update nowait) rows limit 4");
     assert_eq!(values(&far.run(&first)), ["141", "142", "143", "144"]);
+    far.run("with s as (select id from shelf order by id for update nowait) select from s limit 1");
+    assert_eq!(values(&near.run("select id from shelf where id = 2 for update nowait")), ["2"]);
     assert_eq!(errors(&far.query(&format!("{query} limit 9 for update nowait"))), "55P03");
     far.run("rollback");
     near.run("rollback");
