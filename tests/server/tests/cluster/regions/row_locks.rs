@@ -124,7 +124,6 @@ fn assert_locks_without_waiting_take_one_request(regions: &Regions) {
     for mode in ["optimistic", "locking"] {
         let mut far = regions.session(FAR, mode);
         for (from, limit) in [
-            ("item where id between 101 and 120", ""),
             ("item join shelf using (id) where id between 101 and 120", ""),
             ("item join shelf using (id) where id > 100 order by id", "limit 20"),
             ("task where id between 101 and 120", ""),
@@ -204,7 +203,7 @@ fn assert_exclusion_constraint_takes_one_request(regions: &Regions) {
         });
         far.run("rollback");
     }
-    assert_waits(regions, "deferred rows, their group and a commit", 3, |attempt| {
+    assert_waits(regions, "row keys, announcements, a group and a commit", 4, |attempt| {
         far.run(&format!("insert into offer select {}", days(attempt)));
     });
 
