@@ -24,6 +24,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::config::CLOSING_STRIDE_NANOS;
 use crate::short_lead::LeadMode;
 
 const MILLI: u64 = 1_000_000;
@@ -181,8 +182,14 @@ impl Readers {
     pub fn lead(&self, append: Option<u64>) -> u64 {
         let normal = append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX);
         match self.longest_delay().filter(|_| self.mode == LeadMode::Short) {
-            // A voter has synced an entry one delay before the leader hears of that.
-            Some(delay) => normal.min(delay.max(normal.saturating_sub(delay)) + self.interval()),
+            Some(delay) => {
+                // A voter has synced an entry one delay before the leader hears of that.
+                let to_voter = delay.max(normal.saturating_sub(delay));
+                // A ceiling must last for its own append and for that of the next one. If it does not,
+                // closed timestamps stop for the difference.
+                let stop = (2 * normal).saturating_sub(CLOSING_STRIDE_NANOS);
+                normal.min(to_voter + self.interval() + stop)
+            }
             None => normal,
         }
     }
@@ -230,6 +237,7 @@ mod tests {
         readers.set_mode(LeadMode::Short);
         let leads = [80, 90, 20].map(|append| readers.lead(Some(append * MILLI)) / MILLI);
         assert_eq!((readers.interval(), leads), (5 * MILLI, [45, 55, 20]));
+        assert_eq!(readers.lead(Some(400 * MILLI)), 400 * MILLI, "ceilings come too late");
         readers.set_mode(LeadMode::Listing);
         assert_eq!(readers.lead(Some(80 * MILLI)), 80 * MILLI);
     }

@@ -4,19 +4,22 @@
 use std::time::Duration;
 
 use tests::Options;
-use tests::regions::{ROUND_TRIP, Regions};
+use tests::regions::Regions;
 use tests::server::metric;
 use tests::wait::poll;
 use tests::wire::values;
 
 const SCHEMA: &str = "create table t (id int primary key, n int); create index on t (n);
                       insert into t values (1, 0), (2, 0)";
+/// Short enough that a leader renews its ceiling in time.
+const ROUND_TRIP: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Checks: L1
 #[test]
 fn distant_commits_shorten_the_lead_and_the_leader_waits_only_for_what_it_reads() {
     let regions = Regions::apart(&["east", "west", "south"], Options::adjudicators(2), SCHEMA);
+    regions.spread(ROUND_TRIP);
     let waits =
         || metric(&regions.nodes[0], "quorate_pending_write_waits_total").unwrap_or_default();
     let mut far = regions.session(1, "optimistic");
@@ -70,7 +73,7 @@ fn distant_commits_shorten_the_lead_and_the_leader_waits_only_for_what_it_reads(
     let is_short = poll(LIMIT, || {
         far.run("update t set n = n + 1 where id = 1");
         let of_both_shards = metric(&regions.nodes[0], "quorate_adjudicator_lead_seconds")?;
-        (of_both_shards / 2.0 < ROUND_TRIP.as_secs_f64() * 0.8).then_some(())
+        (of_both_shards / 2.0 < ROUND_TRIP.as_secs_f64() * 0.9).then_some(())
     });
     assert!(is_short.is_some(), "the lead is still a round trip");
 }
