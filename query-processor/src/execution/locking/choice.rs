@@ -81,6 +81,7 @@ pub(super) fn choose_rows(
         for (row, answer) in rows.into_iter().zip(ask(environment, &keys, mode, count, since)?) {
             answers[table][row] = answer;
         }
+        share_busy_verdicts(&tables[table].keys, &mut answers[table]);
         // The snapshot may have moved, and COMMIT validates the rows only from there on.
         find_changes(environment, tables, answers)
     };
@@ -117,6 +118,17 @@ pub(super) fn choose_rows(
         note_locked(environment, keys.into(), mode);
     }
     Ok(Some(chosen).filter(|chosen| chosen.examined > 0))
+}
+
+/// Skips all rows with a key that is busy in one of them, such as the jobs of a locked parent row.
+fn share_busy_verdicts(keys: &[Bytes], answers: &mut [Answer]) {
+    let busy = keys.iter().zip(answers.iter()).filter(|(_, one)| one.verdict == Verdict::Busy);
+    let busy: HashSet<&Bytes> = busy.map(|(key, _)| key).collect();
+    for (key, answer) in keys.iter().zip(answers.iter_mut()) {
+        if answer.verdict == Verdict::NotExamined && busy.contains(key) {
+            answer.verdict = Verdict::Busy;
+        }
+    }
 }
 
 fn keys_at(table: &OfferedKeys, rows: &[usize]) -> OfferedKeys {
