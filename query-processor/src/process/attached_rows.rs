@@ -5,30 +5,51 @@
 //! Temporary tables do not promise that, and their rows are not attached.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use encoding::RowView;
 use encoding::index_entry::split_entry;
 use executor::large_values::is_row_key;
 use protocol::Timestamp;
 use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, table_of};
-use protocol::paging::PAGE_BYTES;
+use protocol::paging::{PAGE_BYTES, Page};
 use protocol::pushdown::Columns;
-use protocol::storage::ReadStorage;
+use protocol::storage::{ReadStorage, StoredRow};
 use serde::{Deserialize, Serialize};
+
+/// How many rows the node reads at once. Storage reads a batch in key order, and so finds each page once.
+const BATCH_ROWS: usize = 64;
 
 /// A response, and at most [`PAGE_BYTES`] of the rows that its index entries point to.
 #[derive(Serialize, Deserialize)]
 pub struct WithRows<T> {
     response: T,
-    rows: Vec<(Bytes, Bytes)>,
+    /// The rows of a [`Page`].
+    rows: Bytes,
 }
 
 struct Waiting {
     tau: Timestamp,
     columns: Columns,
-    rows: HashMap<Bytes, Bytes>,
+    /// The rows in the order of their entries, which is the order in which they are usually taken.
+    next: VecDeque<StoredRow>,
+    /// The rows that remained when one was taken out of order.
+    others: HashMap<Bytes, Bytes>,
+}
+
+impl Waiting {
+    fn take(&mut self, key: &Bytes) -> Option<Bytes> {
+        let value = match self.next.pop_front_if(|row| row.key == *key) {
+            Some(row) => row.value,
+            None => {
+                self.others.extend(self.next.drain(..).map(|row| (row.key, row.value)));
+                self.others.remove(key)?
+            }
+        };
+        // The copy does not keep the whole response alive.
+        Some(Bytes::copy_from_slice(&value))
+    }
 }
 
 thread_local! {
@@ -38,7 +59,7 @@ thread_local! {
 
 impl<T> WithRows<T> {
     pub fn without_rows(response: T) -> WithRows<T> {
-        WithRows { response, rows: Vec::new() }
+        WithRows { response, rows: Bytes::new() }
     }
 
     /// Runs in the node. Attaches nothing if rows may be on other nodes, whose holders do that.
@@ -48,23 +69,31 @@ impl<T> WithRows<T> {
         keys: Vec<Bytes>,
         (columns, tau): (&Columns, Timestamp),
     ) -> WithRows<T> {
-        let (mut rows, mut room) = (Vec::new(), PAGE_BYTES.get());
-        for key in keys.into_iter().take_while(|key| !storage.is_remote() && !is_temporary(key)) {
-            // The look-up of a row that cannot be read reports the error.
-            let Ok(Some(row)) = storage.get(&key, tau) else { continue };
-            let row = projected(&key, row, columns);
-            let Some(left) = room.checked_sub(key.len() + row.len()) else { break };
-            room = left;
-            rows.push((key, row));
+        if storage.is_remote() || keys.iter().any(|key| is_temporary(key)) {
+            return WithRows::without_rows(response);
         }
-        WithRows { response, rows }
+        let mut rows = BytesMut::new();
+        'batches: for batch in keys.chunks(BATCH_ROWS) {
+            // The look-up of a row that cannot be read reports the error.
+            let Ok(values) = storage.multi_get(batch, tau) else { break };
+            for (key, row) in batch.iter().zip(values) {
+                let Some(row) = row.map(|row| projected(key, row, columns)) else { continue };
+                if rows.len() + key.len() + row.len() > PAGE_BYTES.get() {
+                    break 'batches;
+                }
+                Page::encode_row(key, &row, &mut rows);
+            }
+        }
+        WithRows { response, rows: rows.freeze() }
     }
 
     /// Runs in the child. Keeps the rows for [`take`].
     pub fn detach(self, columns: Option<&Columns>, tau: Timestamp) -> T {
-        if let Some(columns) = columns.filter(|_| !self.rows.is_empty()) {
-            let (columns, rows) = (columns.clone(), self.rows.into_iter().collect());
-            WAITING.set(Some(Waiting { tau, columns, rows }));
+        if let Some(columns) = columns.filter(|_| !self.rows.is_empty())
+            && let Ok(page) = (Page { more: false, rows: self.rows }).unpack()
+        {
+            let columns = columns.clone();
+            WAITING.set(Some(Waiting { tau, columns, next: page.rows, others: HashMap::new() }));
         }
         self.response
     }
@@ -77,8 +106,8 @@ pub fn take(keys: &[Bytes], wanted: &Columns, tau: Timestamp) -> Vec<Option<Byte
             one.tau == tau && (one.columns == *wanted || one.columns == Columns::All)
         };
         let mut fitting = waiting.as_mut().filter(fits);
-        let rows = keys.iter().map(|key| fitting.as_mut()?.rows.remove(key)).collect();
-        waiting.take_if(|waiting| waiting.rows.is_empty());
+        let rows = keys.iter().map(|key| fitting.as_mut()?.take(key)).collect();
+        waiting.take_if(|waiting| waiting.next.is_empty() && waiting.others.is_empty());
         rows
     })
 }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::paging::{Page, Rows};
-use protocol::pushdown::{Columns, EvaluatedPage, PageBounds, Pushdown, RangeReads, RangeRows};
+use protocol::pushdown::{Columns, EvaluatedPage, PageBounds, Pushdown, RangeReads};
 use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
@@ -103,23 +103,24 @@ pub fn ranges(
         return Ok(WithRows::without_rows(pages(storage.read_ranges(reads, tau)?)));
     }
     let rows_max = reads.limit.unwrap_or(u64::MAX).min(RANGE_ROWS_MAX.get() as u64);
-    let (mut found, mut bytes): (RangeRows, _) = (Vec::new(), 0);
+    let (mut found, mut keys, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (start, end) in reads.ranges.iter().cloned() {
         let scan =
             ScanRequest { start, end, tau, direction: reads.direction, filter: None, limit: None };
         let page = Page::read(storage, scan, rows_max as usize)?;
         bytes += page.rows.len();
-        let (more, Rows { rows, .. }) = (page.more, Page { more: false, ..page }.unpack()?);
-        found.push((!more || reads.limit == Some(rows.len() as u64)).then(|| rows.into()));
+        let Rows { rows, .. } = Page { more: false, rows: page.rows.clone() }.unpack()?;
+        let is_whole = !page.more || reads.limit == Some(rows.len() as u64);
+        if is_whole && reads.then_reads.is_some() {
+            keys.extend(row_keys(&rows));
+        }
+        found.push(is_whole.then_some(Page { more: false, ..page }));
         if bytes >= RANGES_BYTES.get() {
             break;
         }
     }
     Ok(match &reads.then_reads {
-        Some(columns) => {
-            let keys = row_keys(found.iter().flatten().flatten());
-            WithRows::new(pages(found), storage, keys, (columns, tau))
-        }
-        None => WithRows::without_rows(pages(found)),
+        Some(columns) => WithRows::new(found, storage, keys, (columns, tau)),
+        None => WithRows::without_rows(found),
     })
 }

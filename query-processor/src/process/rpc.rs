@@ -38,6 +38,8 @@ use crate::statistics::trace::Origin;
 const IDLE_SOCKETS_MAX: usize = 128;
 /// The size of one read. Nearly all messages are shorter.
 const READ_BYTES: usize = 16 << 10;
+/// Most messages fit in this many bytes, so that encoding them allocates once.
+const SHORT_MESSAGE_BYTES: usize = 1 << 10;
 
 /// An RPC failed, because the node has exited or is about to.
 #[derive(Debug, thiserror::Error)]
@@ -160,7 +162,8 @@ fn length(bytes: &[u8]) -> io::Result<usize> {
 
 /// Encodes a frame: the length, `head`, then the message.
 pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; 4];
+    let mut bytes = Vec::with_capacity(SHORT_MESSAGE_BYTES);
+    bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(head);
     let mut bytes = postcard::to_extend(message, bytes).map_err(io::Error::other)?;
     let length = bytes.len() - 4;

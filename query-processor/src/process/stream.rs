@@ -16,12 +16,16 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::time::Sleep;
 
-/// The most bytes of one read, because its buffer is zeroed first.
+/// The bytes of one read. Its buffer is zeroed first, so it is large only after a large read.
+const READ_BYTES_MIN: usize = 2 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// How often a full socket is tried again if no file descriptor is left to watch it.
 const FULL_RETRY: Duration = Duration::from_millis(1);
 
-pub struct Reader(Arc<AsyncFd<UnixStream>>);
+pub struct Reader {
+    socket: Arc<AsyncFd<UnixStream>>,
+    read_bytes: usize,
+}
 
 /// Dropping the writer ends the peer's input.
 pub struct Writer {
@@ -48,7 +52,8 @@ fn register(socket: UnixStream, interest: Interest) -> io::Result<AsyncFd<UnixSt
 pub fn split(socket: UnixStream) -> io::Result<(Reader, Writer)> {
     socket.set_nonblocking(true)?;
     let socket = Arc::new(register(socket, Interest::READABLE)?);
-    Ok((Reader(Arc::clone(&socket)), Writer { socket, room: None }))
+    let reader = Reader { socket: Arc::clone(&socket), read_bytes: READ_BYTES_MIN };
+    Ok((reader, Writer { socket, room: None }))
 }
 
 impl AsyncRead for Reader {
@@ -57,9 +62,10 @@ impl AsyncRead for Reader {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let Reader { socket, read_bytes } = self.get_mut();
         loop {
-            let mut ready = ready!(self.0.poll_read_ready(context))?;
-            let space = into.initialize_unfilled_to(into.remaining().min(READ_BYTES_MAX));
+            let mut ready = ready!(socket.poll_read_ready(context))?;
+            let space = into.initialize_unfilled_to(into.remaining().min(*read_bytes));
             let wanted = space.len();
             let Ok(read) = ready.try_io(|socket| socket.get_ref().read(space)) else { continue };
             let count = read?;
@@ -67,6 +73,7 @@ impl AsyncRead for Reader {
             if (1..wanted).contains(&count) {
                 ready.clear_ready();
             }
+            *read_bytes = (count * 8).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             into.advance(count);
             return Poll::Ready(Ok(()));
         }
