@@ -31,7 +31,7 @@ const NEIGHBOURS: usize = 16;
 /// The most keys that are returned for all announcements of one request.
 const NEIGHBOURS_PER_REQUEST: usize = 128;
 /// The most searches for one request, during which the lock table is locked. Each announcement needs
-/// one for each session that has any.
+/// one for each other session in its group.
 const SEARCHES_PER_REQUEST: usize = 16_384;
 
 /// The key that announces `row` in `group`. `group` is a prefix of the constraint's index keys.
@@ -53,24 +53,53 @@ pub fn parts(key: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_be_bytes(*header.last_chunk()?) as usize)
 }
 
+/// The hash of an announcement's group; `None` for any other key.
+fn group_hash(key: &[u8]) -> Option<u64> {
+    parts(key).and(key.get(PREFIX_BYTES + 1..)?.first_chunk().copied().map(u64::from_le_bytes))
+}
+
 /// The announcements that are locked in one lock table.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Announcements(HashMap<Owner, BTreeSet<Bytes>>);
+pub(crate) struct Announcements {
+    keys: HashMap<Owner, BTreeSet<Bytes>>,
+    /// For the hash of each group, how many of its keys each session holds.
+    groups: HashMap<u64, HashMap<Owner, usize>>,
+}
 
 impl Announcements {
     /// Records that `owner` holds `key`, if it is an announcement.
     pub fn add(&mut self, owner: Owner, key: &Bytes) {
-        if parts(key).is_some() {
-            self.0.entry(owner).or_default().insert(key.clone());
+        if let Some(hash) = group_hash(key)
+            && self.keys.entry(owner).or_default().insert(key.clone())
+        {
+            *self.groups.entry(hash).or_default().entry(owner).or_default() += 1;
         }
     }
 
     pub fn remove(&mut self, owner: Owner, key: &[u8]) {
-        if parts(key).is_some()
-            && self.0.get_mut(&owner).is_some_and(|keys| keys.remove(key) && keys.is_empty())
-        {
-            self.0.remove(&owner);
+        let Some(hash) = group_hash(key) else { return };
+        let Some(keys) = self.keys.get_mut(&owner) else { return };
+        if !keys.remove(key) {
+            return;
         }
+        if keys.is_empty() {
+            self.keys.remove(&owner);
+        }
+        let holders = self.groups.get_mut(&hash).expect("the key was counted");
+        let count = holders.get_mut(&owner).expect("the key was counted");
+        *count -= 1;
+        if *count == 0 {
+            holders.remove(&owner);
+        }
+        if holders.is_empty() {
+            self.groups.remove(&hash);
+        }
+    }
+
+    /// The sessions other than `owner` that may hold keys in the group of `key`.
+    fn other_holders(&self, owner: Owner, key: &[u8]) -> impl Iterator<Item = &Owner> {
+        let holders = group_hash(key).and_then(|hash| self.groups.get(&hash));
+        holders.into_iter().flat_map(HashMap::keys).filter(move |other| **other != owner)
     }
 
     /// The keys in the group of `key` that sessions other than `owner` hold, in ascending order.
@@ -79,7 +108,7 @@ impl Announcements {
         let whole = &key[..HEADER_BYTES + group.len()];
         let is_in_group = |other: &&Bytes| other.starts_with(whole);
         let mut found = Vec::new();
-        for (_, keys) in self.0.iter().filter(|(other, _)| **other != owner) {
+        for keys in self.other_holders(owner, key).map(|other| &self.keys[other]) {
             found.extend(keys.get(whole).cloned());
             let below = keys.range::<[u8], _>((Unbounded, Excluded(key))).rev();
             found.extend(below.take(NEIGHBOURS).take_while(is_in_group).cloned());
@@ -94,8 +123,8 @@ impl Announcements {
     /// [`Announcements::near`] for the announcements among `locks`. `None` if there are too many
     /// neighbours, or too many places to search.
     pub fn near_any(&self, owner: Owner, locks: &[RowLock]) -> Option<Vec<Bytes>> {
-        let announced = locks.iter().filter(|lock| parts(&lock.key).is_some()).count();
-        if announced * self.0.len() > SEARCHES_PER_REQUEST {
+        let mut searches = locks.iter().flat_map(|lock| self.other_holders(owner, &lock.key));
+        if searches.nth(SEARCHES_PER_REQUEST).is_some() {
             return None;
         }
         let mut found = BTreeSet::new();
@@ -190,6 +219,21 @@ mod tests {
         let held = table.held_bytes();
         assert_eq!(table.announce_all(owner(2), &crowded).0.status, Status::Busy);
         assert_eq!(table.held_bytes(), held);
+    }
+
+    #[test]
+    fn sessions_in_other_groups_do_not_limit_the_rows_of_a_request() {
+        let mut announcements = Announcements::default();
+        let other = key(&group(1), &[0]);
+        (1..=100).for_each(|session| announcements.add(owner(session), &other));
+        let lock = |row: u16| {
+            let (key, sequence) = (key(&group(2), &row.to_be_bytes()), row.into());
+            RowLock { key, mode: Mode::KeyWrite, sequence, is_kept: true }
+        };
+        let locks = Vec::from_iter((0..1_000).map(lock));
+        assert_eq!(announcements.near_any(owner(0), &locks), Some(Vec::new()));
+        (1..=100).for_each(|session| announcements.remove(owner(session), &other));
+        assert!(announcements.keys.is_empty() && announcements.groups.is_empty());
     }
 
     #[test]
