@@ -19,7 +19,9 @@ use protocol::storage::{ReadStorage, StoredRow};
 use serde::{Deserialize, Serialize};
 
 /// How many rows the node reads at once. Storage reads a batch in key order, and so finds each page once.
-const BATCH_ROWS: usize = 64;
+/// A batch has as many rows as [`PAGE_BYTES`] holds of the largest row of the one before.
+const BATCH_ROWS_MAX: usize = 64;
+const FIRST_BATCH_ROWS: usize = 8;
 
 /// A response, and at most [`PAGE_BYTES`] of the rows that its index entries point to.
 #[derive(Serialize, Deserialize)]
@@ -72,10 +74,14 @@ impl<T> WithRows<T> {
         if storage.is_remote() || keys.iter().any(|key| is_temporary(key)) {
             return WithRows::without_rows(response);
         }
-        let mut rows = BytesMut::new();
-        'batches: for batch in keys.chunks(BATCH_ROWS) {
+        let (mut rows, mut unread, mut count) = (BytesMut::new(), &keys[..], FIRST_BATCH_ROWS);
+        'batches: while !unread.is_empty() {
+            let batch;
+            (batch, unread) = unread.split_at(count.min(unread.len()));
             // The look-up of a row that cannot be read reports the error.
             let Ok(values) = storage.multi_get(batch, tau) else { break };
+            let largest = values.iter().flatten().map(Bytes::len).max().unwrap_or(0);
+            count = (PAGE_BYTES.get() / largest.max(1)).clamp(1, BATCH_ROWS_MAX);
             for (key, row) in batch.iter().zip(values) {
                 let Some(row) = row.map(|row| projected(key, row, columns)) else { continue };
                 if rows.len() + key.len() + row.len() > PAGE_BYTES.get() {
