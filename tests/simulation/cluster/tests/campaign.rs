@@ -213,11 +213,12 @@ fn assert_commit_mutants_are_detected(part: usize) {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate().skip(part).step_by(3) {
         // The search begins at a seed that is known to detect the rarer bugs.
         let first = match mutant {
+            Mutant::Commit(Mutation::IgnoreTableRows) => 34,
             Mutant::Commit(Mutation::ResolveTwice) => 15,
             Mutant::Commit(Mutation::WriteBeforeUndo) => 13,
             Mutant::Commit(Mutation::IgnoreRoleChange) => 11,
             Mutant::Commit(Mutation::IgnoreDeletedKeys) => 8,
-            Mutant::Commit(Mutation::IgnoreTableRows | Mutation::StepAfterAbort) => 6,
+            Mutant::Commit(Mutation::StepAfterAbort) => 6,
             Mutant::Commit(Mutation::WriteBeforeResolve) => 5,
             Mutant::Commit(Mutation::IgnoreLoggedLocks | Mutation::IgnoreLoggedDefinitions) => 3,
             Mutant::Commit(Mutation::ReclaimWithoutLock) => 2,
