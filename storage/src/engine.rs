@@ -366,10 +366,14 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Whether the buffered writes are few for the pages that they have changed. Later writes will
-    /// change those pages again, so `persist` is better called a little later.
-    fn has_scattered_writes(&self) -> bool {
-        false
+    /// About how much memory the changes take that the next `persist` will store in pages.
+    fn dirty_bytes(&self) -> u64 {
+        0
+    }
+
+    /// A counter that rises while a checkpoint advances. Reading it takes no lock.
+    fn checkpoint_steps(&self) -> u64 {
+        0
     }
 
     /// Starts to store the pairs in pages, if the engine can. This needs cluster version 3, and

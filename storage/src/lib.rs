@@ -19,8 +19,8 @@
 //!    transactions at or below the watermark are skipped. What a large commit writes before its
 //!    batch is invisible without that batch; see `apply/early.rs`.
 //! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
-//!    reports it durable. A background thread flushes every few seconds, usually every second, while
-//!    transactions are applied.
+//!    reports it durable. A background thread runs a checkpoint when enough has been written, or when
+//!    writes stop.
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin or a replication slot. It advances before any version
 //!    is removed.
@@ -89,7 +89,7 @@ pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{DiskEngine, DiskOptions, is_damage, rebuild_table_files};
 pub use crate::engine::memory::MemoryEngine;
 pub use crate::engine::paged::read_counts::take_page_reads;
-pub use crate::engine::paged::{PageOptions, PagedEngine};
+pub use crate::engine::paged::{PageOptions, PageSample, PagedEngine};
 pub use crate::engine::{EngineError, KvEngine};
 pub use crate::layout::Applied;
 pub use crate::maintenance::{Maintenance, MaintenanceEvents};

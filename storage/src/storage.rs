@@ -35,7 +35,7 @@ use crate::layout::{
     APPLIED_KEY, Applied, HEADS_KEY, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, SLOTS_KEY,
     UNDO_KEY, decode_timestamp, outcome_key, split_latest,
 };
-use crate::maintenance::DirtyFlag;
+use crate::maintenance::{CheckpointSignals, DirtyFlag};
 use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
@@ -123,6 +123,7 @@ pub struct Storage {
     pub(crate) evaluator: OnceLock<protocol::pushdown::Evaluator>,
     version: OnceLock<ActiveVersion>,
     pub(crate) dirty: DirtyFlag,
+    pub(crate) checkpoints: CheckpointSignals,
     batches: Operations,
     flushes: Operations,
     pub(crate) paused_scans: PausedScans,
@@ -203,6 +204,7 @@ impl Storage {
             evaluator: OnceLock::new(),
             version: OnceLock::new(),
             dirty: DirtyFlag::default(),
+            checkpoints: CheckpointSignals::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
             paused_scans: PausedScans::default(),
@@ -366,7 +368,10 @@ impl Storage {
     /// Reports the write batch and the flush to disk that are in progress, if any. This takes no
     /// lock and does not touch the disk.
     pub fn progress(&self) -> StorageProgress {
-        let (pending_batch, pending_flush) = (self.batches.pending(), self.flushes.pending());
+        // A large checkpoint takes seconds on a healthy disk, and a batch may have to wait for it.
+        let steps = self.engine.checkpoint_steps();
+        let [pending_batch, pending_flush] =
+            [&self.batches, &self.flushes].map(|kind| Some(kind.pending()? + steps));
         StorageProgress { pending_batch, pending_flush }
     }
 
@@ -385,6 +390,15 @@ impl Storage {
         self.note_success();
         self.metrics.persists.increment(1);
         Ok(applied)
+    }
+
+    /// Runs a checkpoint on the calling thread, for the statement CHECKPOINT. The maintenance thread
+    /// then reports the positions, so that the journals are trimmed.
+    pub fn checkpoint(&self) -> Result<(), EngineError> {
+        self.fail_on_panic(|| self.persist())?;
+        self.checkpoints.request();
+        self.dirty.hurry();
+        Ok(())
     }
 
     /// Updates the gauges that are not maintained on the hot path.
@@ -666,6 +680,7 @@ impl DeliverySink for Storage {
         match self.apply_all(delivery) {
             Ok(()) => {
                 self.note_success();
+                self.checkpoints.note_applied(delivery);
                 self.blocked.is_waiting.store(false, Ordering::Relaxed);
                 Ok(())
             }

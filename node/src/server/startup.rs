@@ -278,5 +278,12 @@ fn system_platform(
 fn storage_options(options: &StartOptions) -> StorageOptions {
     let retention = options.transactions.version_retention.as_nanos();
     let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
-    StorageOptions { retention_nanos, ..StorageOptions::default() }
+    let normal = StorageOptions::default();
+    // The WAL is trimmed only up to a checkpoint, so a low limit on its size needs frequent ones.
+    let journal_bytes = options.max_journal_retention.map_or(u64::MAX, |limit| limit / 4);
+    StorageOptions {
+        retention_nanos,
+        journal_bytes: journal_bytes.min(normal.journal_bytes),
+        ..normal
+    }
 }

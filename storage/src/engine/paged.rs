@@ -35,6 +35,7 @@ mod range_drop;
 pub mod read_counts;
 mod records;
 mod repair;
+mod sample;
 mod scan;
 #[cfg(test)]
 mod scattered_tests;
@@ -57,6 +58,7 @@ use self::node::{Child, Epoch, Node, Tree};
 use self::page::entry_bytes;
 use self::records::Loader;
 use self::repair::LostNode;
+pub use self::sample::PageSample;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
@@ -66,12 +68,14 @@ use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 /// A batch with at most this many writes is applied in place while readers wait. A larger one is
 /// applied to a copy of the affected nodes.
 const IN_PLACE_WRITES: Threshold = Threshold::new(96, 1..=16);
-/// The writer itself runs a checkpoint at this multiple of the size at which one is requested.
+/// The writer itself runs a checkpoint at this multiple of `PageOptions::checkpoint_bytes` or of
+/// [`PageOptions::dirty_share`].
 const DIRTY_LIMIT: usize = 3;
-/// Writes are scattered if their dirty nodes take at least this much memory, and this many times
-/// their own size.
-const SCATTERED_BYTES: usize = 1 << 20;
-const SCATTERED_RATIO: usize = 2;
+/// However small the cache is, dirty nodes may take this much memory before a checkpoint.
+const DIRTY_BYTES_MIN: usize = 16 << 20;
+/// However large it is, they take at most this multiple of `PageOptions::checkpoint_bytes`. A replay
+/// must load them all again.
+const DIRTY_BYTES_PER_WRITTEN_BYTE: usize = 4;
 
 /// The sizes of the paged engine. They may change between starts.
 #[derive(Clone, Debug)]
@@ -84,8 +88,8 @@ pub struct PageOptions {
     pub delta_bytes: usize,
     /// The most children of an inner node; at least 2.
     pub fanout: usize,
-    /// A checkpoint is requested after writes of this size. It is also requested when dirty nodes
-    /// take more than this size and more than a fifth of the cache.
+    /// A checkpoint is requested after writes of this size, which bounds the replay after a crash. It
+    /// is also requested when dirty nodes take two thirds of the cache.
     pub checkpoint_bytes: usize,
 }
 
@@ -96,7 +100,7 @@ impl Default for PageOptions {
             page_bytes: 16 << 10,
             delta_bytes: 2 << 10,
             fanout: 64,
-            checkpoint_bytes: 16 << 20,
+            checkpoint_bytes: 128 << 20,
         }
     }
 }
@@ -104,7 +108,13 @@ impl Default for PageOptions {
 impl PageOptions {
     /// The memory of dirty nodes at which a checkpoint is requested.
     fn dirty_bytes(&self) -> usize {
-        self.checkpoint_bytes.max(self.cache_bytes / 5)
+        let most = self.checkpoint_bytes.saturating_mul(DIRTY_BYTES_PER_WRITTEN_BYTE);
+        (self.cache_bytes / 3 * 2).max(self.dirty_share()).min(most)
+    }
+
+    /// A quarter of the most memory that dirty nodes may take. One batch can always use this much.
+    fn dirty_share(&self) -> usize {
+        (self.cache_bytes / 3).max(self.checkpoint_bytes.min(DIRTY_BYTES_MIN))
     }
 
     /// Sizes for tests and simulations, with which a few rows already cause splits, evictions and
@@ -220,6 +230,8 @@ pub struct PagedEngine {
     current: RwLock<Arc<Roots>>,
     wants_checkpoint: AtomicBool,
     needs_checkpoint: AtomicBool,
+    /// How many parts of checkpoints the base engine has taken.
+    stored_parts: AtomicU64,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
 }
@@ -249,6 +261,7 @@ impl PagedEngine {
             current: RwLock::new(Arc::new(roots)),
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
+            stored_parts: AtomicU64::new(0),
             is_removing_rows: AtomicBool::new(false),
         })
     }
@@ -282,11 +295,14 @@ impl PagedEngine {
 
     fn note_dirty_bytes(&self, writer: &Writer) {
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let fill = (written_bytes / self.options.checkpoint_bytes)
-            .max(pinned_bytes / self.options.dirty_bytes());
+        let (options, dirty_bytes) = (&self.options, pinned_bytes + written_bytes);
+        let fill =
+            (written_bytes / options.checkpoint_bytes).max(dirty_bytes / options.dirty_bytes());
+        let is_at_limit = written_bytes / options.checkpoint_bytes >= DIRTY_LIMIT
+            || dirty_bytes / options.dirty_share() >= DIRTY_LIMIT;
         self.wants_checkpoint.store(fill >= 1, Ordering::Relaxed);
-        self.needs_checkpoint.store(fill >= DIRTY_LIMIT, Ordering::Relaxed);
-        self.shared.cache.set_dirty_bytes(pinned_bytes + written_bytes);
+        self.needs_checkpoint.store(is_at_limit, Ordering::Relaxed);
+        self.shared.cache.set_dirty_bytes(dirty_bytes);
     }
 
     /// Bounds the memory of dirty nodes: waits for the running checkpoint, or runs one.
@@ -318,7 +334,7 @@ impl PagedEngine {
         let mut writer = self.writer.lock();
         writer.check()?;
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let least = self.options.dirty_bytes();
+        let least = self.options.dirty_share();
         let room_bytes =
             (least * (DIRTY_LIMIT + 1)).saturating_sub(pinned_bytes + written_bytes).max(least);
         if batch.size_bytes() > room_bytes {
@@ -437,10 +453,13 @@ impl KvEngine for PagedEngine {
         self.wants_checkpoint.load(Ordering::Relaxed)
     }
 
-    fn has_scattered_writes(&self) -> bool {
+    fn dirty_bytes(&self) -> u64 {
         let Changes { pinned_bytes, written_bytes, .. } = self.writer.lock().changes;
-        !self.should_persist()
-            && pinned_bytes >= SCATTERED_BYTES.max(written_bytes * SCATTERED_RATIO)
+        (pinned_bytes + written_bytes) as u64
+    }
+
+    fn checkpoint_steps(&self) -> u64 {
+        self.stored_parts.load(Ordering::Relaxed)
     }
 
     fn enable_pages(&self) -> Result<(), EngineError> {

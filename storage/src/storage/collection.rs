@@ -11,7 +11,7 @@ use runtime::fault_injection::{Mark, reached};
 
 use super::{Storage, Writer};
 use crate::collect::{collect_outcomes, collect_versions, take_undo};
-use crate::engine::{EngineError, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
@@ -182,12 +182,11 @@ impl Storage {
         self.engine.reclaim(proceed)
     }
 
-    /// See [`KvEngine::has_scattered_writes`](crate::KvEngine::has_scattered_writes).
-    pub(crate) fn has_scattered_writes(&self) -> bool {
-        self.engine.has_scattered_writes()
+    pub(crate) fn engine(&self) -> &dyn KvEngine {
+        self.engine.as_ref()
     }
 
-    /// See [`KvEngine::is_congested`](crate::KvEngine::is_congested).
+    /// See [`KvEngine::is_congested`].
     pub fn is_congested(&self) -> bool {
         self.engine.is_congested()
     }

@@ -65,38 +65,37 @@ pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item 
     })
 }
 
-/// Adds the records of one checkpoint to a batch.
-pub(super) struct RecordWriter<'a> {
-    batch: &'a mut WriteBatch,
+/// Encodes the records of one checkpoint.
+pub(super) struct RecordWriter {
     epoch: Epoch,
     compressed: Vec<u8>,
 }
 
-impl<'a> RecordWriter<'a> {
-    pub fn new(batch: &'a mut WriteBatch, epoch: Epoch) -> RecordWriter<'a> {
-        RecordWriter { batch, epoch, compressed: Vec::new() }
+impl RecordWriter {
+    pub fn new(epoch: Epoch) -> RecordWriter {
+        RecordWriter { epoch, compressed: Vec::new() }
     }
 
     /// Stores `page` as it is. That suits a delta, which is small and soon replaced.
-    pub fn put_plain(&mut self, key: &[u8], page: &[u8]) {
-        self.batch.put(Space::Pages, key, &[page, &self.epoch.to_le_bytes()]);
+    pub fn put_plain(&self, batch: &mut WriteBatch, key: &[u8], page: &[u8]) {
+        batch.put(Space::Pages, key, &[page, &self.epoch.to_le_bytes()]);
     }
 
     /// Stores `page`, compressed if that makes it smaller. Compaction then copies fewer bytes.
-    pub fn put(&mut self, key: &[u8], page: &[u8]) {
+    pub fn put(&mut self, batch: &mut WriteBatch, key: &[u8], page: &[u8]) {
         if page.len() > COMPRESSED_PAGE_BYTES_MAX {
-            return self.put_plain(key, page);
+            return self.put_plain(batch, key, page);
         }
         let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
         self.compressed.resize(room.max(self.compressed.len()), 0);
         let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
             .expect("there is room");
         if size > page.len() - page.len() / BYTES_PER_SAVED_BYTE {
-            return self.put_plain(key, page);
+            return self.put_plain(batch, key, page);
         }
         let (length, epoch) = (page.len() as u32, self.epoch | IS_COMPRESSED);
         let parts = [&length.to_le_bytes()[..], &self.compressed[..size], &epoch.to_le_bytes()];
-        self.batch.put(Space::Pages, key, &parts);
+        batch.put(Space::Pages, key, &parts);
     }
 }
 
