@@ -25,6 +25,8 @@ pub struct StorageOptions {
     /// The rows that this replica holds until it first gains or drops a slot. It must not change for an
     /// existing engine.
     pub share: StorageShard,
+    /// The memory of the write buffer. With zero, each delivery is merged before its `apply` returns.
+    pub buffer_bytes: usize,
 }
 
 impl Default for StorageOptions {
@@ -35,6 +37,7 @@ impl Default for StorageOptions {
             persist_every: Duration::from_secs(1),
             journal_bytes: 128 << 20,
             share: StorageShard::ALL,
+            buffer_bytes: 0,
         }
     }
 }

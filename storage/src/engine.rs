@@ -102,7 +102,7 @@ impl KeyRange {
 }
 
 /// Converts bounds to an inclusive start and an exclusive end, which is `None` if there is no end.
-fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
+pub(crate) fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = match start {
         Bound::Included(key) => key.to_vec(),
         Bound::Excluded(key) => [key, &[0]].concat(),
@@ -144,6 +144,12 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    /// Whether the operation can succeed later in this process.
+    pub(crate) fn is_temporary(&self) -> bool {
+        use EngineError::{BadBlock, Full, Unavailable};
+        matches!(self, Full { .. } | Unavailable(_) | BadBlock { .. })
+    }
+
     /// For `or_else`: ignores a full disk, and passes any other error on.
     pub(crate) fn unless_full<T: Default>(self) -> Result<T, EngineError> {
         if matches!(self, EngineError::Full { .. }) { Ok(T::default()) } else { Err(self) }
@@ -373,6 +379,11 @@ pub trait KvEngine: Send + Sync + 'static {
 
     /// A counter that rises while a checkpoint advances. Reading it takes no lock.
     fn checkpoint_steps(&self) -> u64 {
+        0
+    }
+
+    /// The memory of the pages that the last batch made dirty, as a percentage of the cache.
+    fn dirtied_percent(&self) -> usize {
         0
     }
 

@@ -1,14 +1,15 @@
 //! MVCC storage: applies committed transactions and serves reads as of a timestamp.
 //!
 //! ```text
-//!  crossbar ──Delivery──▶ apply ──one batch──▶ engine: Latest   key → τ, value
-//!                                                      Undo     τ, key → the version that τ superseded
-//!                                                      Garbage  τ → the tombstones to remove
-//!                                                      Meta     watermark, journal positions
-//!  readers ──get(key, τ)──▶ Latest, and only if that is too new: Undo
+//!  crossbar ──Delivery──▶ buffer ──merge──▶ engine: Latest   key → τ, value
+//!                                                   Undo     τ, key → the version that τ superseded
+//!                                                   Garbage  τ → the tombstones to remove
+//!                                                   Meta     watermark, journal positions
+//!  readers ──get(key, τ)──▶ buffer, then Latest, and only if that is too new: Undo
 //! ```
 //!
-//! The engine keeps these pairs in [packed pages](engine::paged).
+//! A commit only enters the write buffer in memory; see `buffer.rs`. The rules below describe the engine
+//! after a merge. It keeps its pairs in [packed pages](engine::paged).
 //!
 //! # Rules
 //!
@@ -60,6 +61,7 @@
 //! Upholds: I2.
 
 mod apply;
+mod buffer;
 mod collect;
 mod config;
 pub mod copy;

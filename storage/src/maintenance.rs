@@ -12,6 +12,7 @@ use protocol::delivery::Delivery;
 use protocol::threshold::Threshold;
 
 use self::schedule::{Round, Schedule};
+use crate::buffer::Merger;
 use crate::engine::EngineError;
 use crate::layout::Applied;
 use crate::storage::Storage;
@@ -99,6 +100,7 @@ impl CheckpointSignals {
 pub struct Maintenance {
     storage: Arc<Storage>,
     threads: Vec<JoinHandle<()>>,
+    _merger: Merger,
 }
 
 /// Callbacks from the background thread to the node.
@@ -118,13 +120,15 @@ impl Maintenance {
         // The first round reports the durable positions, which trimming needs even if nothing commits.
         storage.checkpoints.request();
         storage.dirty.mark();
+        let _merger = Merger::start(storage.clone())?;
         let worker = storage.clone();
         let thread = std::thread::Builder::new().name("storage".to_owned()).spawn(move || {
             if let Err(error) = worker.fail_on_panic(|| run(&worker, &events)) {
                 events.failed(&error);
             }
         })?;
-        let mut maintenance = Maintenance { storage: storage.clone(), threads: vec![thread] };
+        let mut maintenance =
+            Maintenance { storage: storage.clone(), threads: vec![thread], _merger };
         // This needs a thread of its own, because a round of the other one can take long.
         let release_views = move || {
             while storage.paused_scans.has_views.wait(VIEW_LIFETIME.duration()).is_some() {

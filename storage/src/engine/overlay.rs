@@ -133,6 +133,10 @@ impl KvEngine for OverlayEngine {
         self.local.checkpoint_steps()
     }
 
+    fn dirtied_percent(&self) -> usize {
+        self.local.dirtied_percent()
+    }
+
     fn enable_pages(&self) -> Result<(), EngineError> {
         self.local.enable_pages()
     }

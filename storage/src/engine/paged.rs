@@ -32,7 +32,9 @@ mod filter;
 mod node;
 mod page;
 mod range_drop;
+mod read_ahead;
 pub mod read_counts;
+mod read_pool;
 mod records;
 mod repair;
 mod sample;
@@ -46,16 +48,17 @@ mod view;
 mod write_through;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::threshold::Threshold;
+use protocol::key::table_of;
 
 use self::areas::Areas;
 use self::cache::{Admission, Cache};
-use self::node::{Child, Epoch, Node, Tree};
-use self::page::entry_bytes;
+use self::node::{Child, Epoch, Tree};
+use self::read_ahead::ReadAhead;
+use self::read_pool::ReadPool;
 use self::records::Loader;
 use self::repair::LostNode;
 pub use self::sample::PageSample;
@@ -65,9 +68,6 @@ use self::write_through::FrozenBase;
 use super::disk::DiskEngine;
 use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
-/// A batch with at most this many writes is applied in place while readers wait. A larger one is
-/// applied to a copy of the affected nodes.
-const IN_PLACE_WRITES: Threshold = Threshold::new(96, 1..=16);
 /// The writer itself runs a checkpoint at this multiple of `PageOptions::checkpoint_bytes` or of
 /// [`PageOptions::dirty_share`].
 const DIRTY_LIMIT: usize = 3;
@@ -91,6 +91,8 @@ pub struct PageOptions {
     /// A checkpoint is requested after writes of this size, which bounds the replay after a crash. It
     /// is also requested when dirty nodes take two thirds of the cache.
     pub checkpoint_bytes: usize,
+    /// The most threads that [read pages ahead](read_ahead). With zero, each caller reads its own.
+    pub read_threads: usize,
 }
 
 impl Default for PageOptions {
@@ -101,6 +103,7 @@ impl Default for PageOptions {
             delta_bytes: 2 << 10,
             fanout: 64,
             checkpoint_bytes: 128 << 20,
+            read_threads: 0,
         }
     }
 }
@@ -126,6 +129,7 @@ impl PageOptions {
             delta_bytes: 160,
             fanout: 4,
             checkpoint_bytes: 16 << 10,
+            read_threads: 0,
         }
     }
 }
@@ -182,6 +186,7 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
+    pool: ReadPool,
     /// How often a batch was written through. A reader that is older than such a batch trusts only
     /// its view.
     through_writes: AtomicU64,
@@ -190,7 +195,14 @@ struct Shared {
 impl Shared {
     fn loader(&self, roots: &Roots) -> Loader<'_> {
         let (stored, areas) = (roots.stored, roots.areas.clone());
-        Loader { shared: self, stored, areas, view: None, admission: Admission::Clock }
+        Loader {
+            shared: self,
+            stored,
+            areas,
+            view: None,
+            admission: Admission::Clock,
+            before_load: None,
+        }
     }
 }
 
@@ -198,7 +210,7 @@ struct Writer {
     epoch: Epoch,
     /// The changes that no checkpoint has stored yet.
     changes: Changes,
-    /// Whether a batch was applied only in part. No checkpoint may store that state.
+    /// Whether a checkpoint has panicked. No later one may store that state.
     is_torn: bool,
     /// Set while a checkpoint or a write-through runs. It stays set after a panic there.
     is_storing: bool,
@@ -232,6 +244,8 @@ pub struct PagedEngine {
     needs_checkpoint: AtomicBool,
     /// How many parts of checkpoints the base engine has taken.
     stored_parts: AtomicU64,
+    /// The memory of the nodes that the last batch made dirty.
+    dirtied_bytes: AtomicUsize,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
 }
@@ -253,6 +267,7 @@ impl PagedEngine {
             shared: Arc::new(Shared {
                 base,
                 cache: Cache::new(options.cache_bytes),
+                pool: ReadPool::new(options.read_threads),
                 through_writes: AtomicU64::new(0),
             }),
             options: options.clone(),
@@ -262,6 +277,7 @@ impl PagedEngine {
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
             stored_parts: AtomicU64::new(0),
+            dirtied_bytes: AtomicUsize::new(0),
             is_removing_rows: AtomicBool::new(false),
         })
     }
@@ -283,7 +299,7 @@ impl PagedEngine {
     fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {
         let (loader, changes) = (self.shared.loader(roots), Changes::default());
         let (options, epoch) = (&self.options, writer.epoch);
-        Updater { loader, options, epoch, changes, room_bytes: usize::MAX }
+        Updater { engine: self, loader, options, epoch, changes, room_bytes: usize::MAX }
     }
 
     fn record(&self, writer: &mut Writer, changes: Changes) {
@@ -338,51 +354,20 @@ impl PagedEngine {
         let room_bytes =
             (least * (DIRTY_LIMIT + 1)).saturating_sub(pinned_bytes + written_bytes).max(least);
         if batch.size_bytes() > room_bytes {
+            self.dirtied_bytes.store(batch.size_bytes(), Ordering::Relaxed);
             return Ok(false);
         }
-        let current = self.current.read();
-        let mut updater = self.updater(&current, &writer);
-        let is_small =
-            batch.len() <= IN_PLACE_WRITES.get() && fits_in_place(&current, batch, &self.options);
-        drop(current);
-        if is_small {
-            writer.is_torn = true;
-            updater.write(Arc::make_mut(&mut self.current.write()), batch.writes(), None)?;
-            writer.is_torn = false;
-        } else {
-            let mut roots = Roots::clone(&self.roots());
-            updater.room_bytes = room_bytes;
-            updater.write(&mut roots, batch.writes(), None)?;
-            if updater.is_out_of_room() {
-                return Ok(false);
-            }
-            self.publish(roots);
+        let mut roots = Roots::clone(&self.roots());
+        let mut updater = Updater { room_bytes, ..self.updater(&roots, &writer) };
+        updater.write(&mut roots, batch.writes(), None)?;
+        self.dirtied_bytes.store(updater.changes.pinned_bytes, Ordering::Relaxed);
+        if updater.is_out_of_room() {
+            return Ok(false);
         }
+        self.publish(roots);
         self.record(&mut writer, updater.changes);
         Ok(true)
     }
-}
-
-/// Whether `batch` loads no page, so that no bad block can leave it half applied, and its rows go to
-/// leaves that hold several pairs. Each write then takes at most about a page of memory.
-fn fits_in_place(roots: &Roots, batch: &WriteBatch, options: &PageOptions) -> bool {
-    let mut totals = [(0, 0); Space::ALL.len()];
-    for write in batch.writes() {
-        let (count, bytes) = &mut totals[write.space.index()];
-        (*count, *bytes) = (*count + 1, *bytes + entry_bytes(&(write.key, write.value)));
-    }
-    let fits = |space: Space, leaf: &Node| {
-        let (count, bytes) = totals[space.index()];
-        let fits_delta = leaf.delta.bytes().len() + bytes <= options.delta_bytes
-            && 2 * (leaf.delta.len() + count) < leaf.page_entries();
-        let has_page = || leaf.separate.as_ref().is_none_or(|page| page.slot.node().is_some());
-        (fits_delta || has_page()) && (space != Space::Latest || leaf.page_entries() > 1)
-    };
-    roots.lost.is_empty()
-        && batch.writes().all(|write| {
-            let Some(tree) = &roots.trees[write.space.index()] else { return true };
-            tree.root.with_leaf(write.key, &|leaf| Some(fits(write.space, leaf))) == Some(true)
-        })
 }
 
 impl KvEngine for PagedEngine {
@@ -413,9 +398,14 @@ impl KvEngine for PagedEngine {
         let Some(tree) = tree.filter(|_| !snapshot.roots.stage.has_rows()) else {
             return Ok(false);
         };
-        read_counts::counted(space, keys.first().copied().unwrap_or_default(), keys.len(), || {
-            snapshot.loader().get_ascending(&tree.root, tree.place(space), keys, found)
-        })?;
+        let ahead = ReadAhead::new(self, space, keys);
+        let before_load = |name: &[u8]| ahead.before_load(name);
+        let loader = Loader { before_load: Some(&before_load), ..snapshot.loader() };
+        for keys in keys.chunk_by(|one, next| table_of(one) == table_of(next)) {
+            read_counts::counted(space, keys[0], keys.len(), || {
+                loader.get_ascending(&tree.root, tree.place(space), keys, found)
+            })?;
+        }
         Ok(true)
     }
 
@@ -460,6 +450,10 @@ impl KvEngine for PagedEngine {
 
     fn checkpoint_steps(&self) -> u64 {
         self.stored_parts.load(Ordering::Relaxed)
+    }
+
+    fn dirtied_percent(&self) -> usize {
+        self.dirtied_bytes.load(Ordering::Relaxed) / self.options.cache_bytes.div_ceil(100).max(1)
     }
 
     fn enable_pages(&self) -> Result<(), EngineError> {

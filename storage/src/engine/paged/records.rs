@@ -156,6 +156,7 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
 }
 
 /// Loads the clean nodes of one state of the trees.
+#[derive(Clone)]
 pub(super) struct Loader<'a> {
     pub shared: &'a Shared,
     /// The last checkpoint that the state includes.
@@ -166,6 +167,8 @@ pub(super) struct Loader<'a> {
     /// current state.
     pub view: Option<(&'a dyn KvView, u64)>,
     pub admission: Admission,
+    /// Is called with the name of each node that is about to be loaded, and may load it.
+    pub before_load: Option<&'a dyn Fn(&[u8])>,
 }
 
 /// The records of a node that are loaded.
@@ -179,14 +182,14 @@ impl Loader<'_> {
     pub fn node(&self, child: &Child, place: Place<'_>) -> Result<Arc<Node>, EngineError> {
         match child {
             Child::Dirty(node) => Ok(Arc::clone(node)),
-            Child::Clean(slot) => self.cached(slot, || self.load(place, Records::All)),
+            Child::Clean(slot) => self.cached(slot, place, || self.load(place, Records::All)),
         }
     }
 
     /// The page of `leaf`, which is at `place`.
     pub fn page(&self, leaf: &Node, place: Place<'_>) -> Result<Page, EngineError> {
         let Some(separate) = &leaf.separate else { return Ok(leaf.page.clone()) };
-        Ok(self.cached(&separate.slot, || self.load(place, Records::Page))?.page.clone())
+        Ok(self.cached(&separate.slot, place, || self.load(place, Records::Page))?.page.clone())
     }
 
     pub fn leaf(&self, child: &Child, place: Place<'_>) -> Result<Leaf, EngineError> {
@@ -254,7 +257,7 @@ impl Loader<'_> {
     }
 
     /// The leaf `child`, in which `key` is about to be looked up.
-    fn leaf_of(
+    pub fn leaf_of(
         &self,
         child: &Child,
         place: Place<'_>,
@@ -262,7 +265,7 @@ impl Loader<'_> {
     ) -> Result<Arc<Node>, EngineError> {
         match child {
             Child::Dirty(node) => Ok(Arc::clone(node)),
-            Child::Clean(slot) => self.cached(slot, || {
+            Child::Clean(slot) => self.cached(slot, place, || {
                 // A key that is not found is usually about to be inserted, and others will follow.
                 let mut leaf = self.load(place, Records::All)?;
                 if leaf.delta.search(key).is_err() && leaf.page.search(key).is_err() {
@@ -276,12 +279,21 @@ impl Loader<'_> {
     fn cached(
         &self,
         slot: &Arc<Slot>,
+        place: Place<'_>,
         load: impl FnOnce() -> Result<Node, EngineError>,
     ) -> Result<Arc<Node>, EngineError> {
-        match slot.node() {
-            Some(node) => Ok(node),
-            None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, load()?, self.admission))),
+        if let Some(node) = slot.node() {
+            return Ok(node);
         }
+        limits::uncharged(|| {
+            if let Some(before_load) = self.before_load {
+                before_load(place.name);
+                if let Some(node) = slot.node() {
+                    return Ok(node);
+                }
+            }
+            Ok(self.shared.cache.fill(slot, self.shared.pool.timed(load)?, self.admission))
+        })
     }
 
     /// Tries the current records first. The view has those that a later checkpoint has replaced.
