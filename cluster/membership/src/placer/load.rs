@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
-use storage::Storage;
 use tokio::time::Instant;
 
 /// The figures are averages over about this many milliseconds.
@@ -57,7 +56,7 @@ impl LoadMeter {
 
 /// Passes deliveries on to `sink`, and measures them.
 pub(crate) struct MeteredSink {
-    pub sink: Arc<Storage>,
+    pub sink: Arc<dyn DeliverySink>,
     pub meter: Arc<LoadMeter>,
 }
 
@@ -69,9 +68,7 @@ impl DeliverySink for MeteredSink {
         let begun = Instant::now();
         self.sink.apply(delivery)?;
         let bytes: usize = delivery.transactions.iter().map(|one| one.size_bytes()).sum();
-        // Not the sum, because a slow delivery has waited for the merges.
-        let nanos = (begun.elapsed().as_nanos() as u64).max(self.sink.take_merge_nanos());
-        self.meter.busy_nanos.fetch_add(nanos, Ordering::Relaxed);
+        self.meter.busy_nanos.fetch_add(begun.elapsed().as_nanos() as u64, Ordering::Relaxed);
         self.meter.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         Ok(())
     }
