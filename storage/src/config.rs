@@ -17,12 +17,16 @@ pub struct StorageOptions {
     pub retention_nanos: u64,
     /// Storage keeps the record that a transaction has committed for at least this long.
     pub outcome_retention_nanos: u64,
-    /// The interval between flushes while transactions are being applied; scattered writes wait a
-    /// few intervals. After a crash, the journals redeliver the unflushed ones.
+    /// The interval at which garbage is collected and a checkpoint is considered, while transactions
+    /// are being applied. After a crash, the journals redeliver those after the last checkpoint.
     pub persist_every: Duration,
+    /// A checkpoint is due when the journal entries since the last one have this size.
+    pub journal_bytes: u64,
     /// The rows that this replica holds until it first gains or drops a slot. It must not change for an
     /// existing engine.
     pub share: StorageShard,
+    /// The memory of the write buffer. With zero, each delivery is merged before its `apply` returns.
+    pub buffer_bytes: usize,
 }
 
 impl Default for StorageOptions {
@@ -31,7 +35,9 @@ impl Default for StorageOptions {
             retention_nanos: RETENTION_NANOS,
             outcome_retention_nanos: OUTCOME_RETENTION_NANOS,
             persist_every: Duration::from_secs(1),
+            journal_bytes: 128 << 20,
             share: StorageShard::ALL,
+            buffer_bytes: 0,
         }
     }
 }

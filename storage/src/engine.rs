@@ -102,7 +102,7 @@ impl KeyRange {
 }
 
 /// Converts bounds to an inclusive start and an exclusive end, which is `None` if there is no end.
-fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
+pub(crate) fn half_open((start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = match start {
         Bound::Included(key) => key.to_vec(),
         Bound::Excluded(key) => [key, &[0]].concat(),
@@ -144,6 +144,12 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    /// Whether the operation can succeed later in this process.
+    pub(crate) fn is_temporary(&self) -> bool {
+        use EngineError::{BadBlock, Full, Unavailable};
+        matches!(self, Full { .. } | Unavailable(_) | BadBlock { .. })
+    }
+
     /// For `or_else`: ignores a full disk, and passes any other error on.
     pub(crate) fn unless_full<T: Default>(self) -> Result<T, EngineError> {
         if matches!(self, EngineError::Full { .. }) { Ok(T::default()) } else { Err(self) }
@@ -366,10 +372,19 @@ pub trait KvEngine: Send + Sync + 'static {
         false
     }
 
-    /// Whether the buffered writes are few for the pages that they have changed. Later writes will
-    /// change those pages again, so `persist` is better called a little later.
-    fn has_scattered_writes(&self) -> bool {
-        false
+    /// About how much memory the changes take that the next `persist` will store in pages.
+    fn dirty_bytes(&self) -> u64 {
+        0
+    }
+
+    /// A counter that rises while a checkpoint advances. Reading it takes no lock.
+    fn checkpoint_steps(&self) -> u64 {
+        0
+    }
+
+    /// The memory of the pages that the last batch made dirty, as a percentage of the cache.
+    fn dirtied_percent(&self) -> usize {
+        0
     }
 
     /// Starts to store the pairs in pages, if the engine can. This needs cluster version 3, and

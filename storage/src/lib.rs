@@ -1,14 +1,15 @@
 //! MVCC storage: applies committed transactions and serves reads as of a timestamp.
 //!
 //! ```text
-//!  crossbar ──Delivery──▶ apply ──one batch──▶ engine: Latest   key → τ, value
-//!                                                      Undo     τ, key → the version that τ superseded
-//!                                                      Garbage  τ → the tombstones to remove
-//!                                                      Meta     watermark, journal positions
-//!  readers ──get(key, τ)──▶ Latest, and only if that is too new: Undo
+//!  crossbar ──Delivery──▶ buffer ──merge──▶ engine: Latest   key → τ, value
+//!                                                   Undo     τ, key → the version that τ superseded
+//!                                                   Garbage  τ → the tombstones to remove
+//!                                                   Meta     watermark, journal positions
+//!  readers ──get(key, τ)──▶ buffer, then Latest, and only if that is too new: Undo
 //! ```
 //!
-//! The engine keeps these pairs in [packed pages](engine::paged).
+//! A commit only enters the write buffer in memory; see `buffer.rs`. The rules below describe the engine
+//! after a merge. It keeps its pairs in [packed pages](engine::paged).
 //!
 //! # Rules
 //!
@@ -19,8 +20,8 @@
 //!    transactions at or below the watermark are skipped. What a large commit writes before its
 //!    batch is invisible without that batch; see `apply/early.rs`.
 //! 3. Storage does not fsync on the commit path. The journals keep every transaction until storage
-//!    reports it durable. A background thread flushes every few seconds, usually every second, while
-//!    transactions are applied.
+//!    reports it durable. A background thread runs a checkpoint when enough has been written, or when
+//!    writes stop.
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin or a replication slot. It advances before any version
 //!    is removed.
@@ -60,6 +61,7 @@
 //! Upholds: I2.
 
 mod apply;
+mod buffer;
 mod collect;
 mod config;
 pub mod copy;
@@ -89,7 +91,7 @@ pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{DiskEngine, DiskOptions, is_damage, rebuild_table_files};
 pub use crate::engine::memory::MemoryEngine;
 pub use crate::engine::paged::read_counts::take_page_reads;
-pub use crate::engine::paged::{PageOptions, PagedEngine};
+pub use crate::engine::paged::{PageOptions, PageSample, PagedEngine};
 pub use crate::engine::{EngineError, KvEngine};
 pub use crate::layout::Applied;
 pub use crate::maintenance::{Maintenance, MaintenanceEvents};

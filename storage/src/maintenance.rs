@@ -1,20 +1,26 @@
-//! The background thread that flushes storage and collects garbage. It sleeps while no transactions
-//! are applied.
+//! The background thread that collects garbage once a second, and runs checkpoints on their own
+//! [`schedule`]. It sleeps while storage has nothing that is not durable.
+
+mod schedule;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex};
+use protocol::delivery::Delivery;
 use protocol::threshold::Threshold;
 
+use self::schedule::{Round, Schedule};
+use crate::buffer::Merger;
 use crate::engine::EngineError;
 use crate::layout::Applied;
 use crate::storage::Storage;
 
-/// The most garbage items that the maintenance thread removes between two flushes.
+/// The most garbage items that the maintenance thread removes in one round.
 pub(crate) const COLLECT_PER_ROUND: u64 = 200_000;
-/// Scattered writes are flushed after this many pauses, so that one stored delta has several of them.
-const SCATTERED_PAUSES: u32 = 8;
+/// About what a journal stores for a transaction besides its writes.
+const TRANSACTION_BYTES: usize = 128;
 
 /// How long a scan keeps one engine view, in milliseconds.
 const VIEW_LIFETIME: Threshold = Threshold::new(250, 1..=16);
@@ -42,7 +48,7 @@ impl DirtyFlag {
         }
     }
 
-    /// Like [`DirtyFlag::mark`], but also ends the pause before the next flush.
+    /// Like [`DirtyFlag::mark`], but also ends the pause before the next round.
     pub fn hurry(&self) {
         let mut state = self.state.lock();
         if !state.is_urgent {
@@ -57,13 +63,36 @@ impl DirtyFlag {
     }
 
     /// Waits until the dirty flag is set. Then waits for `pause`, so that more writes accumulate,
-    /// and clears the flag. Returns `false` at shutdown.
-    fn wait(&self, pause: std::time::Duration) -> bool {
+    /// and clears the flag. Returns whether the whole pause has passed, or `None` at shutdown.
+    fn wait(&self, pause: std::time::Duration) -> Option<bool> {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| !state.dirty && !state.stopping);
-        self.changed.wait_while_for(&mut state, |state| !state.stopping && !state.is_urgent, pause);
+        let may_wait = |state: &mut State| !state.stopping && !state.is_urgent;
+        let has_waited = self.changed.wait_while_for(&mut state, may_wait, pause).timed_out();
         (state.dirty, state.is_urgent) = (false, false);
-        !state.stopping
+        (!state.stopping).then_some(has_waited)
+    }
+}
+
+/// What other threads tell the maintenance thread about the need for a checkpoint.
+#[derive(Default)]
+pub(crate) struct CheckpointSignals {
+    /// The size of the journal entries that were applied since storage was opened.
+    journal_bytes: AtomicU64,
+    is_requested: AtomicBool,
+}
+
+impl CheckpointSignals {
+    pub fn note_applied(&self, delivery: &Delivery) {
+        let transactions = delivery.transactions.iter();
+        let bytes: usize =
+            transactions.map(|one| TRANSACTION_BYTES + one.writes.size_bytes()).sum();
+        self.journal_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Makes the next round run a checkpoint and report its positions.
+    pub fn request(&self) {
+        self.is_requested.store(true, Ordering::Relaxed);
     }
 }
 
@@ -71,6 +100,7 @@ impl DirtyFlag {
 pub struct Maintenance {
     storage: Arc<Storage>,
     threads: Vec<JoinHandle<()>>,
+    _merger: Merger,
 }
 
 /// Callbacks from the background thread to the node.
@@ -88,17 +118,20 @@ impl Maintenance {
         events: impl MaintenanceEvents,
     ) -> std::io::Result<Maintenance> {
         // The first round reports the durable positions, which trimming needs even if nothing commits.
+        storage.checkpoints.request();
         storage.dirty.mark();
+        let _merger = Merger::start(storage.clone())?;
         let worker = storage.clone();
         let thread = std::thread::Builder::new().name("storage".to_owned()).spawn(move || {
             if let Err(error) = worker.fail_on_panic(|| run(&worker, &events)) {
                 events.failed(&error);
             }
         })?;
-        let mut maintenance = Maintenance { storage: storage.clone(), threads: vec![thread] };
+        let mut maintenance =
+            Maintenance { storage: storage.clone(), threads: vec![thread], _merger };
         // This needs a thread of its own, because a round of the other one can take long.
         let release_views = move || {
-            while storage.paused_scans.has_views.wait(VIEW_LIFETIME.duration()) {
+            while storage.paused_scans.has_views.wait(VIEW_LIFETIME.duration()).is_some() {
                 storage.release_paused_scans();
             }
         };
@@ -121,15 +154,9 @@ impl Drop for Maintenance {
 }
 
 fn run(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {
-    let mut pauses = 0;
-    while storage.dirty.wait(storage.options().persist_every) {
-        pauses += 1;
-        if pauses < SCATTERED_PAUSES && storage.has_scattered_writes() {
-            storage.dirty.mark();
-            continue;
-        }
-        pauses = 0;
-        match round(storage, events) {
+    let mut schedule = Schedule::default();
+    while let Some(has_waited) = storage.dirty.wait(storage.options().persist_every) {
+        match round(storage, events, &mut schedule, has_waited) {
             Ok(()) => {}
             // The journals keep the transactions until there is space for a checkpoint.
             Err(EngineError::Full { .. }) => storage.dirty.mark(),
@@ -147,14 +174,38 @@ fn run(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineE
     Ok(())
 }
 
-fn round(storage: &Storage, events: &impl MaintenanceEvents) -> Result<(), EngineError> {
-    events.durable(&storage.persist()?);
-    let collected = storage.collect(COLLECT_PER_ROUND)?;
-    // The removals of garbage collection stay in memory until the next pass makes them durable.
-    let has_more = storage.compact()?;
-    if collected >= COLLECT_PER_ROUND {
+/// Garbage is collected first, so that the checkpoint does not store it.
+fn round(
+    storage: &Storage,
+    events: &impl MaintenanceEvents,
+    schedule: &mut Schedule,
+    has_waited: bool,
+) -> Result<(), EngineError> {
+    let collected = match storage.collect(COLLECT_PER_ROUND) {
+        Err(error @ (EngineError::Corrupt(_) | EngineError::Fatal(_))) => return Err(error),
+        // After any other failure, the checkpoint must still run.
+        collected => collected,
+    };
+    let (engine, signals) = (storage.engine(), &storage.checkpoints);
+    let round = Round {
+        has_waited,
+        is_requested: signals.is_requested.swap(false, Ordering::Relaxed)
+            || engine.should_persist(),
+        has_collected: collected != Ok(0),
+        journal_bytes: signals.journal_bytes.load(Ordering::Relaxed),
+        dirty_bytes: engine.dirty_bytes(),
+        free_bytes: engine.free_bytes(),
+    };
+    if schedule.is_due(round, storage.options().journal_bytes) {
+        events.durable(&storage.persist().inspect_err(|_| signals.request())?);
+        *schedule = Schedule::after_checkpoint(round);
+    } else {
+        storage.dirty.mark();
+    }
+    if collected? >= COLLECT_PER_ROUND {
         storage.dirty.hurry();
-    } else if has_more || collected > 0 {
+    }
+    if storage.compact()? {
         storage.dirty.mark();
     }
     Ok(())

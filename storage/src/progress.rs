@@ -12,7 +12,7 @@ pub struct StorageProgress {
     /// makes progress, so that a stall shows as an unchanged value.
     pub pending_batch: Option<u64>,
     /// `None` unless a flush is in progress. Otherwise a counter that changes whenever a flush
-    /// finishes, so that a stall shows as an unchanged value.
+    /// advances, so that a stall shows as an unchanged value.
     pub pending_flush: Option<u64>,
 }
 

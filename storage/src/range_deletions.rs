@@ -156,8 +156,8 @@ impl DeletionSet {
     }
 }
 
-/// The range tombstones whose rows have not been removed from the engine yet. Only the holder of
-/// storage's writer lock changes them.
+/// The range tombstones whose rows have not been removed from the engine yet, including those that are
+/// only in the write buffer.
 pub struct RangeDeletions {
     any: AtomicBool,
     set: RwLock<Arc<DeletionSet>>,
@@ -189,10 +189,14 @@ impl RangeDeletions {
         self.any.load(Ordering::Acquire).then(|| Arc::clone(&self.set.read()))
     }
 
-    pub fn replace(&self, set: Arc<DeletionSet>) {
-        let any = !set.0.is_empty();
-        *self.set.write() = set;
-        self.any.store(any, Ordering::Release);
+    fn change(&self, change: impl FnOnce(&mut DeletionSet)) {
+        let mut set = self.set.write();
+        change(Arc::make_mut(&mut set));
+        self.any.store(!set.0.is_empty(), Ordering::Release);
+    }
+
+    pub fn insert(&self, deletion: Arc<RangeDeletion>) {
+        self.change(|set| set.insert(deletion));
     }
 
     /// Returns a range tombstone at or below `horizon`, if there is one. No read can see the rows
@@ -202,11 +206,11 @@ impl RangeDeletions {
     }
 
     pub fn remove(&self, purged: &Arc<RangeDeletion>) {
-        let mut set = DeletionSet::clone(&self.set.read());
-        set.0.retain(|_, of_table| {
-            of_table.retain(|one| !Arc::ptr_eq(one, purged));
-            !of_table.is_empty()
+        self.change(|set| {
+            set.0.retain(|_, of_table| {
+                of_table.retain(|one| !Arc::ptr_eq(one, purged));
+                !of_table.is_empty()
+            });
         });
-        self.replace(Arc::new(set));
     }
 }

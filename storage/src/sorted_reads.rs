@@ -13,11 +13,11 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space};
 
-/// Fewer keys of one index are looked up one by one, which needs no view of the engine.
+/// Fewer keys are looked up one by one, which needs no view of the engine.
 pub const BATCH_KEYS_MIN: Threshold = Threshold::new(4, 2..=4);
 /// A scan is tried instead of point lookups only if at least this many keys of one index are
 /// requested.
-pub const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
+const SCAN_KEYS_MIN: Threshold = Threshold::new(64, 2..=8);
 /// Limits a scan that replaces point lookups. The scan may read [`SCAN_KEYS_MIN`] key-value pairs,
 /// plus this many for each requested key that it has looked up so far. If it reads more, it is
 /// abandoned.
@@ -30,16 +30,18 @@ pub fn visit(
     keys: &[&[u8]],
     mut found: impl FnMut(Option<&[u8]>) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    for run in keys.chunk_by(|a, b| a < b && a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
-        if run.len() >= BATCH_KEYS_MIN.get()
-            && engine.get_ascending(Space::Latest, run, &mut found)?
+    for ascending in keys.chunk_by(|a, b| a < b) {
+        if ascending.len() >= BATCH_KEYS_MIN.get()
+            && engine.get_ascending(Space::Latest, ascending, &mut found)?
         {
             continue;
         }
-        let done =
-            if run.len() >= SCAN_KEYS_MIN.get() { scan(engine, run, &mut found)? } else { 0 };
-        for key in &run[done..] {
-            found(engine.get(Space::Latest, key)?.as_deref())?;
+        for run in ascending.chunk_by(|a, b| a.get(..PREFIX_BYTES) == b.get(..PREFIX_BYTES)) {
+            let done =
+                if run.len() >= SCAN_KEYS_MIN.get() { scan(engine, run, &mut found)? } else { 0 };
+            for key in &run[done..] {
+                found(engine.get(Space::Latest, key)?.as_deref())?;
+            }
         }
     }
     Ok(())

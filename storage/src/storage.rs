@@ -5,6 +5,7 @@ mod collection;
 mod moves;
 pub(crate) mod repair;
 mod scans;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,11 +21,9 @@ use protocol::slots::SlotSet;
 use protocol::storage::{
     ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
 };
-use protocol::threshold::Threshold;
 use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
-use runtime::fault_injection::{Mark, Site, fires, reached};
 
-use crate::apply::{BATCH_BYTES, BatchBuilder, EarlyWrites, is_bulk, revert_delta_results};
+use crate::buffer::Buffer;
 use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::as_of;
@@ -35,7 +34,7 @@ use crate::layout::{
     APPLIED_KEY, Applied, HEADS_KEY, HORIZON_KEY, LATEST_HEADER_BYTES, LOADED_KEY, SLOTS_KEY,
     UNDO_KEY, decode_timestamp, outcome_key, split_latest,
 };
-use crate::maintenance::DirtyFlag;
+use crate::maintenance::{CheckpointSignals, DirtyFlag};
 use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
@@ -46,17 +45,32 @@ use crate::sorted_reads::{self, BATCH_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
 use crate::watches::Watches;
 
-/// A batch takes no later commit once it has this many.
-const BATCH_TRANSACTIONS: Threshold = Threshold::new(8_192, 1..=8);
-
 /// A value of this size has a page to itself.
 const LARGE_VALUE_BYTES: usize = 16 << 10;
 /// The largest buffer that the values of one read share. Each of them keeps all of it in memory.
 const SHARED_BUFFER_BYTES: usize = 16 << 10;
 
-/// The state that is needed to apply transactions and collect garbage. The mutex `Storage::writer`
-/// protects it.
+/// The state that is needed to apply transactions. Its holder reads no pages, except in rare operations
+/// that need an empty buffer.
+struct Applier {
+    applied: Applied,
+    /// `None` until cluster version 5, or until the node has followed a journal by stream.
+    heads: Option<Heads>,
+    pending_page: Option<PendingPage>,
+    /// Whether this process has applied a delivery.
+    has_begun: bool,
+}
+
+impl Applier {
+    /// See [`Buffer::seal`].
+    fn seal(&self, buffer: &Buffer) -> bool {
+        buffer.seal(&self.applied, self.heads.is_some())
+    }
+}
+
+/// The state that is needed to write to the engine: to merge the buffer and to collect garbage.
 struct Writer {
+    /// How far the commits are merged.
     applied: Applied,
     /// The [`Applied`] record as last written to the engine. Its watermark can be below the one in
     /// `applied`. If the watermark advances without any transaction, it is stored only with the
@@ -76,8 +90,7 @@ struct Writer {
     /// at which to continue.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
     slots: Arc<Slots>,
-    pending_page: Option<PendingPage>,
-    /// `None` until cluster version 5, or until the node has followed a journal by stream.
+    /// The last merged commit of each journal.
     heads: Option<Heads>,
 }
 
@@ -101,7 +114,10 @@ pub struct Storage {
     this: Weak<Storage>,
     engine: Arc<dyn KvEngine>,
     options: StorageOptions,
+    /// It is locked before `writer`.
+    applier: Mutex<Applier>,
     writer: Mutex<Writer>,
+    pub(crate) buffer: Arc<Buffer>,
     watermark: AtomicU64,
     catalog_changed_at: AtomicU64,
     changed_at: AtomicU64,
@@ -123,6 +139,7 @@ pub struct Storage {
     pub(crate) evaluator: OnceLock<protocol::pushdown::Evaluator>,
     version: OnceLock<ActiveVersion>,
     pub(crate) dirty: DirtyFlag,
+    pub(crate) checkpoints: CheckpointSignals,
     batches: Operations,
     flushes: Operations,
     pub(crate) paused_scans: PausedScans,
@@ -170,6 +187,7 @@ impl Storage {
             this: this.clone(),
             deletions,
             engine,
+            buffer: Arc::new(Buffer::new(options.buffer_bytes, applied.watermark)),
             options,
             watermark: AtomicU64::new(applied.watermark.0),
             catalog_changed_at: AtomicU64::new(applied.catalog_changed_at.0),
@@ -185,6 +203,12 @@ impl Storage {
             recent_writes: RecentWrites::after(applied.watermark),
             condition: RwLock::new(Condition::Healthy),
             blocked: Default::default(),
+            applier: Mutex::new(Applier {
+                applied: applied.clone(),
+                heads: heads.clone(),
+                pending_page: None,
+                has_begun: false,
+            }),
             writer: Mutex::new(Writer {
                 stored: applied.clone(),
                 applied,
@@ -196,13 +220,13 @@ impl Storage {
                 outcomes: Queue::new(Space::OutcomeTimes),
                 purging: None,
                 slots,
-                pending_page: None,
                 heads,
             }),
             crossbar: OnceLock::new(),
             evaluator: OnceLock::new(),
             version: OnceLock::new(),
             dirty: DirtyFlag::default(),
+            checkpoints: CheckpointSignals::default(),
             batches: Operations::default(),
             flushes: Operations::default(),
             paused_scans: PausedScans::default(),
@@ -231,8 +255,7 @@ impl Storage {
     /// Switches to pages and undo records, once the cluster version allows them. The switch is stored,
     /// because a row's versions in `History` must all be older than those in `Undo`.
     fn upgrade(&self, writer: &mut Writer) -> Result<(), EngineError> {
-        let is_allowed = |version: &ActiveVersion| version.has(Feature::Pages);
-        if writer.is_upgraded || !self.version.get().is_some_and(is_allowed) {
+        if writer.is_upgraded || !self.has_feature(Feature::Pages) {
             return Ok(());
         }
         self.engine.enable_pages()?;
@@ -248,14 +271,14 @@ impl Storage {
     /// The applied watermark and positions. The journals redeliver the entries after these
     /// positions.
     pub fn applied(&self) -> Applied {
-        self.writer.lock().applied.clone()
+        self.applier.lock().applied.clone()
     }
 
     /// [`Storage::applied`], and the last applied commit of each journal. The commits are recorded
     /// only from cluster version 5 or the first journal stream on, and are `None` before.
     pub fn applied_with_heads(&self) -> (Applied, Option<BTreeMap<JournalId, Timestamp>>) {
-        let writer = self.writer.lock();
-        (writer.applied.clone(), writer.heads.clone())
+        let applier = self.applier.lock();
+        (applier.applied.clone(), applier.heads.clone())
     }
 
     /// The rows that a journal stream must carry: the held, gaining and watched ones.
@@ -287,8 +310,11 @@ impl Storage {
         self.recent_writes.last_write(ranges, (from, up_to)).max(unknown)
     }
 
-    /// An engine view, with the [`Applied`] record and the slots that match it.
+    /// An engine view, with the [`Applied`] record and the slots that match it. It lacks the buffered
+    /// commits only if they cannot be merged now.
     pub(crate) fn view_with_state(&self) -> (Box<dyn KvView>, Applied, Arc<Slots>) {
+        // The next commit reports the error.
+        let _ = self.merge();
         let writer = self.writer.lock();
         (self.engine.view(), writer.applied.clone(), writer.slots.clone())
     }
@@ -337,6 +363,9 @@ impl Storage {
     /// The transaction's commit timestamp; `None` if no such commit is applied, or its outcome has
     /// expired.
     pub fn outcome(&self, id: TransactionId) -> Result<Option<Timestamp>, ReadError> {
+        if let Some(tau) = self.buffer.outcome(id) {
+            return Ok(Some(tau).filter(|tau| *tau <= ReadStorage::watermark(self)));
+        }
         let stored = self.engine.get(Space::Outcomes, &outcome_key(id))?;
         Ok(stored.map(|bytes| decode_timestamp(&bytes)).transpose()?)
     }
@@ -344,47 +373,28 @@ impl Storage {
     /// The timestamp of the last applied commit that wrote `key`; `None` if storage has no version
     /// of the key.
     pub fn written_at(&self, key: &[u8]) -> Result<Option<Timestamp>, ReadError> {
-        let Some(stored) = self.engine.get(Space::Latest, key)? else { return Ok(None) };
+        let view = self.buffer.view(self.engine.as_ref(), ReadStorage::watermark(self));
+        let Some(stored) = view.get(Space::Latest, key)? else { return Ok(None) };
         Ok(Some(split_latest(&stored)?.0))
-    }
-
-    /// Writes the applied journal positions to the engine, so that [`Storage::persist`] returns
-    /// them. Normally they are written only together with a transaction. A node that stores only
-    /// some of the rows needs this call, because it may receive no transaction for a long time.
-    pub fn store_positions(&self) -> Result<(), EngineError> {
-        let mut writer = self.writer.lock();
-        if writer.stored.positions != writer.applied.positions {
-            let mut applied = writer.applied.clone();
-            let batch = self.builder(&writer).finish(&mut applied).0;
-            self.engine.write(&batch).inspect_err(|error| self.note(error))?;
-            writer.stored = applied;
-            self.dirty.mark();
-        }
-        Ok(())
     }
 
     /// Reports the write batch and the flush to disk that are in progress, if any. This takes no
     /// lock and does not touch the disk.
     pub fn progress(&self) -> StorageProgress {
-        let (pending_batch, pending_flush) = (self.batches.pending(), self.flushes.pending());
+        // A large checkpoint takes seconds on a healthy disk, and a batch may have to wait for it.
+        let steps = self.engine.checkpoint_steps();
+        let [pending_batch, pending_flush] =
+            [&self.batches, &self.flushes].map(|kind| Some(kind.pending()? + steps));
         StorageProgress { pending_batch, pending_flush }
     }
 
-    /// Makes the applied transactions durable. The journals may be trimmed up to the returned
-    /// positions.
-    pub fn persist(&self) -> Result<Applied, EngineError> {
-        let writer = self.writer.lock();
-        let applied = writer.stored.clone();
-        assert!(
-            applied.watermark <= writer.applied.watermark,
-            "only an applied watermark is reported as durable"
-        );
-        drop(writer);
-        let _running = self.flushes.begin();
-        self.engine.persist().inspect_err(|error| self.note(error))?;
-        self.note_success();
-        self.metrics.persists.increment(1);
-        Ok(applied)
+    /// Runs a checkpoint on the calling thread, for the statement CHECKPOINT. The maintenance thread
+    /// then reports the positions, so that the journals are trimmed.
+    pub fn checkpoint(&self) -> Result<(), EngineError> {
+        self.fail_on_panic(|| self.persist())?;
+        self.checkpoints.request();
+        self.dirty.hurry();
+        Ok(())
     }
 
     /// Updates the gauges that are not maintained on the hot path.
@@ -408,9 +418,11 @@ impl Storage {
 
     fn read_key(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         let deletions = self.deletions.current().filter(|set| set.over(key).next().is_some());
-        let value = match deletions {
-            Some(deletions) => as_of(self.engine.view().as_ref(), Some(&deletions), key, tau)?,
-            None => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
+        let value = match deletions.is_some() || self.buffer.may_have(key) {
+            true => {
+                as_of(&self.buffer.view(self.engine.as_ref(), tau), deletions.as_deref(), key, tau)?
+            }
+            false => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
         };
         self.check_horizon(tau)?;
         self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
@@ -420,19 +432,36 @@ impl Storage {
     /// Reads many keys in key order, and each only once. Small values share their buffers.
     fn read_keys(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         let covers = |set: Arc<DeletionSet>| keys.iter().any(|key| set.over(key).next().is_some());
-        if keys.len() < BATCH_KEYS_MIN.get() || self.deletions.current().is_some_and(covers) {
-            self.check_horizon(tau)?;
+        let read_one = |key: &Bytes| {
             let shared = |value: &Bytes| value.len() >= LARGE_VALUE_BYTES;
             let own = |value| if shared(&value) { charged_copy(&value) } else { value };
-            return keys.iter().map(|key| Ok(self.read_key(key, tau)?.map(own))).collect();
+            Ok(self.read_key(key, tau)?.map(own))
+        };
+        if keys.len() < BATCH_KEYS_MIN.get() || self.deletions.current().is_some_and(covers) {
+            self.check_horizon(tau)?;
+            return keys.iter().map(read_one).collect();
         }
-        let mut values = vec![None; keys.len()];
-        let mut placed: Vec<(&[u8], usize)> = keys.iter().map(|key| &key[..]).zip(0..).collect();
+        let (mut values, mut read_bytes) = (vec![None; keys.len()], 0);
+        let (mut placed, mut view) = (Vec::with_capacity(keys.len()), None);
+        for (position, key) in keys.iter().enumerate() {
+            let open = || self.buffer.view(self.engine.as_ref(), tau);
+            let buffered = match self.buffer.may_have(key) {
+                true => view.get_or_insert_with(open).buffered(key, tau)?,
+                false => None,
+            };
+            match buffered {
+                Some(stored) => {
+                    read_bytes += stored.len().saturating_sub(LATEST_HEADER_BYTES) as u64;
+                    values[position] = self.visible(key, Some(stored), tau)?;
+                }
+                None => placed.push((&key[..], position)),
+            }
+        }
         placed.sort_unstable();
         let mut sorted: Vec<&[u8]> = placed.iter().map(|(key, _)| *key).collect();
         sorted.dedup();
         let mut requests = placed.chunk_by(|left, right| left.0 == right.0);
-        let (mut buffer, mut unread, mut read_bytes) = (BytesMut::new(), sorted.len(), 0);
+        let (mut buffer, mut unread) = (BytesMut::new(), sorted.len());
         sorted_reads::visit(self.engine.as_ref(), &sorted, |stored| {
             let same = requests.next().expect("each key is visited once");
             let stored = stored.map(|stored| shared_copy(stored, &mut buffer, unread));
@@ -504,132 +533,6 @@ impl Storage {
             }
         }
     }
-
-    fn mark_dirty(&self) {
-        if self.engine.should_persist() {
-            self.dirty.hurry();
-        } else {
-            self.dirty.mark();
-        }
-    }
-
-    fn builder(&self, writer: &Writer) -> BatchBuilder<'_> {
-        let engine = self.engine.as_ref();
-        let has_feature = self.version.get().is_some_and(|one| one.has(Feature::EarlyDeltaResults));
-        let early = EarlyWrites::new(engine, &self.batches, has_feature);
-        BatchBuilder::new(engine, writer.uses_undo, self.deletions.current(), early)
-    }
-
-    fn write_batch(
-        &self,
-        writer: &mut Writer,
-        builder: BatchBuilder<'_>,
-        mut applied: Applied,
-    ) -> Result<(), EngineError> {
-        let transactions = builder.transactions();
-        let (last, staged_changed_at) = (builder.last_tau(), builder.staged_changed_at());
-        assert_eq!(
-            ReadStorage::watermark(self),
-            writer.applied.watermark,
-            "readers see the writer's watermark"
-        );
-        debug_assert!(applied.watermark >= writer.applied.watermark, "the watermark never falls");
-        debug_assert!(last <= applied.watermark, "a batch has no commit above its watermark");
-        self.locks_logged_at.fetch_max(builder.locks_logged_at().0, Ordering::Release);
-        if transactions > 0 {
-            let early_bytes = builder.early_bytes();
-            let (mut batch, deletions) = builder.finish(&mut applied);
-            if let Some(heads) = &writer.heads {
-                batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);
-            }
-            self.engine.write(&batch)?;
-            deletions.into_iter().for_each(|set| self.deletions.replace(set));
-            self.mark_dirty();
-            writer.stored = applied.clone();
-            self.metrics.applied_transactions.increment(transactions as u64);
-            self.metrics.written_bytes.increment((early_bytes + batch.size_bytes()) as u64);
-        }
-        self.metrics.watermark_seconds.set(applied.watermark.0 as f64 / 1e9);
-        self.catalog_changed_at.store(applied.catalog_changed_at.0, Ordering::Release);
-        // Update `changed_at` and `staged_changed_at` first and the watermark last, so that a
-        // reader that sees the new watermark also sees their new values.
-        self.changed_at.fetch_max(last.0, Ordering::Release);
-        self.staged_changed_at.fetch_max(staged_changed_at.0, Ordering::Release);
-        self.watermark.store(applied.watermark.0, Ordering::Release);
-        writer.applied = applied;
-        Ok(())
-    }
-
-    fn apply_all(&self, delivery: &Delivery) -> Result<(), EngineError> {
-        let _running = self.batches.begin();
-        let mut writer = self.writer.lock();
-        let done = writer.applied.watermark;
-        if delivery.watermark <= done {
-            return Ok(());
-        }
-        if writer.may_be_interrupted {
-            revert_delta_results(self.engine.as_ref(), &self.batches)?;
-        }
-        let result = self.apply_batches(&mut writer, delivery);
-        writer.may_be_interrupted = result.is_err();
-        writer.keep_for_page(delivery, done);
-        result
-    }
-
-    fn apply_batches(&self, writer: &mut Writer, delivery: &Delivery) -> Result<(), EngineError> {
-        let done = writer.applied.watermark;
-        if !delivery.transactions.is_empty() {
-            self.upgrade(writer)?;
-        }
-        let is_required = |version: &ActiveVersion| version.has(Feature::WalRepair);
-        if writer.heads.is_none()
-            && (self.version.get().is_some_and(is_required)
-                || self.watches.filtered_up_to().is_some())
-        {
-            writer.heads = Some(Heads::new());
-        }
-        let mut builder = self.builder(writer);
-        let (mut last, mut was_bulk) = (done, false);
-        let mut transactions = delivery.transactions.iter().peekable();
-        while let Some(transaction) = transactions.next() {
-            let tau = transaction.tau_commit;
-            if tau <= done {
-                continue;
-            }
-            let is_alone =
-                tau > last && transactions.peek().is_none_or(|next| next.tau_commit > tau);
-            let is_bulk = writer.uses_undo && is_alone && is_bulk(transaction);
-            // A full batch ends only where the commit timestamp changes. Two journals may commit at
-            // the same timestamp. Such commits must be in the same batch, because the batch
-            // advances the watermark to the timestamp of its last commit.
-            let is_full = builder.size_bytes() + builder.superseded_bytes() as usize
-                >= BATCH_BYTES.get()
-                || builder.transactions() >= BATCH_TRANSACTIONS.get()
-                || was_bulk
-                || is_bulk && builder.transactions() > 0
-                || fires(Site::DeliverySplit);
-            if is_full && tau > last {
-                reached(Mark::DeliveryInParts);
-                let applied = Applied { watermark: last, ..writer.applied.clone() };
-                self.write_batch(writer, builder, applied)?;
-                self.batches.step();
-                builder = self.builder(writer);
-            }
-            match is_bulk {
-                true => builder.add_bulk(transaction, &writer.slots)?,
-                false => builder.add(transaction, &writer.slots)?,
-            }
-            self.watches.note(transaction);
-            self.recent_writes.note(transaction);
-            if let Some(heads) = &mut writer.heads {
-                heads.insert(transaction.journal, tau);
-            }
-            (last, was_bulk) = (tau, is_bulk);
-        }
-        let mut applied = Applied { watermark: delivery.watermark, ..writer.applied.clone() };
-        applied.positions.extend(delivery.positions.iter().copied());
-        self.write_batch(writer, builder, applied)
-    }
 }
 
 /// Copies one of many values for a reader that cannot know their size in advance. The copy is charged
@@ -666,6 +569,7 @@ impl DeliverySink for Storage {
         match self.apply_all(delivery) {
             Ok(()) => {
                 self.note_success();
+                self.checkpoints.note_applied(delivery);
                 self.blocked.is_waiting.store(false, Ordering::Relaxed);
                 Ok(())
             }
@@ -746,7 +650,8 @@ impl ReadStorage for Storage {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
         self.check_watermark(after)?;
-        self.slots.read(before, |held| has_all(held, keys), || self.changes(keys, before, after))
+        let changes = || changes::changes(self, keys, before, after);
+        self.slots.read(before, |held| has_all(held, keys), changes)
     }
 
     fn oldest_snapshot(&self) -> Option<Timestamp> {
@@ -761,7 +666,7 @@ impl ReadStorage for Storage {
         // Wait until storage has applied the transactions that the crossbar is delivering now.
         // Otherwise the watch would miss their writes, which may be newer than the caller's next
         // snapshot.
-        let _applied = self.writer.lock();
+        let _applied = self.applier.lock();
         Some(self.watches.begin(start, end))
     }
 

@@ -19,6 +19,8 @@ pub enum Benchmark {
     App(Forwarded),
     /// Report the statements that take over ten times the CPU time that they take on PostgreSQL.
     Costs(Forwarded),
+    /// Measure the CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
+    Writes(Forwarded),
     /// Measure the CPU time to load rows with random keys and indexes, beside PostgreSQL.
     UuidLoad(Forwarded),
     /// Compare the recall and the CPU time of an hnsw index with pgvector's.
@@ -69,6 +71,7 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     match benchmark {
         Benchmark::App(forwarded) => forwarded.exec(&mut program("app")?),
         Benchmark::Costs(forwarded) => to_differential("costs", forwarded),
+        Benchmark::Writes(forwarded) => forwarded.exec(&mut program("writes")?),
         Benchmark::Vectors(forwarded) => forwarded.exec(&mut program("vectors")?),
         Benchmark::UuidLoad(forwarded) => forwarded.exec(&mut program("uuid-load")?),
         Benchmark::Tpch(forwarded) => forwarded.exec(&mut program("tpch")?),

@@ -25,6 +25,8 @@ const FILES_PER_CORE: usize = 4;
 /// The minimum number of file descriptors that must remain after `FIXED_FILES` and `FILES_PER_CORE`
 /// are reserved. With fewer, the node does not start.
 const MINIMUM_SHARED_FILES: usize = 64;
+/// Enough to keep all files of a terabyte of storage open.
+const STORAGE_FILES_MAX: usize = 4_096;
 /// An HTTP connection is closed when the node has written nothing to it for this long. That frees
 /// its slot for another client.
 const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,7 +73,7 @@ impl FileBudget {
         // With process isolation, a session needs three file descriptors: the client's socket, a
         // channel to its query processor, and a connection from that process back to the node.
         let per_session = if isolation == Isolation::Process { 3 } else { 1 };
-        let storage_files = (files / 8).clamp(10, 900);
+        let storage_files = (files / 8).clamp(10, STORAGE_FILES_MAX);
         let http_connections = (files / 16).min(1_024);
         // Keep some descriptors for connections to other nodes, compactions and spill files.
         let reserve = (files / 4).min(4_096);

@@ -254,6 +254,9 @@ fn configure_security(
     Ok((transport, access))
 }
 
+/// The most threads that overlap storage's page reads.
+const READ_THREADS: usize = 32;
+
 fn system_platform(
     options: &StartOptions,
     directory: &DataDirectory,
@@ -264,7 +267,8 @@ fn system_platform(
     let block_cache_bytes = (options.cache / 4).max(options.cache.min(32 << 20));
     let page_cache_bytes = (options.cache - block_cache_bytes).saturating_add(options.row_cache);
     let cache_bytes = usize::try_from(page_cache_bytes).unwrap_or(usize::MAX);
-    let pages = thresholds::pages(PageOptions { cache_bytes, ..PageOptions::default() });
+    let pages = PageOptions { cache_bytes, read_threads: READ_THREADS, ..PageOptions::default() };
+    let pages = thresholds::pages(pages);
     let disk = DiskOptions {
         cache_bytes: block_cache_bytes,
         memtable_bytes: (options.cache / 16).clamp(4 << 20, 16 << 20),
@@ -278,5 +282,15 @@ fn system_platform(
 fn storage_options(options: &StartOptions) -> StorageOptions {
     let retention = options.transactions.version_retention.as_nanos();
     let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
-    StorageOptions { retention_nanos, ..StorageOptions::default() }
+    let wanted_bytes = (options.cache.saturating_add(options.row_cache) / 16).max(1 << 20);
+    let buffer_bytes = thresholds::WRITE_BUFFER_BYTES.cap(wanted_bytes) as usize;
+    let normal = StorageOptions::default();
+    // The WAL is trimmed only up to a checkpoint, so a low limit on its size needs frequent ones.
+    let journal_bytes = options.max_journal_retention.map_or(u64::MAX, |limit| limit / 4);
+    StorageOptions {
+        retention_nanos,
+        buffer_bytes,
+        journal_bytes: journal_bytes.min(normal.journal_bytes),
+        ..normal
+    }
 }

@@ -6,6 +6,7 @@ use protocol::threshold::Threshold;
 use storage::{DiskOptions, PageOptions};
 
 pub const TRANSACTION_MEMORY: Threshold = Threshold::unlimited(1 << 10..=32 << 10);
+pub const WRITE_BUFFER_BYTES: Threshold = Threshold::new(32 << 20, 8 << 10..=512 << 10);
 
 const BLOCK_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
 const MEMTABLE_BYTES: Threshold = Threshold::unlimited(256 << 10..=4 << 20);
@@ -41,6 +42,7 @@ pub fn pages(normal: PageOptions) -> PageOptions {
         delta_bytes: DELTA_BYTES.get().min(normal.delta_bytes),
         fanout: FANOUT.get().min(normal.fanout),
         checkpoint_bytes: CHECKPOINT_BYTES.get().min(normal.checkpoint_bytes),
+        ..normal
     }
 }
 

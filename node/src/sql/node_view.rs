@@ -8,6 +8,7 @@ use std::time::UNIX_EPOCH;
 use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
+use bytes::Bytes;
 use commit::pending_reads::last_write_above_watermark;
 use commit::uncertain_reads::KeyRange;
 use membership::cluster_version::Versions;
@@ -20,9 +21,9 @@ use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::services::slots::CommitBatch;
 use query_processor::services::slots::record::CommitPosition;
 use query_processor::services::slots::sweep::SlotLimits;
-use query_processor::{NodeView, Start};
+use query_processor::{NodeView, PageSample, Start};
 use replication::Replication;
-use types::{Array, Datum, SqlResult, oid};
+use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::server::access::Access;
 use crate::sql::slots::SlotKeeper;
@@ -273,6 +274,19 @@ impl NodeView for View {
 
     fn reload_configuration(&self) -> bool {
         self.access.reload()
+    }
+
+    fn checkpoint(&self) -> SqlResult<()> {
+        self.replica.checkpoint().map_err(|error| {
+            let is_full = matches!(error, storage::EngineError::Full { .. });
+            let code = if is_full { sqlstate::DISK_FULL } else { sqlstate::IO_ERROR };
+            SqlError::new(code, "checkpoint request failed").detail(error.to_string())
+        })
+    }
+
+    fn sample_pages(&self, (start, end): (Bytes, Bytes), wanted: usize) -> Option<PageSample> {
+        let sample = self.replica.sample_pages((&start, &end), wanted)?;
+        Some(PageSample { ranges: sample.ranges, share: sample.share })
     }
 
     fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten> {

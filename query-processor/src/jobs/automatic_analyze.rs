@@ -170,19 +170,23 @@ async fn analyze_throttled(
     let tau = services.storage.watermark();
     let _pin = services.storage.pin_snapshot(tau);
     let (storage, table) = (Arc::clone(&services.storage), relation.table_id);
-    let open =
-        Box::new(move || storage.scan(table_scan(table, tau, None)).map_err(errors::from_read));
+    let open = Box::new(move |(start, end)| {
+        storage
+            .scan(ScanRequest { start, end, ..table_scan(table, tau, None) })
+            .map_err(errors::from_read)
+    });
+    let (own, target) = (Arc::clone(services), number(services, "default_statistics_target"));
+    let pages = runtime::spawn_blocking(move || sample::pages_of(&own, table, target as usize));
+    let pages = pages.await.map_err(sampling_failed)?;
     let values = LargeValues::in_storage(&services.storage, tau);
-    let mut sampler = Sampler::new(relation, catalog, values, open)?;
+    let mut sampler = Sampler::new(relation, catalog, values, open, pages)?;
     loop {
         let slice = runtime::spawn_blocking(move || {
             let begun = Instant::now();
             let more = read_time_slice(&mut sampler)?;
             Ok((sampler, more, begun.elapsed()))
         });
-        let read: SqlResult<_> = slice.await.map_err(|error| {
-            SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not sample the table: {error}"))
-        })?;
+        let read: SqlResult<_> = slice.await.map_err(sampling_failed)?;
         let (read, more, worked) = read?;
         sampler = read;
         if !more {
@@ -198,6 +202,10 @@ async fn analyze_throttled(
     services.shared.monitor.forget_changed_rows(relation.table_id, changes);
     tracing::info!(table = %relation.name, rows, "analyzed");
     Ok(())
+}
+
+fn sampling_failed(error: impl std::fmt::Display) -> SqlError {
+    SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not sample the table: {error}"))
 }
 
 /// Reads for one time slice. Returns whether rows remain.

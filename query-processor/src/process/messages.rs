@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 17;
+const NUMBER: u32 = 18;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -376,6 +376,10 @@ pub enum Request {
     TemporaryRows(crate::services::temporary_rows::Update),
     /// Implements `pg_reload_conf()`. Response: `bool`.
     ReloadConfiguration,
+    /// Implements CHECKPOINT. Response: `Result<(), WireError>`.
+    Checkpoint,
+    /// Chooses the pages that ANALYZE reads. Response: `Option<PageSample>`.
+    SamplePages { range: (Bytes, Bytes), wanted: usize },
     /// Resets the `pg_stat_statements` entries that match `statements`, which holds a user, a
     /// database and a query id. If it is `None`, resets the statistics of all tables and databases
     /// instead. Response: `()`.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use encoding::read_datum;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
@@ -13,7 +14,7 @@ use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::commit::history::commit_number;
-use crate::services::node::NodeView;
+use crate::services::node::{NodeView, PageSample};
 use crate::services::slots::CommitBatch;
 use crate::services::slots::record::CommitPosition;
 
@@ -128,6 +129,15 @@ impl NodeView for RemoteNodeView {
 
     fn reload_configuration(&self) -> bool {
         self.rpc.call(&Request::ReloadConfiguration).unwrap_or(false)
+    }
+
+    fn checkpoint(&self) -> SqlResult<()> {
+        let answer: Result<_, WireError> = self.rpc.call(&Request::Checkpoint)?;
+        Ok(answer?)
+    }
+
+    fn sample_pages(&self, range: (Bytes, Bytes), wanted: usize) -> Option<PageSample> {
+        self.rpc.call(&Request::SamplePages { range, wanted }).ok()?
     }
 
     fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten> {

@@ -139,6 +139,10 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
             respond(services, &rows)
         }
         Request::ReloadConfiguration => respond(services, &services.node.reload_configuration()),
+        Request::Checkpoint => respond(services, &sql_to_wire(services.node.checkpoint())),
+        Request::SamplePages { range, wanted } => {
+            respond(services, &services.node.sample_pages(range, wanted))
+        }
         Request::Audit { line } => respond(services, &services.node.write_audit(line).is_ok()),
         Request::ResetUsage { statements } => {
             respond(services, &services.shared.monitor.reset_usage(services, statements))

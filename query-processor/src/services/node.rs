@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -76,6 +77,15 @@ pub struct Start {
     pub number: u64,
 }
 
+/// Some of the pages of a table.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PageSample {
+    /// The keys of each page, from a start up to an exclusive end, in key order.
+    pub ranges: Vec<(Bytes, Bytes)>,
+    /// The probability with which any one row is in `ranges`.
+    pub share: f64,
+}
+
 /// The query processor's interface to its node.
 pub trait NodeView: commit::Node {
     /// Returns the node's id and a number that changes each time the node's process restarts.
@@ -91,6 +101,13 @@ pub trait NodeView: commit::Node {
 
     /// Reloads the certificates and `pg_hba.conf`. Returns whether that succeeded.
     fn reload_configuration(&self) -> bool;
+
+    /// Stores the node's changed pages, and blocks until they are durable.
+    fn checkpoint(&self) -> SqlResult<()>;
+
+    /// About `wanted` random pages of the key range; `None` if this node does not have more. Blocks on
+    /// the disk.
+    fn sample_pages(&self, range: (Bytes, Bytes), wanted: usize) -> Option<PageSample>;
 
     /// Writes a line of the node's audit log. Blocks until the operating system has it.
     fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten>;

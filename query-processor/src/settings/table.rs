@@ -97,7 +97,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("debug_print_parse", Kind::Bool, Context::User, Effect::Ignored, "", "off", "Reporting and Logging / What to Log"),
     setting("debug_print_plan", Kind::Bool, Context::User, Effect::Ignored, "", "off", "Reporting and Logging / What to Log"),
     setting("debug_print_rewritten", Kind::Bool, Context::User, Effect::Ignored, "", "off", "Reporting and Logging / What to Log"),
-    setting("default_statistics_target", Kind::Integer { minimum: 1, maximum: 10000 }, Context::User, Effect::Ignored, "", "100", "Query Tuning / Other Planner Options"),
+    setting("default_statistics_target", Kind::Integer { minimum: 1, maximum: 10000 }, Context::User, Effect::Applied, "", "100", "Query Tuning / Other Planner Options"),
     setting("default_table_access_method", Kind::Text, Context::User, Effect::Restricted, "", "heap", "Client Connection Defaults / Statement Behavior"),
     setting("default_tablespace", Kind::Text, Context::User, Effect::Restricted, "", "", "Client Connection Defaults / Statement Behavior"),
     setting("default_text_search_config", Kind::Text, Context::User, Effect::Applied, "", "pg_catalog.english", "Client Connection Defaults / Locale and Formatting"),

@@ -1,7 +1,7 @@
 //! VACUUM, ANALYZE, CLUSTER and CHECKPOINT.
 //!
-//! Storage removes old row versions, keeps rows in key order and flushes to disk without being
-//! asked. So only ANALYZE has work to do, and VACUUM FULL for a table with dropped columns. The other
+//! Storage removes old row versions and keeps rows in key order without being asked. So only ANALYZE
+//! and CHECKPOINT have work to do, and VACUUM FULL for a table with dropped columns. The other
 //! statements only validate their arguments.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::statements::ddl::run_ddl;
 use crate::statements::online_ddl::is_sole_statement;
 use crate::statements::{UtilityResult, find_relation, tag};
 use crate::statistics::analyzed::Analyzed;
-use crate::statistics::sample::{Sample, Sampler, rows_of};
+use crate::statistics::sample::{Sample, Sampler, pages_of, rows_of};
 
 /// How often VACUUM FULL tries a rewrite that conflicts with other transactions.
 const REWRITE_TRIES: usize = 5;
@@ -227,6 +227,8 @@ pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult
     Err(SqlError::new(code, message))
 }
 
+/// Runs a checkpoint on this node. A role without the privilege gets a warning instead of PostgreSQL's
+/// error, because earlier releases let its statement succeed.
 pub async fn checkpoint(session: &mut Session) -> SqlResult<UtilityResult> {
     let environment = statement_environment(session).await?;
     let (catalog, role) = (&environment.catalog, environment.role.oid());
@@ -236,6 +238,9 @@ pub async fn checkpoint(session: &mut Session) -> SqlResult<UtilityResult> {
     {
         let message = "permission denied to execute CHECKPOINT command, skipping it";
         environment.session.notice(errors::warning(sqlstate::WARNING, message));
+    } else {
+        let node = Arc::clone(&session.services.node);
+        run_blocking(session, move || node.checkpoint()).await?;
     }
     tag("CHECKPOINT")
 }
@@ -254,13 +259,19 @@ fn may_maintain(environment: &StatementEnvironment, relation: &Relation, command
 }
 
 fn sample(environment: &Arc<StatementEnvironment>, relation: &Arc<Relation>) -> SqlResult<Sample> {
-    let (start, end) = rows_of(relation.table_id);
-    let direction = Direction::Ascending;
-    let request = ReadRequest { start, end, direction, filter: None, limit: None };
+    let target = environment.session.with_settings(|all| all.integer("default_statistics_target"));
+    // The stored pages do not show where the transaction's own rows are.
+    let pages = match environment.transaction.has_written_in(&rows_of(relation.table_id)) {
+        true => None,
+        false => pages_of(&environment.services, relation.table_id, target as usize),
+    };
     let reader = Arc::clone(environment);
-    let open = Box::new(move || reader.scan_stored(request.clone(), false));
-    let mut sampler =
-        Sampler::new(relation, &environment.catalog, environment.large_values(false), open)?;
+    let open = Box::new(move |(start, end)| {
+        let direction = Direction::Ascending;
+        reader.scan_stored(ReadRequest { start, end, direction, filter: None, limit: None }, false)
+    });
+    let values = environment.large_values(false);
+    let mut sampler = Sampler::new(relation, &environment.catalog, values, open, pages)?;
     while sampler.read()? {
         environment.check_interrupts_now()?;
     }

@@ -1,6 +1,9 @@
 //! Row sampling and column statistics for ANALYZE: null fraction, n-distinct, MCV list, histogram
 //! and correlation.
 //!
+//! As in PostgreSQL, the rows are sampled from a sample of the table's pages, and the number of rows is
+//! estimated from those pages. A table that has no more pages than the sample is read in full.
+//!
 //! A large value is loaded only for extended statistics. Otherwise its reference gives its size, and
 //! its hash tells it from other values.
 
@@ -22,11 +25,18 @@ use protocol::storage::{ScanCursor, StoredRow};
 use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::errors;
+use crate::services::Services;
+use crate::services::node::PageSample;
 use crate::statistics::analyzed::is_small;
 use crate::statistics::extended;
 
 /// The target size of the sample, as with PostgreSQL's default statistics target of 100.
 const SAMPLE_ROWS: usize = 30_000;
+/// The pages that are read for each unit of `default_statistics_target`, as in PostgreSQL.
+const PAGES_PER_TARGET: usize = 300;
+/// If rows are divided, only one in this many of the sampled pages is read. Each takes a round trip, and
+/// brings the rows that all other nodes have in its key range.
+const PAGES_PER_REMOTE_READ: usize = 16;
 /// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
 /// However wide rows are on average, holders return this many: a few huge ones may make the average.
@@ -90,14 +100,26 @@ impl SampledRows {
     }
 }
 
-/// Opens a scan of all rows of a table, each time at the same snapshot.
-pub type OpenScan = Box<dyn Fn() -> SqlResult<Box<dyn ScanCursor>> + Send>;
+/// The pages of `table` that ANALYZE should read with the statistics target `target`; `None` for all.
+pub fn pages_of(services: &Services, table: TableId, target: usize) -> Option<PageSample> {
+    let pages = services.node.sample_pages(rows_of(table), PAGES_PER_TARGET * target.max(1))?;
+    let step = if services.storage.is_scattered() { PAGES_PER_REMOTE_READ } else { 1 };
+    let ranges = pages.ranges.into_iter().step_by(step).collect();
+    Some(PageSample { ranges, share: pages.share / step as f64 })
+}
 
-/// Reads a [`Sample`]. If rows are on other nodes, their holders first count them, and then return
-/// only as many as the sample needs.
+/// Opens a scan of a key range, each time at the same snapshot.
+pub type OpenScan = Box<dyn Fn((Bytes, Bytes)) -> SqlResult<Box<dyn ScanCursor>> + Send>;
+
+/// Reads a [`Sample`]. If all pages are read and rows are on other nodes, their holders first count
+/// them, and then return only as many as the sample needs.
 pub struct Sampler {
     open: OpenScan,
+    table: TableId,
     cursor: Box<dyn ScanCursor>,
+    /// The key ranges that follow that of `cursor`, and [`PageSample::share`].
+    ranges: std::vec::IntoIter<(Bytes, Bytes)>,
+    share: f64,
     /// The rows that have been counted, until the count is complete.
     counted: Option<Totals>,
     survey: Survey,
@@ -123,29 +145,60 @@ impl Sampler {
         catalog: &Catalog,
         large_values: LargeValues,
         open: OpenScan,
+        pages: Option<PageSample>,
     ) -> SqlResult<Sampler> {
         let is_extended = catalog.extended_statistics().any(|object| object.table == relation.oid);
         let (codec, wanted) =
             (RowCodec::new(relation)?, Wanted::whole_rows(relation, |_| is_extended));
-        let mut cursor = open()?;
-        let counted = Survey::COUNT.push_down(&mut *cursor).then(Totals::default);
+        let (table, pages) = (relation.table_id, pages.filter(|pages| !pages.ranges.is_empty()));
+        let (is_whole, share) = (pages.is_none(), pages.as_ref().map_or(1.0, |pages| pages.share));
+        let mut ranges = pages.map(|pages| pages.ranges).unwrap_or_default().into_iter();
+        let mut cursor = open(ranges.next().unwrap_or_else(|| rows_of(table)))?;
+        let counted = (is_whole && Survey::COUNT.push_down(&mut *cursor)).then(Totals::default);
         let sample = Sample { codec, rows: SampledRows::default(), seen: Totals::default() };
         let survey = Survey { halvings: 0 };
-        Ok(Sampler { open, cursor, counted, survey, offered: 0, large_values, wanted, sample })
+        Ok(Sampler {
+            open,
+            table,
+            cursor,
+            ranges,
+            share,
+            counted,
+            survey,
+            offered: 0,
+            large_values,
+            wanted,
+            sample,
+        })
     }
 
     /// Reads one batch of stored rows. Returns whether rows remain.
     pub fn read(&mut self) -> SqlResult<bool> {
-        let Some(counted) = &mut self.counted else { return self.read_rows() };
+        let Some(counted) = &mut self.counted else {
+            return Ok(self.read_rows()? || self.next_range()?);
+        };
         // Each entry stands for a whole page of a holder.
         let visited =
             self.cursor.visit(1, &mut |key, value| Ok(counted.add(key, value).map(drop)?));
         if !visited.map_err(errors::from_read)?.more {
-            (self.survey, self.cursor) = (survey_of(*counted), (self.open)()?);
+            (self.survey, self.cursor) = (survey_of(*counted), (self.open)(rows_of(self.table))?);
             self.survey.push_down(&mut *self.cursor);
             self.counted = None;
         }
         Ok(true)
+    }
+
+    /// Moves on to the next page. After the last one, extrapolates the totals and returns `false`.
+    fn next_range(&mut self) -> SqlResult<bool> {
+        if let Some(range) = self.ranges.next() {
+            self.cursor = (self.open)(range)?;
+            return Ok(true);
+        }
+        let (seen, share) = (&mut self.sample.seen, std::mem::replace(&mut self.share, 1.0));
+        for total in [&mut seen.count, &mut seen.key_bytes, &mut seen.value_bytes] {
+            *total = (*total as f64 / share).round() as u64;
+        }
+        Ok(false)
     }
 
     fn read_rows(&mut self) -> SqlResult<bool> {
@@ -189,7 +242,7 @@ impl Sampler {
 pub struct Sample {
     codec: RowCodec,
     rows: SampledRows,
-    /// All rows, sampled or not.
+    /// All rows, sampled or not; an estimate if only some pages were read.
     seen: Totals,
 }
 

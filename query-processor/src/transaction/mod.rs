@@ -643,6 +643,12 @@ impl Transaction {
         !inner.writes.is_empty() || !inner.checks.is_empty() || !inner.schema.is_empty()
     }
 
+    /// Whether the write set has a key from `start` up to `end`.
+    pub fn has_written_in(&self, (start, end): &(Bytes, Bytes)) -> bool {
+        let direction = protocol::storage::Direction::Ascending;
+        self.inner.lock().writes.changes((start, end), direction, Step::MAX).is_some()
+    }
+
     /// Whether all statements of the transaction, including the running one, have only read.
     pub fn has_only_read(&self) -> bool {
         let inner = self.inner.lock();

@@ -3,6 +3,10 @@
 //! Each batch of such an index changes most of its pages, so committing all batches ahead would take
 //! quadratic time. Its further keys therefore stay in the write set, which sorts them on disk, and
 //! COMMIT writes them in key order.
+//!
+//! A batch is compared with the previous one, and with all earlier ones. The second comparison finds
+//! loads that pass over the keys again and again, as the readings of many devices do if a pass is longer
+//! than a batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +23,10 @@ const SAMPLE_KEYS_MIN: Threshold = Threshold::new(32, 3..=6);
 /// An index is scattered if a batch has keys on both sides of one in this many samples. A few distinct
 /// values, each with ascending keys, hit only isolated gaps.
 const SAMPLES_PER_HIT: usize = 16;
+/// Against all earlier batches, fewer hits than the smallest sample divided by this number decide nothing.
+const SAMPLES_MIN_PER_HIT: usize = 8;
 /// All samples are forgotten once their keys have this size.
-const SAMPLED_BYTES_MAX: usize = 4 << 20;
+const SAMPLED_BYTES_MAX: usize = 8 << 20;
 /// Rows of this average size nearly have their pages to themselves, so their order matters little.
 const WIDE_ROW_BYTES: usize = 4 << 10;
 
@@ -30,10 +36,45 @@ fn prefix_of(key: &[u8]) -> Option<&Prefix> {
     key.first_chunk()
 }
 
+/// Evenly spaced keys of all batches of one index.
+#[derive(Default)]
+struct EarlierKeys {
+    keys: Vec<Box<[u8]>>,
+    /// One in 2^`halvings` of the offered keys is kept.
+    halvings: u32,
+    offered: u64,
+}
+
+impl EarlierKeys {
+    fn add<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        for key in keys {
+            self.offered += 1;
+            if self.offered.trailing_zeros() >= self.halvings {
+                self.keys.push(key.into());
+            }
+        }
+        self.keys.sort();
+        while self.keys.len() > 2 * SAMPLE_KEYS {
+            self.keys = std::mem::take(&mut self.keys).into_iter().step_by(2).collect();
+            self.halvings += 1;
+        }
+    }
+
+    /// Whether most of the `count` keys that `batch` has for the index lie among these keys.
+    fn are_revisited(&self, batch: &Run, count: usize) -> bool {
+        let positions: Vec<usize> = self.keys.iter().map(|key| position_of(batch, key)).collect();
+        let hits = positions.windows(3).filter(|at| at[0] < at[1] && at[1] < at[2]);
+        let (hits, keys) = hits.fold((0, 0), |(hits, keys), at| (hits + 1, keys + at[1] - at[0]));
+        let least = SAMPLE_KEYS_MIN.get();
+        self.keys.len() >= least && hits >= least.div_ceil(SAMPLES_MIN_PER_HIT) && 2 * keys >= count
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Overlaps {
     /// For each index, evenly spaced keys of its last batch, or of several small ones.
     samples: BTreeMap<Prefix, Vec<Box<[u8]>>>,
+    earlier: BTreeMap<Prefix, EarlierKeys>,
     sampled_bytes: usize,
     scattered: BTreeSet<Prefix>,
 }
@@ -46,15 +87,17 @@ impl Overlaps {
     /// Compares `batch`, whose keys ascend, with the earlier ones.
     pub fn note_batch(&mut self, batch: &Run) {
         if self.sampled_bytes > SAMPLED_BYTES_MAX {
-            (self.samples, self.sampled_bytes) = Default::default();
+            (self.samples, self.earlier, self.sampled_bytes) = Default::default();
         }
         let mut start = 0;
         while let Some(&prefix) = batch.get(start).and_then(|write| prefix_of(write.key)) {
             let end = prefix_end(&prefix).map_or(batch.len(), |end| position_of(batch, &end));
             let mut sample = self.samples.remove(&prefix).unwrap_or_default();
             self.sampled_bytes -= size_of_sample(&sample);
+            let earlier = self.earlier.entry(prefix).or_default();
             if sample.len() >= SAMPLE_KEYS_MIN.get()
                 && is_interleaved(&std::mem::take(&mut sample), batch)
+                || earlier.are_revisited(batch, end - start)
             {
                 self.scattered.insert(prefix);
             }
@@ -63,6 +106,9 @@ impl Overlaps {
             let sizes =
                 writes.clone().map(|write| write.key.len() + write.value.map_or(0, <[u8]>::len));
             if sizes.sum::<usize>() < (end - start).div_ceil(step) * WIDE_ROW_BYTES {
+                self.sampled_bytes -= size_of_sample(&earlier.keys);
+                earlier.add(writes.clone().map(|write| write.key));
+                self.sampled_bytes += size_of_sample(&earlier.keys);
                 sample.extend(writes.map(|write| write.key.into()));
                 sample.sort_unstable();
                 self.sampled_bytes += size_of_sample(&sample);
@@ -132,6 +178,26 @@ mod tests {
                 let found = overlaps.is_scattered(&prefix(index));
                 assert_eq!(found, is_scattered && number > 0, "index {index}");
             }
+        }
+    }
+
+    /// No two batches in a row overlap. Ascending keys, a few late ones, and few groups stay unaffected.
+    #[test]
+    fn load_that_passes_over_its_keys_again_is_found_in_its_second_pass() {
+        let indexes: [(fn(u64) -> u64, Option<u64>); 5] = [
+            (|row| row % 20_000, Some(10)),
+            (|row| row % 100_000, Some(50)),
+            (|row| row, None),
+            (|row| if row % 100 == 0 { random(row) % (row + 1) } else { row }, None),
+            (|row| row % 50, None),
+        ];
+        for (leading, expected) in indexes {
+            let mut overlaps = Overlaps::default();
+            let found = (0..60).find(|number| {
+                overlaps.note_batch(&batch(0, (*number, 2_000), leading));
+                overlaps.is_scattered(&prefix(0))
+            });
+            assert_eq!(found, expected);
         }
     }
 

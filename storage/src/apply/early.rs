@@ -32,13 +32,12 @@ const PART_BYTES: Threshold = Threshold::new(2 << 20, 64..=2_048);
 pub struct EarlyWrites<'a> {
     engine: &'a dyn KvEngine,
     /// Each part counts as a step, so that a long commit is not taken for a stalled disk.
-    progress: &'a Operations,
+    pub(super) progress: &'a Operations,
     pub(super) part: WriteBatch,
     /// Whether the cluster version allows early results of deltas.
     pub(super) accepts_delta_results: bool,
     /// The timestamp of the results that were added.
     deltas_at: Option<Timestamp>,
-    pub(super) written_bytes: usize,
 }
 
 impl<'a> EarlyWrites<'a> {
@@ -48,20 +47,15 @@ impl<'a> EarlyWrites<'a> {
         accepts_delta_results: bool,
     ) -> EarlyWrites<'a> {
         let part = WriteBatch::new();
-        EarlyWrites {
-            engine,
-            progress,
-            part,
-            accepts_delta_results,
-            deltas_at: None,
-            written_bytes: 0,
-        }
+        EarlyWrites { engine, progress, part, accepts_delta_results, deltas_at: None }
     }
 
     /// Adds the row that a delta at `tau` results in. Its undo record must have been added.
     pub(super) fn put_delta_result(&mut self, key: &[u8], tau: Timestamp, row: &[u8]) {
         match self.deltas_at.replace(tau) {
-            Some(earlier) => assert_eq!(earlier, tau, "a full batch takes no later commit"),
+            Some(earlier) => {
+                assert_eq!(earlier, tau, "a slice with early writes has one timestamp")
+            }
             None => self.part.put(Space::Meta, EARLY_DELTAS_KEY, &[&encode_timestamp(tau)]),
         }
         self.part.put(Space::Latest, key, &[&latest_header(tau, Some(row)), row]);
@@ -73,7 +67,6 @@ impl<'a> EarlyWrites<'a> {
 
     pub(super) fn write(&mut self) -> Result<(), EngineError> {
         if !self.part.is_empty() {
-            self.written_bytes += self.part.size_bytes();
             self.engine.write(&std::mem::take(&mut self.part))?;
             self.progress.step();
         }

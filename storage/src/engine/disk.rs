@@ -37,6 +37,7 @@ mod merge;
 mod output;
 mod rebuild;
 mod salvage;
+mod split;
 mod store;
 mod table_file;
 #[cfg(test)]
@@ -75,8 +76,11 @@ pub struct DiskOptions {
     pub memtable_bytes: u64,
     /// A batch with at least this many writes is written directly to a file too.
     pub ingest_writes: usize,
-    /// The size of a file. In a large tree, files are up to four times as large.
+    /// The size of a file in a small tree.
     pub file_bytes: u64,
+    /// Once the tree would have this many files, they grow with it, up to 128 times `file_bytes`. That
+    /// keeps the open files, the manifest and the work of a start about constant.
+    pub tree_files: u64,
     /// The free disk space below which writes are rejected. This reserve is for flushes and
     /// compactions.
     pub reserve_bytes: u64,
@@ -91,6 +95,7 @@ impl Default for DiskOptions {
             memtable_bytes: 16 << 20,
             ingest_writes: 16 << 10,
             file_bytes: 8 << 20,
+            tree_files: 256,
             reserve_bytes: 128 << 20,
             open_files: 900,
         }

@@ -125,8 +125,16 @@ impl KvEngine for OverlayEngine {
         self.local.should_persist()
     }
 
-    fn has_scattered_writes(&self) -> bool {
-        self.local.has_scattered_writes()
+    fn dirty_bytes(&self) -> u64 {
+        self.local.dirty_bytes()
+    }
+
+    fn checkpoint_steps(&self) -> u64 {
+        self.local.checkpoint_steps()
+    }
+
+    fn dirtied_percent(&self) -> usize {
+        self.local.dirtied_percent()
     }
 
     fn enable_pages(&self) -> Result<(), EngineError> {

@@ -32,9 +32,12 @@ mod filter;
 mod node;
 mod page;
 mod range_drop;
+mod read_ahead;
 pub mod read_counts;
+mod read_pool;
 mod records;
 mod repair;
+mod sample;
 mod scan;
 #[cfg(test)]
 mod scattered_tests;
@@ -45,33 +48,34 @@ mod view;
 mod write_through;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::threshold::Threshold;
+use protocol::key::table_of;
 
 use self::areas::Areas;
 use self::cache::{Admission, Cache};
-use self::node::{Child, Epoch, Node, Tree};
-use self::page::entry_bytes;
+use self::node::{Child, Epoch, Tree};
+use self::read_ahead::ReadAhead;
+use self::read_pool::ReadPool;
 use self::records::Loader;
 use self::repair::LostNode;
+pub use self::sample::PageSample;
 use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
 use super::disk::DiskEngine;
 use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
-/// A batch with at most this many writes is applied in place while readers wait. A larger one is
-/// applied to a copy of the affected nodes.
-const IN_PLACE_WRITES: Threshold = Threshold::new(96, 1..=16);
-/// The writer itself runs a checkpoint at this multiple of the size at which one is requested.
+/// The writer itself runs a checkpoint at this multiple of `PageOptions::checkpoint_bytes` or of
+/// [`PageOptions::dirty_share`].
 const DIRTY_LIMIT: usize = 3;
-/// Writes are scattered if their dirty nodes take at least this much memory, and this many times
-/// their own size.
-const SCATTERED_BYTES: usize = 1 << 20;
-const SCATTERED_RATIO: usize = 2;
+/// However small the cache is, dirty nodes may take this much memory before a checkpoint.
+const DIRTY_BYTES_MIN: usize = 16 << 20;
+/// However large it is, they take at most this multiple of `PageOptions::checkpoint_bytes`. A replay
+/// must load them all again.
+const DIRTY_BYTES_PER_WRITTEN_BYTE: usize = 4;
 
 /// The sizes of the paged engine. They may change between starts.
 #[derive(Clone, Debug)]
@@ -84,9 +88,11 @@ pub struct PageOptions {
     pub delta_bytes: usize,
     /// The most children of an inner node; at least 2.
     pub fanout: usize,
-    /// A checkpoint is requested after writes of this size. It is also requested when dirty nodes
-    /// take more than this size and more than a fifth of the cache.
+    /// A checkpoint is requested after writes of this size, which bounds the replay after a crash. It
+    /// is also requested when dirty nodes take two thirds of the cache.
     pub checkpoint_bytes: usize,
+    /// The most threads that [read pages ahead](read_ahead). With zero, each caller reads its own.
+    pub read_threads: usize,
 }
 
 impl Default for PageOptions {
@@ -96,7 +102,8 @@ impl Default for PageOptions {
             page_bytes: 16 << 10,
             delta_bytes: 2 << 10,
             fanout: 64,
-            checkpoint_bytes: 16 << 20,
+            checkpoint_bytes: 128 << 20,
+            read_threads: 0,
         }
     }
 }
@@ -104,7 +111,13 @@ impl Default for PageOptions {
 impl PageOptions {
     /// The memory of dirty nodes at which a checkpoint is requested.
     fn dirty_bytes(&self) -> usize {
-        self.checkpoint_bytes.max(self.cache_bytes / 5)
+        let most = self.checkpoint_bytes.saturating_mul(DIRTY_BYTES_PER_WRITTEN_BYTE);
+        (self.cache_bytes / 3 * 2).max(self.dirty_share()).min(most)
+    }
+
+    /// A quarter of the most memory that dirty nodes may take. One batch can always use this much.
+    fn dirty_share(&self) -> usize {
+        (self.cache_bytes / 3).max(self.checkpoint_bytes.min(DIRTY_BYTES_MIN))
     }
 
     /// Sizes for tests and simulations, with which a few rows already cause splits, evictions and
@@ -116,6 +129,7 @@ impl PageOptions {
             delta_bytes: 160,
             fanout: 4,
             checkpoint_bytes: 16 << 10,
+            read_threads: 0,
         }
     }
 }
@@ -172,6 +186,7 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
+    pool: ReadPool,
     /// How often a batch was written through. A reader that is older than such a batch trusts only
     /// its view.
     through_writes: AtomicU64,
@@ -180,7 +195,14 @@ struct Shared {
 impl Shared {
     fn loader(&self, roots: &Roots) -> Loader<'_> {
         let (stored, areas) = (roots.stored, roots.areas.clone());
-        Loader { shared: self, stored, areas, view: None, admission: Admission::Clock }
+        Loader {
+            shared: self,
+            stored,
+            areas,
+            view: None,
+            admission: Admission::Clock,
+            before_load: None,
+        }
     }
 }
 
@@ -188,7 +210,7 @@ struct Writer {
     epoch: Epoch,
     /// The changes that no checkpoint has stored yet.
     changes: Changes,
-    /// Whether a batch was applied only in part. No checkpoint may store that state.
+    /// Whether a checkpoint has panicked. No later one may store that state.
     is_torn: bool,
     /// Set while a checkpoint or a write-through runs. It stays set after a panic there.
     is_storing: bool,
@@ -220,6 +242,10 @@ pub struct PagedEngine {
     current: RwLock<Arc<Roots>>,
     wants_checkpoint: AtomicBool,
     needs_checkpoint: AtomicBool,
+    /// How many parts of checkpoints the base engine has taken.
+    stored_parts: AtomicU64,
+    /// The memory of the nodes that the last batch made dirty.
+    dirtied_bytes: AtomicUsize,
     /// Whether this process has begun to remove the converted rows that remain.
     is_removing_rows: AtomicBool,
 }
@@ -241,6 +267,7 @@ impl PagedEngine {
             shared: Arc::new(Shared {
                 base,
                 cache: Cache::new(options.cache_bytes),
+                pool: ReadPool::new(options.read_threads),
                 through_writes: AtomicU64::new(0),
             }),
             options: options.clone(),
@@ -249,6 +276,8 @@ impl PagedEngine {
             current: RwLock::new(Arc::new(roots)),
             wants_checkpoint: AtomicBool::new(false),
             needs_checkpoint: AtomicBool::new(false),
+            stored_parts: AtomicU64::new(0),
+            dirtied_bytes: AtomicUsize::new(0),
             is_removing_rows: AtomicBool::new(false),
         })
     }
@@ -270,7 +299,7 @@ impl PagedEngine {
     fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {
         let (loader, changes) = (self.shared.loader(roots), Changes::default());
         let (options, epoch) = (&self.options, writer.epoch);
-        Updater { loader, options, epoch, changes, room_bytes: usize::MAX }
+        Updater { engine: self, loader, options, epoch, changes, room_bytes: usize::MAX }
     }
 
     fn record(&self, writer: &mut Writer, changes: Changes) {
@@ -282,11 +311,14 @@ impl PagedEngine {
 
     fn note_dirty_bytes(&self, writer: &Writer) {
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let fill = (written_bytes / self.options.checkpoint_bytes)
-            .max(pinned_bytes / self.options.dirty_bytes());
+        let (options, dirty_bytes) = (&self.options, pinned_bytes + written_bytes);
+        let fill =
+            (written_bytes / options.checkpoint_bytes).max(dirty_bytes / options.dirty_bytes());
+        let is_at_limit = written_bytes / options.checkpoint_bytes >= DIRTY_LIMIT
+            || dirty_bytes / options.dirty_share() >= DIRTY_LIMIT;
         self.wants_checkpoint.store(fill >= 1, Ordering::Relaxed);
-        self.needs_checkpoint.store(fill >= DIRTY_LIMIT, Ordering::Relaxed);
-        self.shared.cache.set_dirty_bytes(pinned_bytes + written_bytes);
+        self.needs_checkpoint.store(is_at_limit, Ordering::Relaxed);
+        self.shared.cache.set_dirty_bytes(dirty_bytes);
     }
 
     /// Bounds the memory of dirty nodes: waits for the running checkpoint, or runs one.
@@ -318,55 +350,24 @@ impl PagedEngine {
         let mut writer = self.writer.lock();
         writer.check()?;
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let least = self.options.dirty_bytes();
+        let least = self.options.dirty_share();
         let room_bytes =
             (least * (DIRTY_LIMIT + 1)).saturating_sub(pinned_bytes + written_bytes).max(least);
         if batch.size_bytes() > room_bytes {
+            self.dirtied_bytes.store(batch.size_bytes(), Ordering::Relaxed);
             return Ok(false);
         }
-        let current = self.current.read();
-        let mut updater = self.updater(&current, &writer);
-        let is_small =
-            batch.len() <= IN_PLACE_WRITES.get() && fits_in_place(&current, batch, &self.options);
-        drop(current);
-        if is_small {
-            writer.is_torn = true;
-            updater.write(Arc::make_mut(&mut self.current.write()), batch.writes(), None)?;
-            writer.is_torn = false;
-        } else {
-            let mut roots = Roots::clone(&self.roots());
-            updater.room_bytes = room_bytes;
-            updater.write(&mut roots, batch.writes(), None)?;
-            if updater.is_out_of_room() {
-                return Ok(false);
-            }
-            self.publish(roots);
+        let mut roots = Roots::clone(&self.roots());
+        let mut updater = Updater { room_bytes, ..self.updater(&roots, &writer) };
+        updater.write(&mut roots, batch.writes(), None)?;
+        self.dirtied_bytes.store(updater.changes.pinned_bytes, Ordering::Relaxed);
+        if updater.is_out_of_room() {
+            return Ok(false);
         }
+        self.publish(roots);
         self.record(&mut writer, updater.changes);
         Ok(true)
     }
-}
-
-/// Whether `batch` loads no page, so that no bad block can leave it half applied, and its rows go to
-/// leaves that hold several pairs. Each write then takes at most about a page of memory.
-fn fits_in_place(roots: &Roots, batch: &WriteBatch, options: &PageOptions) -> bool {
-    let mut totals = [(0, 0); Space::ALL.len()];
-    for write in batch.writes() {
-        let (count, bytes) = &mut totals[write.space.index()];
-        (*count, *bytes) = (*count + 1, *bytes + entry_bytes(&(write.key, write.value)));
-    }
-    let fits = |space: Space, leaf: &Node| {
-        let (count, bytes) = totals[space.index()];
-        let fits_delta = leaf.delta.bytes().len() + bytes <= options.delta_bytes
-            && 2 * (leaf.delta.len() + count) < leaf.page_entries();
-        let has_page = || leaf.separate.as_ref().is_none_or(|page| page.slot.node().is_some());
-        (fits_delta || has_page()) && (space != Space::Latest || leaf.page_entries() > 1)
-    };
-    roots.lost.is_empty()
-        && batch.writes().all(|write| {
-            let Some(tree) = &roots.trees[write.space.index()] else { return true };
-            tree.root.with_leaf(write.key, &|leaf| Some(fits(write.space, leaf))) == Some(true)
-        })
 }
 
 impl KvEngine for PagedEngine {
@@ -397,9 +398,14 @@ impl KvEngine for PagedEngine {
         let Some(tree) = tree.filter(|_| !snapshot.roots.stage.has_rows()) else {
             return Ok(false);
         };
-        read_counts::counted(space, keys.first().copied().unwrap_or_default(), keys.len(), || {
-            snapshot.loader().get_ascending(&tree.root, tree.place(space), keys, found)
-        })?;
+        let ahead = ReadAhead::new(self, space, keys);
+        let before_load = |name: &[u8]| ahead.before_load(name);
+        let loader = Loader { before_load: Some(&before_load), ..snapshot.loader() };
+        for keys in keys.chunk_by(|one, next| table_of(one) == table_of(next)) {
+            read_counts::counted(space, keys[0], keys.len(), || {
+                loader.get_ascending(&tree.root, tree.place(space), keys, found)
+            })?;
+        }
         Ok(true)
     }
 
@@ -437,10 +443,17 @@ impl KvEngine for PagedEngine {
         self.wants_checkpoint.load(Ordering::Relaxed)
     }
 
-    fn has_scattered_writes(&self) -> bool {
+    fn dirty_bytes(&self) -> u64 {
         let Changes { pinned_bytes, written_bytes, .. } = self.writer.lock().changes;
-        !self.should_persist()
-            && pinned_bytes >= SCATTERED_BYTES.max(written_bytes * SCATTERED_RATIO)
+        (pinned_bytes + written_bytes) as u64
+    }
+
+    fn checkpoint_steps(&self) -> u64 {
+        self.stored_parts.load(Ordering::Relaxed)
+    }
+
+    fn dirtied_percent(&self) -> usize {
+        self.dirtied_bytes.load(Ordering::Relaxed) / self.options.cache_bytes.div_ceil(100).max(1)
     }
 
     fn enable_pages(&self) -> Result<(), EngineError> {

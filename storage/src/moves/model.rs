@@ -360,21 +360,28 @@ fn moving_slots_matches_the_model() {
     let usual = if std::env::var_os("QUORATE_LONG_TESTS").is_some() { LONG_SEEDS } else { SEEDS };
     let seeds = number("SEEDS").unwrap_or(if number("SEED").is_some() { 1 } else { usual });
     let (first, mut coverage) = (number("SEED").unwrap_or(0), Coverage::default());
-    for seed in first..first + seeds {
+    let is_covered = |coverage: &Coverage| {
+        let counts = [
+            coverage.gains,
+            coverage.drops,
+            coverage.replayed_pages,
+            coverage.long_histories,
+            coverage.crashes_in_gains,
+            coverage.reads_of_copied_history,
+            coverage.scans,
+        ];
+        seeds < SEEDS || counts.iter().all(|count| *count as u64 >= seeds)
+    };
+    // Long histories are rare, so further seeds may be needed.
+    for seed in first..first + 4 * seeds {
+        if seed >= first + seeds && is_covered(&coverage) {
+            break;
+        }
         eprintln!("SEED={seed} cargo test -p storage --lib moving_slots");
         run(seed, &mut coverage);
     }
     eprintln!("{coverage:?}");
-    let counts = [
-        coverage.gains,
-        coverage.drops,
-        coverage.replayed_pages,
-        coverage.long_histories,
-        coverage.crashes_in_gains,
-        coverage.reads_of_copied_history,
-        coverage.scans,
-    ];
-    assert!(seeds < SEEDS || counts.iter().all(|count| *count as u64 >= seeds), "{counts:?}");
+    assert!(is_covered(&coverage), "{coverage:?}");
 }
 
 #[test]

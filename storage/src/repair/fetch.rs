@@ -83,8 +83,9 @@ impl Fetch {
                 let has_gained = slots.has_gained();
                 for at in deletions.filter(|_| has_gained).into_iter().flat_map(DeletionSet::times)
                 {
-                    if !range.clone().within(&time(at), Some(&time(at.next()))).is_empty() {
-                        since = since.max(at.min(tau));
+                    let records = range.clone().within(&time(at), Some(&time(at.next())));
+                    if at <= tau && !records.is_empty() {
+                        since = since.max(at);
                     }
                 }
                 wanted = wanted.within(&time(since.next()), Some(&time(tau.next())));

@@ -49,7 +49,11 @@ fn open(folder: &TempDir, cache_bytes: usize) -> Arc<Storage> {
     let disk = Arc::new(DiskEngine::open(folder.path(), &disk).expect("opens"));
     let pages = PageOptions { cache_bytes, page_bytes: 1 << 10, ..PageOptions::tiny() };
     let pages = Arc::new(PagedEngine::open(disk, &pages).expect("opens"));
-    let options = StorageOptions { retention_nanos: 600, ..StorageOptions::default() };
+    let options = StorageOptions {
+        retention_nanos: 600,
+        buffer_bytes: cache_bytes,
+        ..StorageOptions::default()
+    };
     let storage = Storage::open(pages, options).expect("opens");
     storage.follow_version(ActiveVersion::latest());
     while storage.compact().expect("converted to pages") {}

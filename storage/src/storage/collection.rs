@@ -11,7 +11,7 @@ use runtime::fault_injection::{Mark, reached};
 
 use super::{Storage, Writer};
 use crate::collect::{collect_outcomes, collect_versions, take_undo};
-use crate::engine::{EngineError, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
@@ -45,6 +45,10 @@ impl Storage {
         };
         let limit = limit.min(watermark.minus_nanos(self.options.retention_nanos));
         let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
+        if self.buffer.merged() < limit.max(until) {
+            self.merge_if_possible()?;
+        }
+        let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));
         let mut removed = 0;
         while removed < most {
             let Some(step) =
@@ -76,7 +80,8 @@ impl Storage {
         let (mut oldest, tau) = ((Timestamp::MAX, String::new()), ReadStorage::watermark(self));
         let [start, end] =
             [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(SLOT_TABLE, index));
-        let mut slots = self.engine.view().live_range(&start, &end, Direction::Ascending, tau);
+        let view = self.buffer.view_of(self.engine.as_ref(), (&start, &end), tau);
+        let mut slots = view.live_range(&start, &end, Direction::Ascending, tau);
         while let Some((key, stored)) = slots.next()? {
             if let Some(needed) = split_latest(stored)?.1.and_then(<[u8]>::first_chunk) {
                 let name = String::from_utf8_lossy(&key[PREFIX_BYTES..]).into_owned();
@@ -92,7 +97,7 @@ impl Storage {
     fn collect_step(&self, limit: Timestamp, until: Timestamp) -> Result<Option<u64>, EngineError> {
         let mut writer = self.writer.lock();
         let horizon = self.horizon.advance(limit);
-        assert!(horizon <= writer.applied.watermark, "the horizon never passes the watermark");
+        assert!(horizon <= writer.applied.watermark, "the horizon never passes a buffered commit");
         assert!(writer.undo_collected_to <= horizon, "no version above the horizon is collected");
         let engine = self.engine.as_ref();
         let step = if writer.versions.is_due(horizon) {
@@ -177,17 +182,17 @@ impl Storage {
     /// there is enough of it. Stops early if `proceed` returns `false`.
     pub fn reclaim(&self, proceed: &mut dyn FnMut() -> bool) -> Result<(), EngineError> {
         let most = COLLECT_PER_ROUND;
+        self.merge_if_possible()?;
         while self.collect(most).or_else(EngineError::unless_full)? >= most && proceed() {}
         self.dirty.mark();
         self.engine.reclaim(proceed)
     }
 
-    /// See [`KvEngine::has_scattered_writes`](crate::KvEngine::has_scattered_writes).
-    pub(crate) fn has_scattered_writes(&self) -> bool {
-        self.engine.has_scattered_writes()
+    pub(crate) fn engine(&self) -> &dyn KvEngine {
+        self.engine.as_ref()
     }
 
-    /// See [`KvEngine::is_congested`](crate::KvEngine::is_congested).
+    /// See [`KvEngine::is_congested`].
     pub fn is_congested(&self) -> bool {
         self.engine.is_congested()
     }

@@ -3,10 +3,9 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use protocol::delivery::Delivery;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::slots::{HeldSlots, SlotSet, slot_of};
-use protocol::storage::{Direction, ReadError, ReadStorage};
+use protocol::storage::{Direction, ReadError};
 use protocol::storage_shard::SLOTS;
 use protocol::{Feature, Timestamp};
 use runtime::fault_injection::{self, Site};
@@ -19,18 +18,6 @@ use crate::moves::donor::Donor;
 use crate::moves::receiver::PendingPage;
 use crate::moves::{Mutation, PageError, PageRequest, RowHistory, SlotPage};
 use crate::slots::Slots;
-
-impl Writer {
-    /// Keeps the commits of `delivery` that were applied after `before`, if a page is pending.
-    pub(super) fn keep_for_page(&mut self, delivery: &Delivery, before: Timestamp) {
-        let Some(pending) = &mut self.pending_page else { return };
-        let applied = before.next()..=self.applied.watermark;
-        let mut new = delivery.transactions.iter().filter(|one| applied.contains(&one.tau_commit));
-        if !new.all(|commit| pending.keep(commit)) {
-            self.pending_page = None;
-        }
-    }
-}
 
 impl Storage {
     /// The state of the slots. This does not wait for the writer.
@@ -68,19 +55,20 @@ impl Storage {
 
     /// Whether the cluster version allows slots to move.
     pub(crate) fn allows_moves(&self) -> bool {
-        self.version.get().is_some_and(|version| version.has(Feature::SlotMoves))
+        self.has_feature(Feature::SlotMoves)
     }
 
     /// Drops the slots outside `wanted`, and begins to gain the missing ones. A wanted slot whose rows
     /// are still being deleted is gained by a later call. Does nothing below cluster version 3.
     pub fn set_slots(&self, wanted: SlotSet) -> Result<(), EngineError> {
         self.fail_on_panic(|| {
-            let mut writer = self.writer.lock();
-            let slots = writer.slots.towards(wanted);
-            if slots == *writer.slots || !self.allows_moves() {
+            let before = self.slots();
+            if before.towards(wanted) == *before || !self.allows_moves() {
                 return Ok(());
             }
-            writer.pending_page = None;
+            let (mut applier, mut writer) = self.drained()?;
+            let slots = writer.slots.towards(wanted);
+            applier.pending_page = None;
             self.upgrade(&mut writer).inspect_err(|error| self.note(error))?;
             self.write_slots(&mut writer, WriteBatch::new(), slots)
         })
@@ -98,15 +86,15 @@ impl Storage {
     /// The request for the next page of `slots`, which must be within one of [`Slots::gains`]. Commits
     /// are kept in memory from now on, until [`Storage::store_page`] or [`Storage::cancel_page`].
     pub fn request_page(&self, slots: SlotSet, bytes: u32) -> Option<PageRequest> {
-        let mut writer = self.writer.lock();
-        let from = writer.slots.cursor_of(slots)?.clone();
-        let request = PageRequest { slots, from, tau: writer.applied.watermark, bytes };
-        writer.pending_page = Some(PendingPage::new(request.clone()));
+        let mut applier = self.applier.lock();
+        let from = self.slots().cursor_of(slots)?.clone();
+        let request = PageRequest { slots, from, tau: applier.applied.watermark, bytes };
+        applier.pending_page = Some(PendingPage::new(request.clone()));
         Some(request)
     }
 
     pub fn cancel_page(&self) {
-        self.writer.lock().pending_page = None;
+        self.applier.lock().pending_page = None;
     }
 
     /// Answers the request of a replica that gains slots. The watermark must have reached its timestamp.
@@ -121,7 +109,10 @@ impl Storage {
         tau: Timestamp,
         read: impl FnOnce(Donor<'_>) -> Result<T, EngineError>,
     ) -> Result<T, ReadError> {
-        let watermark = ReadStorage::watermark(self);
+        if tau > self.buffer.merged() {
+            self.merge_if_possible()?;
+        }
+        let watermark = self.buffer.merged();
         if tau > watermark {
             return Err(ReadError::NotYet { watermark });
         }
@@ -139,8 +130,8 @@ impl Storage {
     /// Stores the answer to the latest [`Storage::request_page`], and returns the bytes written.
     pub fn store_page(&self, request: &PageRequest, page: SlotPage) -> Result<usize, PageError> {
         self.fail_on_panic(|| {
-            let mut writer = self.writer.lock();
-            let pending = writer.pending_page.take_if(|pending| pending.request == *request);
+            let (mut applier, mut writer) = self.drained()?;
+            let pending = applier.pending_page.take_if(|pending| pending.request == *request);
             let page = pending.ok_or(PageError::Outdated)?.complete(page)?;
             assert!(
                 request.tau <= writer.applied.watermark,

@@ -74,6 +74,8 @@ impl Repair<'_> {
         let Storage { writer, horizon, deletions, .. } = self.storage;
         // If the replication slots are unreadable, one of them may need every version.
         let needed = self.storage.needed_by_replication_slots().unwrap_or_default();
+        // The range is fetched as of the merged commits. The others wait in the buffer.
+        self.storage.merge_if_possible()?;
         let writer = writer.lock();
         let (tau, deletions) = (writer.applied.watermark, deletions.current());
         let fetch = Fetch::new(

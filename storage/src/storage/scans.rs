@@ -6,6 +6,7 @@ use protocol::storage::{ReadError, ScanRequest, SnapshotPin};
 
 use super::Storage;
 use crate::cursor::Cursor;
+use crate::engine::paged::PageSample;
 use crate::horizon::PinOwner;
 use crate::scan_snapshot::ScanSnapshot;
 use crate::slots::needed_for;
@@ -56,10 +57,19 @@ impl Storage {
         let open = || {
             let deletions = self.deletions.current();
             let deletions = deletions.filter(|set| set.overlaps(&request.start, &request.end));
-            let snapshot = ScanSnapshot::new(self.engine.view(), request.tau, deletions);
+            let range = (&request.start[..], &request.end[..]);
+            let view = self.buffer.view_of(self.engine.as_ref(), range, request.tau);
+            let snapshot = ScanSnapshot::new(view, request.tau, deletions);
             self.check_horizon(request.tau).map(|()| snapshot)
         };
         self.slots.read(request.tau, |held| is_enough(held, needed, request), open)
+    }
+
+    /// About `wanted` random pages of the rows in `start..end`. `None` if the range does not have more, on
+    /// a clone, or if the pages cannot be read. A scan of the whole range then reports that error.
+    pub fn sample_pages(&self, (start, end): (&[u8], &[u8]), wanted: usize) -> Option<PageSample> {
+        self.merge_if_possible().ok()?;
+        self.engine.as_paged()?.sample_leaves((start, end), wanted).ok()?
     }
 
     /// Drops the engine views of the scans that are not running. [`crate::Maintenance`] calls this.

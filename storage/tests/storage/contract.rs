@@ -12,7 +12,7 @@ use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{ActiveVersion, ClusterVersion, JournalId, TableId, Timestamp};
-use storage::engine::{KvView, Space, WriteBatch};
+use storage::engine::{KeyRange, KvView, Space, WriteBatch};
 use storage::{
     Applied, Condition, DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance,
     MaintenanceEvents, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,
@@ -557,6 +557,28 @@ fn invalid_records_are_reported_as_corruption() {
     assert!(matches!(opened.err(), Some(EngineError::Corrupt(_))));
 }
 
+/// `docs/operating/sizing.md` has this size of an outcome.
+#[test]
+fn outcomes_take_space_for_the_commits_of_their_retention_however_many_rows_there_are() {
+    let engine = tiny_pages(Arc::new(MemoryEngine::new()));
+    let storage = open_upgraded(engine.clone(), short_retention(25));
+    let kept = storage.options().outcome_retention_nanos;
+    for tau in 1..=10 * kept {
+        put(&storage, tau, vec![write(&tau.to_be_bytes(), Some(b"row"))]);
+        if tau.is_multiple_of(kept) {
+            storage.persist().and_then(|_| storage.collect(u64::MAX)).expect("collects");
+            let mut bytes = 0;
+            for space in [Space::Outcomes, Space::OutcomeTimes] {
+                let mut pairs = KeyRange::all(space).pairs(engine.view().as_ref());
+                while let Some((key, value)) = pairs.next().expect("reads") {
+                    bytes += (key.len() + value.len()) as u64;
+                }
+            }
+            assert!((24 * kept..=58 * kept).contains(&bytes), "{bytes} bytes at {tau}");
+        }
+    }
+}
+
 /// Records the events of the maintenance thread: the last position that it reported as durable, and
 /// the number of its reports.
 #[derive(Clone, Default)]
@@ -595,6 +617,22 @@ fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
         assert_eq!(events.0.load(Ordering::SeqCst), 6);
         assert!(events.1.load(Ordering::SeqCst) <= 3, "two rounds and the end");
     });
+}
+
+/// No pause ends during the test, so only the size of the writes can cause a checkpoint.
+#[test]
+fn checkpoint_follows_the_volume_of_the_writes() {
+    let options =
+        StorageOptions { persist_every: Duration::from_secs(3_600), ..Default::default() };
+    let storage = open_upgraded(tiny_pages(Arc::new(MemoryEngine::new())), options);
+    let events = RecordedEvents::default();
+    let _maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
+    put(&storage, 1, vec![write(b"small", Some(b"v"))]);
+    assert_eq!(events.1.load(Ordering::SeqCst), 0);
+    put(&storage, 2, vec![write(b"large", Some(&[7; 20 << 10]))]);
+    while events.0.load(Ordering::SeqCst) != 2 {
+        std::thread::yield_now();
+    }
 }
 
 struct PanickingEvents(std::sync::mpsc::Sender<EngineError>);

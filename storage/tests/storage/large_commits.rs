@@ -96,6 +96,7 @@ fn loaded() -> (Arc<Limited>, Arc<Storage>) {
 /// failure. Returns the counters, and the size of the largest batch.
 fn apply_with_failures(commits: Vec<DecidedTransaction>) -> (Vec<i64>, usize) {
     let ((engine, mut storage), commits) = (loaded(), delivery(commits, 20, 20));
+    let mut buffered = Vec::new();
     for batches in 1.. {
         engine.batches_left.store(batches, Ordering::Relaxed);
         let result = storage.apply(&commits);
@@ -107,9 +108,12 @@ fn apply_with_failures(commits: Vec<DecidedTransaction>) -> (Vec<i64>, usize) {
         assert!(matches!(result, Err(ApplyError::Retry { .. })), "{result:?}");
         if batches % 2 == 0 {
             storage = open_upgraded(engine.clone(), short_retention(1_000));
+            assert!(storage.watermark() < Timestamp(20));
+        } else {
+            buffered = counters(&storage, 20);
         }
-        assert_eq!(storage.watermark(), Timestamp(10));
     }
+    assert_eq!(buffered, counters(&storage, 20), "reads see a commit whose merge has failed");
     let storage = open_upgraded(engine.clone(), short_retention(1_000));
     storage.apply(&delivery(Vec::new(), 30, 30)).expect("nothing is left to revert");
     (counters(&storage, 30), engine.largest_batch.load(Ordering::Relaxed))
@@ -131,6 +135,22 @@ fn deltas_to_many_large_rows_are_written_in_parts_and_added_once() {
     let (counters, largest) = apply_with_failures(vec![additions(0..ROWS), simultaneous]);
     assert_eq!(counters, [vec![1; ROWS as usize - 2], vec![2; 2]].concat());
     assert!(largest < 17 << 20, "{largest}");
+}
+
+#[test]
+fn small_commits_that_supersede_many_large_rows_are_merged_in_slices() {
+    let (engine, storage) = loaded();
+    let commit = |number: u32| {
+        let tau = 20 + u64::from(number);
+        DecidedTransaction {
+            row_deltas: additions(number..number + 1).row_deltas,
+            ..transaction(tau, Vec::new())
+        }
+    };
+    storage.apply(&delivery((0..ROWS).map(commit).collect(), 1_000, 20)).expect("applies");
+    assert_eq!(counters(&storage, 29), [vec![1; 10], vec![0; ROWS as usize - 10]].concat());
+    assert_eq!(counters(&storage, 1_000), [1; ROWS as usize]);
+    assert!(engine.largest_batch.load(Ordering::Relaxed) < 17 << 20);
 }
 
 #[test]

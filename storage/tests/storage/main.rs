@@ -1,5 +1,6 @@
 //! Tests of MVCC storage through its public interface.
 
+mod buffer;
 mod contract;
 mod large_commits;
 mod model;

@@ -4,7 +4,7 @@
 //! Checks: I2.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,17 +13,23 @@ use crate::support::*;
 use bytes::Bytes;
 use protocol::delivery::DeliverySink;
 use protocol::key::{deleted_range, range_deletion_key};
-use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, SnapshotPin};
+use protocol::storage::{Changed, Direction, ReadError, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use storage::engine::{Space, WriteBatch};
-use storage::{DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage};
+use storage::{
+    DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage,
+    StorageOptions,
+};
 
 /// The operations of a long run, and the most that an injected bug may survive.
 const OPERATIONS: usize = 100_000;
 const RETENTION: u64 = 2_000;
+/// Write buffers for about ten commits, and for about as many as the retention covers.
+const SMALL_BUFFER: usize = 8 << 10;
+const LARGE_BUFFER: usize = 128 << 10;
 
 /// Chooses the length of a run: `long` under `cargo xtask test --long`.
 fn length(short: usize, long: usize) -> usize {
@@ -46,6 +52,7 @@ struct World {
     /// The cluster version, which decides whether storage uses pages and undo records.
     version: ActiveVersion,
     broken: Option<Broken>,
+    buffer_bytes: usize,
     storage: Arc<Storage>,
     model: Model,
     /// All committed transactions. The transaction at index `n` has journal position `n + 1`.
@@ -58,15 +65,24 @@ struct World {
     unwritten_until: u64,
 }
 
+/// Opens storage on tiny pages. A large buffer gets a large cache, with which a merge has long slices.
+fn open(base: Arc<dyn KvEngine>, buffer_bytes: usize) -> (Arc<dyn KvEngine>, Arc<Storage>) {
+    let tiny = PageOptions::tiny();
+    let pages = PageOptions { cache_bytes: tiny.cache_bytes.max(8 * buffer_bytes), ..tiny };
+    let engine = Arc::new(PagedEngine::open(base, &pages).expect("opens"));
+    let options = StorageOptions { buffer_bytes, ..short_retention(RETENTION) };
+    (engine.clone(), Storage::open(engine, options).expect("opens"))
+}
+
 impl World {
-    fn new(base: Arc<dyn KvEngine>, version: ClusterVersion) -> World {
-        let (engine, version) = (tiny_pages(base), ActiveVersion::new(version));
-        let storage = Storage::open(engine.clone(), short_retention(RETENTION)).expect("opens");
+    fn new(base: Arc<dyn KvEngine>, version: ClusterVersion, buffer_bytes: usize) -> World {
+        let ((engine, storage), version) = (open(base, buffer_bytes), ActiveVersion::new(version));
         storage.follow_version(version.clone());
         World {
             engine,
             version,
             broken: None,
+            buffer_bytes,
             storage,
             model: Model::default(),
             journal: Vec::new(),
@@ -167,6 +183,14 @@ impl World {
             let expected = keys.iter().map(|key| self.model.get(key, tau)).collect();
             self.check(tau, self.storage.multi_get(&keys, Timestamp(tau)), expected);
         }
+        if random.random_bool(0.02) {
+            let keys: Vec<Bytes> = (0..12).map(|_| random_key(random).into()).collect();
+            let after = random.random_range(tau..=self.tau);
+            let found = self.storage.changed_keys(&keys, Timestamp(tau), Timestamp(after));
+            let changed =
+                |(position, key): (usize, &Bytes)| self.change(position, key, tau..=after);
+            self.check(tau, found, keys.iter().enumerate().filter_map(changed).collect());
+        }
         if random.random_bool(0.9) {
             let key = random_key(random);
             let found = self.storage.get(&key, Timestamp(tau));
@@ -179,6 +203,16 @@ impl World {
             let found = scan(&*self.storage, &start, &end, tau, direction, batch);
             self.check(tau, found, self.model.scan(&start, &end, tau, direction));
         }
+    }
+
+    /// How `key` has changed after the first of `times`, and up to the last.
+    fn change(&self, position: usize, key: &[u8], times: RangeInclusive<u64>) -> Option<Changed> {
+        let written = self.model.versions.get(key)?.iter().map(|(tau, _)| *tau);
+        let times = [*times.start()].into_iter().chain(written.filter(|tau| times.contains(tau)));
+        let mut values: Vec<_> = times.map(|tau| self.model.get(key, tau)).collect();
+        values.dedup();
+        let (is_deleted, is_repeated) = (values.last()?.is_none(), values.len() > 2);
+        (values.len() > 1).then_some(Changed { position, is_deleted, is_repeated })
     }
 
     /// A scan that is interleaved with applies, garbage collection and other reads.
@@ -210,7 +244,7 @@ impl World {
                     0 => self.commit(random),
                     1 => self.collect(),
                     2 => (0..random.random_range(0..20)).for_each(|_| self.read(random)),
-                    _ => {}
+                    _ => self.storage.merge().expect("merges"),
                 }
                 if random.random_bool(0.5) {
                     self.storage.release_paused_scans();
@@ -250,20 +284,13 @@ impl World {
     /// Reopens storage on `base` and redelivers the lost transactions.
     fn reopen(&mut self, base: Arc<dyn KvEngine>, random: &mut StdRng) {
         self.pins.clear();
-        self.engine = tiny_pages(base);
-        self.storage =
-            Storage::open(self.engine.clone(), short_retention(RETENTION)).expect("opens");
+        (self.engine, self.storage) = open(base, self.buffer_bytes);
         self.storage.follow_version(self.version.clone());
         let applied = self.storage.applied();
         let position = applied.positions.get(&JournalId(0)).map_or(0, |position| position.0);
         let exact = self.journal.partition_point(|one| one.tau_commit <= applied.watermark);
-        // A bulk change splits its delivery, and only the last part stores the new position.
-        let split = self.journal.get(position as usize..(exact + 1).min(self.journal.len()));
-        let is_split = split.is_some_and(|all| all.iter().any(|one| one.writes.len() > 500));
-        assert!(
-            position as usize == exact || is_split && (position as usize) < exact,
-            "positions and watermark are of one batch"
-        );
+        // Only the last slice of a segment stores the new position.
+        assert!(position as usize <= exact, "no position is ahead of the watermark");
         // Redelivering transactions that are already applied has no effect.
         let from = (position as usize).saturating_sub(random.random_range(0..20));
         self.deliver_from(from, random);
@@ -288,9 +315,9 @@ fn bulk_writes(random: &mut StdRng) -> Vec<DecidedWrite> {
 }
 
 /// Runs the first third of the operations at cluster version 2, and the others after an upgrade.
-fn run(engine: Arc<dyn KvEngine>, operations: usize) {
+fn run(engine: Arc<dyn KvEngine>, buffer_bytes: usize, operations: usize) {
     let mut random = StdRng::seed_from_u64(seed());
-    let mut world = World::new(engine, ClusterVersion::V2);
+    let mut world = World::new(engine, ClusterVersion::V2, buffer_bytes);
     for operation in 0..operations {
         if operation == operations / 3 {
             world.version.advance(ClusterVersion::V3);
@@ -314,7 +341,7 @@ fn run(engine: Arc<dyn KvEngine>, operations: usize) {
 fn storage_model_test_detects_injected_bugs() {
     for broken in [Broken::Collector, Broken::Pages] {
         let mut random = StdRng::seed_from_u64(seed());
-        let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
+        let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, SMALL_BUFFER);
         world.broken = Some(broken);
         let compared = catch_unwind(AssertUnwindSafe(|| {
             (0..OPERATIONS).for_each(|_| world.operation(&mut random));
@@ -325,7 +352,12 @@ fn storage_model_test_detects_injected_bugs() {
 
 #[test]
 fn memory_engine_matches_the_model_at_every_timestamp() {
-    run(Arc::new(MemoryEngine::new()), length(10_000, OPERATIONS));
+    run(Arc::new(MemoryEngine::new()), 0, length(10_000, OPERATIONS));
+}
+
+#[test]
+fn write_buffer_matches_the_model_at_every_timestamp() {
+    run(Arc::new(MemoryEngine::new()), LARGE_BUFFER, length(10_000, OPERATIONS));
 }
 
 /// Runs the comparison on the disk engine. The memtables are small, so that many reads go to
@@ -333,7 +365,11 @@ fn memory_engine_matches_the_model_at_every_timestamp() {
 fn run_on_disk(options: DiskOptions, operations: usize) {
     let folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { memtable_bytes: 256 << 10, reserve_bytes: 0, ..options };
-    run(Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")), operations);
+    run(
+        Arc::new(DiskEngine::open(folder.path(), &options).expect("opens")),
+        SMALL_BUFFER,
+        operations,
+    );
 }
 
 #[test]
@@ -352,7 +388,7 @@ fn sstable_ingestion_matches_the_model_at_every_timestamp() {
 fn journal_replay_recovers_from_random_crashes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut engine = Arc::new(CrashEngine::new());
-    let mut world = World::new(engine.clone(), ClusterVersion::V2);
+    let mut world = World::new(engine.clone(), ClusterVersion::V2, 4 * SMALL_BUFFER);
     let operations = length(4_000, 20_000);
     for operation in 0..operations {
         if operation == operations / 4 + 190 {
@@ -360,7 +396,8 @@ fn journal_replay_recovers_from_random_crashes() {
         }
         world.operation(&mut random);
         if random.random_bool(0.01) {
-            world.storage.persist().expect("persists");
+            let durable = world.storage.persist().expect("persists");
+            assert_eq!(durable.watermark, world.last(), "a checkpoint has the buffered commits");
         }
         if operation % 400 == 399 {
             engine = Arc::new(engine.crashed(&mut random));
@@ -406,7 +443,7 @@ fn journal_replay_recovers_from_torn_writes() {
     let open = |folder: &tempfile::TempDir| {
         Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
     };
-    let mut world = World::new(open(&folder), ClusterVersion::V2);
+    let mut world = World::new(open(&folder), ClusterVersion::V2, SMALL_BUFFER);
     let rounds = length(6, 16);
     for round in 0..rounds {
         if round == rounds * 3 / 8 {
@@ -472,7 +509,7 @@ fn reclaims_deleted_range(version: ClusterVersion) {
 fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
+    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, LARGE_BUFFER);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..length(1_200, 3_000) {
@@ -519,7 +556,7 @@ fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
 fn descending_scan_skips_tombstones_of_a_table_used_as_a_stack() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3);
+    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, LARGE_BUFFER);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..1_000 {

@@ -30,8 +30,6 @@ from servers import Server, add_arguments, from_arguments
 from workloads import CHECKS, WORKLOADS, Draws, Kind, Statement
 
 MODES = ("optimistic", "locking")
-# Quorate stores its pages once a second, and that work belongs to the workload.
-SETTLE_SECONDS = 1.1
 SETTLE_SECONDS_AFTER_LOAD = 5
 COUNTERS = (
     "quorate_plans_total",
@@ -176,7 +174,8 @@ def measure(servers: list[Server], metrics: str, name: str, mode: str, rounds: i
             compare([statement for script in scripts for statement in script], answers)
             statements += len(answers[0])
             speeds.append(seconds[1] / seconds[0])
-    time.sleep(SETTLE_SECONDS)
+    # Quorate stores its pages soon after the writes stop, and that work belongs to the workload.
+    answer(clients[0][0].link.exec_(b"checkpoint"))
     speed, cpu = statistics.median(speeds[1:]), cpu_ratio(servers, before)
     counts = counts_since(metrics, counters, statements, operations // count * count * rounds)
     print(f"{mode} {name}: speed {speed:.2f}, CPU {cpu:.2f}, counts", *counts, file=sys.stderr)

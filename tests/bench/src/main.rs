@@ -1,7 +1,7 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`scripts`], [`versus_postgres`], [`tpcc`], [`backup`], [`logical`], [`import`] and [`cluster`]
+//! [`scripts`], [`writes`], [`versus_postgres`], [`tpcc`], [`backup`], [`logical`], [`import`] and [`cluster`]
 //! each describe their method. Progress goes to stderr, so that stdout holds only the report.
 //! `cargo xtask release-check` copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
@@ -16,6 +16,7 @@ mod scripts;
 mod servers;
 mod tpcc;
 mod versus_postgres;
+mod writes;
 
 use std::process::ExitCode;
 
@@ -27,6 +28,8 @@ use versus_postgres::exchange;
 enum Benchmark {
     /// An application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
     App(scripts::AppOptions),
+    /// The CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
+    Writes(writes::Options),
     /// The CPU time to load rows with random keys and indexes, beside PostgreSQL.
     UuidLoad(scripts::UuidOptions),
     /// Compare the recall and the CPU time of an hnsw index with pgvector's.
@@ -54,6 +57,7 @@ enum Benchmark {
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
         Benchmark::App(options) => scripts::app(&options),
+        Benchmark::Writes(options) => writes::run(&options),
         Benchmark::Vectors(options) => scripts::vectors(&options),
         Benchmark::UuidLoad(options) => scripts::uuid_load(&options),
         Benchmark::Tpch(options) => scripts::tpch(&options),

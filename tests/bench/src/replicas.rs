@@ -13,12 +13,13 @@ use crate::servers::{Binaries, PostgresServer, QuorateServer};
 /// How long the replicas may take to join.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Starts two synchronous PostgreSQL standbys. Each later commit waits for one of them.
+/// Starts two synchronous PostgreSQL standbys. Each later commit waits for one of them. Returns
+/// each with its port.
 pub fn of_postgres(
     primary: &PostgresServer,
     binaries: &Binaries,
     folder: &Path,
-) -> Result<Vec<Server>, String> {
+) -> Result<Vec<(Server, u16)>, String> {
     eprintln!("starting two standbys of PostgreSQL");
     let (target, base) = (primary.target(), folder.join("postgres"));
     let server = binaries.command("postgres");
@@ -31,7 +32,8 @@ pub fn of_postgres(
         copy.args(["-d", &format!("application_name={name}"), "-R", "-c", "fast", "-D"]);
         output(copy.arg(&data).current_dir(&base), "pg_basebackup")?;
         let log = folder.join(format!("postgres-{name}.log"));
-        standbys.push(programs.start(&data, free_port(), &[], &log)?);
+        let port = free_port();
+        standbys.push((programs.start(&data, port, &[], &log)?, port));
     }
     let names = "alter system set synchronous_standby_names = 'ANY 1 (one, two)'";
     target.query(binaries, names)?;

@@ -171,12 +171,10 @@ impl Servers {
         [self.addresses.sql.port(), self.postgres.target().port]
     }
 
-    /// The command that runs a Python program of `tests/bench`.
+    /// Like [`python`], with the password of the servers.
     fn script(&self, name: &str) -> Result<Command, String> {
-        let mut script = Command::new(workspace::installed("drivers-python")?.join("bin/python"));
-        script.arg("-B").arg(root().join("tests/bench").join(name)).stdin(Stdio::null());
+        let mut script = python(name)?;
         script.env("PGPASSFILE", self.folder.path().join("pgpass")).env("PGSSLMODE", "require");
-        script.env_remove("PGPASSWORD").env_remove("PGOPTIONS");
         Ok(script)
     }
 
@@ -188,6 +186,14 @@ impl Servers {
         script.args(["--postgres", &theirs, &self.postgres.target().process.to_string()]);
         Ok(script)
     }
+}
+
+/// The command that runs a Python program of `tests/bench`.
+pub fn python(name: &str) -> Result<Command, String> {
+    let mut script = Command::new(workspace::installed("drivers-python")?.join("bin/python"));
+    script.arg("-B").arg(root().join("tests/bench").join(name)).stdin(Stdio::null());
+    script.env_remove("PGPASSWORD").env_remove("PGOPTIONS");
+    Ok(script)
 }
 
 fn url(port: u16) -> String {

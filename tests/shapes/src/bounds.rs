@@ -27,6 +27,9 @@ pub const NODE_SIZES: [(&str, u64); 5] = [
 
 /// The size of each node's file system.
 pub const DISK: u64 = 3_072 * MIB;
+/// How long a slow disk takes for a read and for a sync.
+pub const SLOW_READ: Duration = Duration::from_micros(500);
+pub const SLOW_SYNC: Duration = Duration::from_millis(3);
 /// `--version-retention`.
 pub const RETENTION: Duration = Duration::from_secs(3);
 /// How long after the retention the bounds on disk space must hold.

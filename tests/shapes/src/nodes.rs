@@ -2,6 +2,8 @@
 //! operating system knows about them.
 
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
@@ -15,7 +17,8 @@ use tokio_postgres::{Client, Error};
 
 use crate::Setup;
 use crate::bounds::{
-    DISK, HARD_MEMORY_LIMIT, MAX_MEMORY, MIB, NODE_SIZES, RESTART_LIMIT, RETENTION,
+    DISK, HARD_MEMORY_LIMIT, MAX_MEMORY, MIB, NODE_SIZES, RESTART_LIMIT, RETENTION, SLOW_READ,
+    SLOW_SYNC,
 };
 use crate::costs::Work;
 use crate::finding::{Finding, Kind, Outcome};
@@ -45,10 +48,14 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    pub fn start(setup: &Setup) -> Nodes {
+    pub fn start(setup: &Setup, has_slow_disk: bool) -> Nodes {
         let folder = TempDir::new().expect("a temporary directory");
         let program = std::path::absolute(program()).expect("the program has a path");
-        let limits = format!("ulimit -c 0; ulimit -S -d {}", HARD_MEMORY_LIMIT >> 10);
+        let mut limits = format!("ulimit -c 0; ulimit -S -d {}", HARD_MEMORY_LIMIT >> 10);
+        if has_slow_disk {
+            limits +=
+                &format!("; export LD_PRELOAD='{}'", compile_slow_disk(folder.path()).display());
+        }
         let text = format!("{limits}; exec '{}' \"$@\"", program.display());
         let launcher = upgrades::script(folder.path().join("launcher"), &text);
         let mount = |_| Disk::mount((DISK / MIB) as u32).expect("a file system can be mounted");
@@ -140,7 +147,7 @@ impl Nodes {
     }
 
     /// How long each thread of the nodes has waited for a core.
-    pub fn scheduling_delays(&self) -> HashMap<std::path::PathBuf, Duration> {
+    pub fn scheduling_delays(&self) -> HashMap<PathBuf, Duration> {
         let folders =
             self.servers.iter().map(|server| format!("/proc/{}/task", server.process_id()));
         let threads =
@@ -151,6 +158,19 @@ impl Nodes {
         };
         threads.filter_map(delay).collect()
     }
+}
+
+/// Returns the library that delays a process's reads and syncs.
+fn compile_slow_disk(folder: &Path) -> PathBuf {
+    let [source, library] = ["slow_disk.c", "slow_disk.so"].map(|name| folder.join(name));
+    std::fs::write(&source, include_str!("slow_disk.c")).expect("the folder is writable");
+    let mut compiler = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()));
+    compiler.arg(format!("-DREAD_MICROSECONDS={}", SLOW_READ.as_micros()));
+    compiler.arg(format!("-DSYNC_MICROSECONDS={}", SLOW_SYNC.as_micros()));
+    let compiled =
+        compiler.args(["-shared", "-fPIC", "-Wall", "-o"]).args([&library, &source]).status();
+    assert!(compiled.expect("a C compiler").success());
+    library
 }
 
 /// Opens a session. A node allows ten seconds for a login, which an overloaded machine can exceed,

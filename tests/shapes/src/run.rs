@@ -55,7 +55,7 @@ pub async fn run(setup: &Setup, shape: Shape) -> Report {
 async fn run_size(setup: &Setup, shape: Shape, size: Size) -> Observed {
     let mut seen = Observed::default();
     let steps = async {
-        let mut nodes = start(setup, &mut seen).await?;
+        let mut nodes = start(setup, shape, &mut seen).await?;
         let written = write(&mut nodes, shape, size, &mut seen).await;
         let is_spoiled = written.is_err() || seen.reported_memory > 0;
         seen.findings.extend(written.err());
@@ -66,7 +66,7 @@ async fn run_size(setup: &Setup, shape: Shape, size: Size) -> Observed {
         if is_spoiled {
             drop(nodes);
             seen.reported_memory = 0;
-            nodes = start(setup, &mut seen).await?;
+            nodes = start(setup, shape, &mut seen).await?;
         }
         let outcome = limited(crowd::run(&nodes, shape.crowd, size)).await;
         seen.end_step("crowd", &mut nodes, outcome).await
@@ -78,8 +78,8 @@ async fn run_size(setup: &Setup, shape: Shape, size: Size) -> Observed {
     seen
 }
 
-async fn start(setup: &Setup, seen: &mut Observed) -> Outcome<Nodes> {
-    let mut nodes = Nodes::start(setup);
+async fn start(setup: &Setup, shape: Shape, seen: &mut Observed) -> Outcome<Nodes> {
+    let mut nodes = Nodes::start(setup, shape.has_slow_disk);
     let outcome =
         limited(async { bystanders::prepare(&nodes.connect("admin").await?).await }).await;
     seen.end_step("start", &mut nodes, outcome).await?;

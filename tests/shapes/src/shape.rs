@@ -9,7 +9,7 @@ use crate::bounds::MIB;
 use crate::costs::PAGE_BYTES;
 
 /// Each dimension with its values. A replay that omits a dimension gets its first value.
-pub const DIMENSIONS: [(&str, &[&str]); 11] = [
+pub const DIMENSIONS: [(&str, &[&str]); 12] = [
     ("keys", &["sequential", "random", "scattered", "hot"]),
     ("row", &["20", "200", "2000", "30000", "1000000"]),
     ("indexes", &["0", "1", "3", "8"]),
@@ -21,6 +21,7 @@ pub const DIMENSIONS: [(&str, &[&str]); 11] = [
     ("neighbour", &["quiet", "busy"]),
     ("restart", &["none", "kill"]),
     ("operations", &["none", "all"]),
+    ("disk", &["fast", "slow"]),
 ];
 
 /// The position of one value in each of the [`DIMENSIONS`].
@@ -107,6 +108,8 @@ pub struct Shape {
     pub is_killed: bool,
     /// Whether a second table goes through online DDL, triggers, a cascade and a standby's catch-up.
     pub has_operations: bool,
+    /// Whether each read and each sync of the nodes is delayed.
+    pub has_slow_disk: bool,
 }
 
 /// The size of one run of a shape.
@@ -130,8 +133,20 @@ impl Shape {
         fn variant<T: ValueEnum>(name: &str) -> T {
             T::from_str(name, false).expect("each value has a variant")
         }
-        let [keys, row, indexes, load, change, idle, crowd, tables, neighbour, restart, operations] =
-            std::array::from_fn(|at| DIMENSIONS[at].1[choices[at]]);
+        let [
+            keys,
+            row,
+            indexes,
+            load,
+            change,
+            idle,
+            crowd,
+            tables,
+            neighbour,
+            restart,
+            operations,
+            disk,
+        ] = std::array::from_fn(|at| DIMENSIONS[at].1[choices[at]]);
         Shape {
             choices,
             keys: variant(keys),
@@ -145,6 +160,7 @@ impl Shape {
             has_busy_neighbour: neighbour == "busy",
             is_killed: restart == "kill",
             has_operations: operations == "all",
+            has_slow_disk: disk == "slow",
         }
     }
 

@@ -6,7 +6,7 @@ use shapes::shape::{DIMENSIONS, Shape};
 
 const SHAPES: [&str; 7] = [
     "keys=scattered,row=2000,load=insert,change=purge,idle=own-cursors,neighbour=busy,restart=kill",
-    "keys=random,row=200,indexes=3,load=copy,change=update,idle=snapshot,crowd=prepare",
+    "keys=random,row=200,indexes=3,load=copy,change=update,idle=snapshot,crowd=prepare,disk=slow",
     "keys=hot,row=20,indexes=8,load=commits,change=queue,idle=portals,crowd=sleep",
     "keys=sequential,row=1000000,indexes=1,load=insert,idle=cursors,crowd=hold",
     "keys=random,row=30000,load=copy,change=reload,idle=own-portals,tables=many",

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
+use storage::Storage;
 use tokio::time::Instant;
 
 /// The figures are averages over about this many milliseconds.
@@ -56,7 +57,7 @@ impl LoadMeter {
 
 /// Passes deliveries on to `sink`, and measures them.
 pub(crate) struct MeteredSink {
-    pub sink: Arc<dyn DeliverySink>,
+    pub sink: Arc<Storage>,
     pub meter: Arc<LoadMeter>,
 }
 
@@ -68,7 +69,9 @@ impl DeliverySink for MeteredSink {
         let begun = Instant::now();
         self.sink.apply(delivery)?;
         let bytes: usize = delivery.transactions.iter().map(|one| one.size_bytes()).sum();
-        self.meter.busy_nanos.fetch_add(begun.elapsed().as_nanos() as u64, Ordering::Relaxed);
+        // Not the sum, because a slow delivery has waited for the merges.
+        let nanos = (begun.elapsed().as_nanos() as u64).max(self.sink.take_merge_nanos());
+        self.meter.busy_nanos.fetch_add(nanos, Ordering::Relaxed);
         self.meter.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         Ok(())
     }

@@ -156,6 +156,9 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     let receiver = u32::try_from(caller.node).ok().and_then(|node| membership.get(node));
     if receiver.is_none_or(|receiver| receiver.state == NodeState::Joining) {
         storage.wait_for(clock.now().latest).await.map_err(|error| error.to_string())?;
+        // A copy lacks the commits that cannot leave the write buffer.
+        let storage = storage.clone();
+        blocking(&**platform, move || storage.merge()).await?.map_err(|error| error.to_string())?;
     }
     let slots = (selection == WANTED_SLOTS).then(|| wanted_slots(context, caller)).transpose()?;
     let storage = storage.clone();

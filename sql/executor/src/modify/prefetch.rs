@@ -27,9 +27,9 @@ use crate::locking::{self, Mode};
 use crate::lookahead;
 use crate::rows::{RowCodec, split_entry};
 
-/// The minimum number of new rows for which keys are prefetched from local storage. From this
-/// number on, one batched read is faster than separate reads.
-const LOCAL_ROWS_MIN: Threshold = Threshold::new(64, 1..=4);
+/// The minimum number of new rows for which keys are prefetched from local storage. One batched read
+/// overlaps its disk reads, which is worth the cost of encoding the keys twice.
+const LOCAL_ROWS_MIN: Threshold = Threshold::new(8, 1..=4);
 
 /// The most ranges, and the most other keys, that are prefetched together.
 pub const RANGES: Threshold = Threshold::new(128, 2..=8);

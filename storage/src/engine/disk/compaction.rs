@@ -3,7 +3,7 @@
 //! | merge | when | cost |
 //! | --- | --- | --- |
 //! | of adjacent runs | none has more than a quarter of their bytes | a byte is rewritten once for each fourfold growth of its run |
-//! | of all runs | the [garbage](super::garbage) exceeds a fifth of the live bytes | at most five bytes for each byte freed |
+//! | of the key span with the most garbage, in all runs | the [garbage](super::garbage) exceeds a fifth of the live bytes | at most about five bytes for each byte freed |
 //!
 //! Merges of different runs take turns step by step, so a long one does not let new runs pile up.
 
@@ -16,6 +16,7 @@ use std::time::Duration;
 use lsm_tree::{Table, TableId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::garbage::Garbage;
 use super::merge::Merge;
 use super::store::Store;
 use super::tree::{Run, first_key, last_key};
@@ -53,7 +54,7 @@ const TICKS_PER_MEASUREMENT: u64 = 6;
 struct Merges {
     /// The merge whose turn is next is the first.
     running: VecDeque<Merge>,
-    /// How many merges into the oldest run have ended.
+    /// How many merges of all keys into the oldest run have ended.
     deepest_ended: u64,
 }
 
@@ -126,9 +127,9 @@ impl Compactor {
         let (store, mut merges) = (&self.shared.store, self.shared.merges.lock());
         let replace = |runs: &mut Vec<Run>| {
             for run in runs {
-                if let Some(at) = run.files.iter().position(|file| file.id() == old) {
+                if run.files.iter().any(|file| file.id() == old) {
                     merges.running.retain(|merge| !merge.involves(run));
-                    *run = Run::new(run.id, [&run.files[..at], new, &run.files[at + 1..]].concat());
+                    run.replace(old, new);
                 }
             }
         };
@@ -177,12 +178,14 @@ impl Shared {
         // The tree is settled if its garbage was measured after the last change and without regard
         // to recent flushes, and was tolerable.
         let (mut has_stepped, mut is_settled, mut is_full) = (false, false, false);
+        // Whether further spans may need a merge. The garbage is then measured as soon as no merge runs.
+        let mut has_more_spans = false;
         loop {
             let mut signals = self.signals.lock();
             let is_quiet = |it: &mut Signals| it.flushed_bytes.is_none() && !it.is_stopping;
             if is_settled {
                 self.signalled.wait_while(&mut signals, is_quiet);
-            } else if !has_stepped {
+            } else if !has_stepped && !has_more_spans {
                 self.signalled.wait_while_for(&mut signals, is_quiet, TICK);
             }
             if signals.is_stopping {
@@ -198,9 +201,9 @@ impl Shared {
                 ticks += 1;
                 recent_bytes = recent_bytes * (DECAY - 1) / DECAY + flushed_bytes.unwrap_or(0);
                 recent_bytes = recent_bytes.min(RECENT_BYTES_MAX);
-                if ticks % TICKS_PER_MEASUREMENT == 0 {
-                    self.limit_garbage(recent_bytes, ticks);
-                    is_settled = recent_bytes < GARBAGE_BYTES_MIN / DECAY;
+                if ticks % TICKS_PER_MEASUREMENT == 0 || has_more_spans && !has_stepped {
+                    has_more_spans = self.limit_garbage(recent_bytes, ticks);
+                    is_settled = recent_bytes < GARBAGE_BYTES_MIN / DECAY && !has_more_spans;
                 }
             }
             let was_full = is_full;
@@ -213,24 +216,27 @@ impl Shared {
                 tracing::warn!("compaction is waiting for disk space");
             }
             is_settled &= !has_stepped && !is_full;
+            has_more_spans &= !is_full;
         }
     }
 
-    /// Begins a merge of all runs if there is too much garbage.
-    fn limit_garbage(&self, recent_bytes: u64, round: u64) {
+    /// Begins a merge if there is too much garbage. Returns whether one span's merge may not be enough.
+    fn limit_garbage(&self, recent_bytes: u64, round: u64) -> bool {
         let (store, mut merges) = (&self.store, self.merges.lock());
-        if merges.has_deepest()
-            || store.corruption.reason().is_some()
-            || store.corruption.damage().is_some()
-        {
-            return;
+        if store.corruption.reason().is_some() || store.corruption.damage().is_some() {
+            return false;
+        } else if merges.has_deepest() {
+            return merges.running.iter().any(|merge| merge.is_partial);
         }
         let tree = store.tree();
-        let garbage = match guarded(|| garbage::estimate(&tree.runs, round).map_err(translate)) {
+        let estimate =
+            || garbage::estimate(&tree.runs, store.span_bytes(), round).map_err(translate);
+        let Garbage { bytes: garbage, fullest } = match guarded(estimate) {
             Ok(garbage) => garbage,
             Err(error) => {
                 tracing::warn!(%error, "could not measure the garbage in storage");
-                return store.corruption.observe(&error);
+                store.corruption.observe(&error);
+                return false;
             }
         };
         metrics::gauge!("quorate_storage_garbage_bytes").set(garbage as f64);
@@ -240,9 +246,18 @@ impl Shared {
             Ok(_) => share + recent_bytes,
             Err(_) => share / 2,
         };
-        if garbage > tolerated + GARBAGE_BYTES_MIN {
-            self.begin_full_merge(&mut merges);
+        if garbage <= tolerated + GARBAGE_BYTES_MIN {
+            return false;
         }
+        let Some(span) = fullest else {
+            self.begin_full_merge(&mut merges);
+            return false;
+        };
+        // Spans are merged often, so giving up the running merges each time would let few of them end.
+        if merges.running.is_empty() || garbage > 2 * tolerated {
+            merges.running = [Merge::of_span(store, span)].into();
+        }
+        true
     }
 
     /// Replaces the running merges with one of all runs, unless one already includes the oldest.
@@ -275,7 +290,7 @@ impl Shared {
             let Some(mut merge) = merges.running.pop_front() else { return Ok(false) };
             match merge.step(store, room)? {
                 true => merges.running.push_back(merge),
-                false => merges.deepest_ended += u64::from(merge.is_deepest),
+                false => merges.deepest_ended += u64::from(merge.is_deepest && !merge.is_partial),
             }
             Ok(true)
         });

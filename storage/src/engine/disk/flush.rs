@@ -182,11 +182,18 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Adds `batch` to `runs` as the newest, and merges them so that they stay few.
+    /// Adds `batch` to `runs` as the newest, and merges them so that they stay few. A batch whose keys
+    /// are above those of the newest run extends that run.
     fn spill(&self, batch: &WriteBatch, runs: &mut Vec<Run>) -> Result<(), EngineError> {
         self.admit(batch)?;
         self.store.change(|| {
-            runs.insert(0, self.write_run(None, Some((batch, self.take_seqno())))?);
+            let run = self.write_run(None, Some((batch, self.take_seqno())))?;
+            match runs.first_mut().filter(|newest| newest.is_below(&run)) {
+                Some(newest) => {
+                    *newest = Run::new(newest.id, [&newest.files[..], &run.files[..]].concat());
+                }
+                None => runs.insert(0, run),
+            }
             let sizes = |runs: &[Run]| runs.iter().map(|run| Some(run.bytes)).collect::<Vec<_>>();
             while runs.len() > SPILLED_RUNS
                 && let Some(range) = choose(&sizes(runs))
@@ -214,7 +221,7 @@ impl DiskEngine {
             self.flush(&flushing)?;
             self.compactor.limit_runs()?;
             let seqno = self.take_seqno();
-            let layout = Layout { has_small_entries: true, ..Layout::new(&self.store, 0, 0) };
+            let layout = Layout { is_filter_partitioned: true, ..Layout::new(&self.store, 0, 0) };
             let mut output = Output::new(&self.store, layout);
             while output.bytes < most
                 && let Some((key, value)) = pairs.next()?

@@ -2,6 +2,8 @@
 //!
 //! It picks evenly spread bytes of the files, and looks up whether a newer run has the key that is
 //! stored there. So it finds garbage of any origin, and has no count that a restart could lose.
+//!
+//! It also divides the keys into spans of about equal size, and finds the one with the most garbage.
 
 use std::fs::File;
 use std::ops::Range;
@@ -10,7 +12,7 @@ use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Slice, Table};
 
 use super::salvage::in_file;
-use super::tree::{Run, file_bytes, find};
+use super::tree::{Run, file_bytes, find, first_key};
 
 /// With this many samples, the standard error is at most 3 % of the files' size.
 const SAMPLES_MAX: u64 = 256;
@@ -19,28 +21,78 @@ const BYTES_PER_SAMPLE: u64 = 32 << 10;
 /// A generous size of a tombstone.
 const TOMBSTONE_BYTES: u64 = 64;
 
-/// Estimates the bytes that a merge of all `runs` would free. Each `round` takes other samples.
-pub(super) fn estimate(runs: &[Run], round: u64) -> lsm_tree::Result<u64> {
+/// The keys from `start` up to `end`, exclusive. `None` is no bound.
+#[derive(Clone, Debug)]
+pub(super) struct KeySpan {
+    pub start: Option<Slice>,
+    pub end: Option<Slice>,
+}
+
+impl KeySpan {
+    pub fn bounds(&self) -> Vec<&Slice> {
+        self.start.iter().chain(&self.end).collect()
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.start.as_ref().is_none_or(|start| start[..] <= *key)
+            && self.end.as_ref().is_none_or(|end| *key < end[..])
+    }
+}
+
+pub(super) struct Garbage {
+    /// The bytes that a merge of all runs would free.
+    pub bytes: u64,
+    /// The span with the most of them; `None` if the tree is too small for two spans.
+    pub fullest: Option<KeySpan>,
+}
+
+/// The keys that divide `runs` into spans of at least about `span_bytes`. A file counts at its first key.
+fn span_starts(runs: &[Run], span_bytes: u64) -> Vec<Slice> {
+    let mut files: Vec<&Table> = runs.iter().flat_map(|run| &run.files[..]).collect();
+    files.sort_by(|left, right| first_key(left).cmp(first_key(right)));
+    let mut rest: u64 = runs.iter().map(|run| run.bytes).sum();
+    let (mut starts, mut bytes) = (Vec::new(), 0);
+    for file in files {
+        if bytes >= span_bytes && rest >= span_bytes {
+            starts.push(Slice::new(first_key(file)));
+            bytes = 0;
+        }
+        (bytes, rest) = (bytes + file_bytes(file), rest - file_bytes(file));
+    }
+    starts
+}
+
+/// Estimates the garbage in `runs`. Each `round` takes other samples.
+pub(super) fn estimate(runs: &[Run], span_bytes: u64, round: u64) -> lsm_tree::Result<Garbage> {
     let total: u64 = runs.iter().map(|run| run.bytes).sum();
     let stride = (total / SAMPLES_MAX).max(BYTES_PER_SAMPLE);
+    let starts = span_starts(runs, span_bytes);
+    let span_of = |key: &[u8]| starts.partition_point(|start| start[..] <= *key);
+    let mut garbage = vec![0; starts.len() + 1];
     // The multiples of the golden ratio are spread evenly between 0 and 1.
     let fraction = u128::from(round.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-    let (mut offset, mut garbage) = (((fraction * u128::from(stride)) >> 64) as u64, 0);
+    let mut offset = ((fraction * u128::from(stride)) >> 64) as u64;
     for (depth, run) in runs.iter().enumerate() {
         for file in run.files.iter() {
             let bytes = file_bytes(file);
-            garbage += tombstone_bytes(file);
+            garbage[span_of(first_key(file))] += tombstone_bytes(file);
             while offset < bytes {
-                let key = || key_at(file, offset).map_err(|error| in_file(file, error));
-                if depth > 0 && find(&runs[..depth], &key()?)?.is_some() {
-                    garbage += stride;
+                if depth > 0 {
+                    let key = key_at(file, offset).map_err(|error| in_file(file, error))?;
+                    garbage[span_of(&key)] += find(&runs[..depth], &key)?.map_or(0, |_| stride);
                 }
                 offset += stride;
             }
             offset -= bytes;
         }
     }
-    Ok(garbage.min(total))
+    let fullest =
+        (0..garbage.len()).max_by_key(|span| garbage[*span]).filter(|_| !starts.is_empty());
+    let fullest = fullest.map(|span| KeySpan {
+        start: span.checked_sub(1).map(|before| starts[before].clone()),
+        end: starts.get(span).cloned(),
+    });
+    Ok(Garbage { bytes: garbage.iter().sum::<u64>().min(total), fullest })
 }
 
 /// About how many bytes of `file` are tombstones.

@@ -7,15 +7,19 @@
 //! An input file that is partly read stays in the tree, where the output hides the part that was
 //! read. A tombstone that hides an entry is therefore copied, even into the oldest run. The next
 //! merge finds that it hides nothing, and drops it.
+//!
+//! A merge may also take one [`KeySpan`] of all runs. Its first steps [split](super::split) the files at
+//! the span's ends. After its last step no input has a key of the span, so the output joins the oldest run.
 
 use std::collections::{HashSet, VecDeque};
 
 use lsm_tree::table::Scanner;
 use lsm_tree::{CompressionType, InternalValue, Table, TableId};
 
-use super::garbage::tombstone_bytes;
+use super::garbage::{KeySpan, tombstone_bytes};
 use super::output::{Layout, Output};
 use super::salvage::in_file;
+use super::split::split_one;
 use super::store::Store;
 use super::translate;
 use super::tree::{Run, file_bytes, first_key, last_key};
@@ -23,8 +27,8 @@ use crate::engine::EngineError;
 
 /// A step also ends when it has read this many times the size of a file.
 const READ_FILES_PER_STEP: u64 = 8;
-/// A file that no other input overlaps is still rewritten if it is smaller than the usual size
-/// divided by this number, so that small files are joined.
+/// A file that no other input overlaps is still rewritten if it is smaller than the size of new files
+/// divided by this number, so that small files are joined, and those of a growing tree grow too.
 const SMALL_FILE_DIVISOR: u64 = 4;
 /// It is also rewritten if more than one in this many bytes belongs to a tombstone that may be dropped.
 const BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
@@ -75,8 +79,14 @@ pub(super) struct Merge {
     input_ids: Vec<u64>,
     output_id: u64,
     layout: Layout,
+    /// A smaller file is rewritten.
+    small_file_bytes: u64,
     /// Whether the inputs include the oldest run.
     pub is_deepest: bool,
+    /// Whether the inputs are only the files of one span.
+    pub is_partial: bool,
+    /// That span, until the files are split at its ends. There are no inputs before.
+    unsplit: Option<KeySpan>,
 }
 
 impl Merge {
@@ -89,14 +99,27 @@ impl Merge {
         // Compressed inputs stay compressed, because the merge might otherwise fill the disk.
         let is_compressed = is_deepest && bytes >= COMPRESSED_FILES * store.options.file_bytes
             || compressed.map(file_bytes).sum::<u64>() > bytes / COMPRESSED_SHARE_DIVISOR;
+        let layout = Layout { is_compressed, ..Layout::new(store, entries, bytes) };
+        // Inputs that cannot fill one large file are not rewritten for its sake.
+        let usual_bytes =
+            if bytes < layout.file_bytes { store.options.file_bytes } else { layout.file_bytes };
         let input = |run: &Run| Input { files: run.files.iter().cloned().collect(), reading: None };
         Merge {
             inputs: runs.iter().map(input).collect(),
             input_ids: runs.iter().map(|run| run.id).collect(),
             output_id: store.new_id(),
-            layout: Layout { is_compressed, ..Layout::new(store, entries, bytes) },
+            layout,
+            small_file_bytes: usual_bytes / SMALL_FILE_DIVISOR,
             is_deepest,
+            is_partial: false,
+            unsplit: None,
         }
+    }
+
+    /// A merge of the keys in `span` of all runs.
+    pub fn of_span(store: &Store, span: KeySpan) -> Merge {
+        let input_ids = store.tree().runs.iter().map(|run| run.id).collect();
+        Merge { input_ids, is_partial: true, unsplit: Some(span), ..Merge::new(store, &[], true) }
     }
 
     /// Whether `run` is an input or the output.
@@ -107,9 +130,24 @@ impl Merge {
     /// Writes about one file, of at most `room` bytes plus one entry. Returns whether there is more
     /// to do. After an error, the tree is unchanged and the merge must be dropped.
     pub fn step(&mut self, store: &Store, room: u64) -> Result<bool, EngineError> {
+        if let Some(span) = self.unsplit.clone() {
+            if split_one(store, &self.input_ids, &span.bounds())? {
+                return Ok(true);
+            }
+            let mut runs = store.tree().runs.clone();
+            runs.retain(|run| self.involves(run));
+            runs.iter_mut().for_each(|run| run.retain(|file| span.contains(first_key(file))));
+            *self = Merge { is_partial: true, ..Merge::new(store, &runs, true) };
+        }
         let (read, written) = self.advance(store, room)?;
-        store.install(false, |runs| self.replace(runs, &read, written))?;
-        Ok(self.first_input().is_some())
+        let has_more = self.first_input().is_some();
+        store.install(false, |runs| {
+            self.replace(runs, &read, written);
+            if self.is_partial && !has_more {
+                self.join_oldest_run(runs);
+            }
+        })?;
+        Ok(has_more)
     }
 
     /// Runs the whole merge of runs that are not part of the tree, and returns the output.
@@ -134,7 +172,7 @@ impl Merge {
             && read_bytes < READ_FILES_PER_STEP * self.layout.file_bytes
             && let Some(first) = self.first_input()
         {
-            if let Some(file) = self.take_whole_file(first, store) {
+            if let Some(file) = self.take_whole_file(first) {
                 read.insert(file.id());
                 output.adopt(file)?;
                 continue;
@@ -164,7 +202,7 @@ impl Merge {
     }
 
     /// Takes the next file of the input `first`, if it can become part of the output as it is.
-    fn take_whole_file(&mut self, first: usize, store: &Store) -> Option<Table> {
+    fn take_whole_file(&mut self, first: usize) -> Option<Table> {
         let input = &self.inputs[first];
         let file = input.files.front().filter(|_| input.reading.is_none())?;
         let mut others = self.inputs.iter().zip(0..).filter(|(_, index)| *index != first);
@@ -172,12 +210,25 @@ impl Merge {
             others.any(|(other, _)| other.next_key().is_some_and(|key| key <= last_key(file)));
         let droppable_bytes = if self.is_deepest { tombstone_bytes(file) } else { 0 };
         if is_overlapped
-            || file_bytes(file) < store.options.file_bytes / SMALL_FILE_DIVISOR
+            || file_bytes(file) < self.small_file_bytes
             || droppable_bytes * BYTES_PER_TOMBSTONE_BYTE > file_bytes(file)
         {
             return None;
         }
         self.inputs[first].files.pop_front()
+    }
+
+    /// Moves the files of the finished output to the oldest run, so that the merge adds no run.
+    fn join_oldest_run(&self, runs: &mut Vec<Run>) {
+        let Some(top) = runs.iter().position(|run| run.id == self.output_id) else { return };
+        if top + 1 == runs.len() {
+            return;
+        }
+        let output = runs.remove(top);
+        let oldest = runs.last_mut().expect("a run is below the output");
+        let mut files = [&oldest.files[..], &output.files[..]].concat();
+        files.sort_by(|left, right| first_key(left).cmp(first_key(right)));
+        *oldest = Run::new(oldest.id, files);
     }
 
     /// Removes the files `read` from the inputs, and adds `written` to the output.

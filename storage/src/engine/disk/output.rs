@@ -19,6 +19,8 @@ const RESTART_INTERVAL: u8 = 4;
 const FILTER_BITS_PER_KEY: f32 = 14.0;
 /// With entries that are smaller on average, a file's filter is too large for one block.
 const SMALL_ENTRY_BYTES: u64 = 256;
+/// So is the filter of a file that is larger than this multiple of `DiskOptions::file_bytes`.
+const LARGE_FILE_FACTOR: u64 = 4;
 /// About what a file stores for an entry besides its key and its value.
 const ENTRY_OVERHEAD_BYTES: usize = 8;
 
@@ -27,15 +29,17 @@ const ENTRY_OVERHEAD_BYTES: usize = 8;
 pub(super) struct Layout {
     /// A file ends with the entry that reaches this size before compression.
     pub file_bytes: u64,
-    pub has_small_entries: bool,
+    pub is_filter_partitioned: bool,
     pub is_compressed: bool,
 }
 
 impl Layout {
     /// The layout for about `entries` entries with `bytes` in total.
     pub fn new(store: &Store, entries: u64, bytes: u64) -> Layout {
-        let has_small_entries = bytes < entries * SMALL_ENTRY_BYTES;
-        Layout { file_bytes: store.file_bytes(), has_small_entries, is_compressed: false }
+        let file_bytes = store.file_bytes();
+        let is_filter_partitioned = bytes < entries * SMALL_ENTRY_BYTES
+            || file_bytes.min(bytes) > LARGE_FILE_FACTOR * store.options.file_bytes;
+        Layout { file_bytes, is_filter_partitioned, is_compressed: false }
     }
 
     pub fn writer(self, path: PathBuf, id: TableId) -> Result<Writer, EngineError> {
@@ -45,7 +49,7 @@ impl Layout {
             .use_data_block_restart_interval(RESTART_INTERVAL)
             .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY))
             .use_partitioned_index();
-        if self.has_small_entries {
+        if self.is_filter_partitioned {
             writer = writer.use_partitioned_filter();
         }
         if self.is_compressed {
@@ -122,7 +126,8 @@ impl<'a> Output<'a> {
         self.layout.writer(self.store.path_of(id), id)
     }
 
-    fn end_file(&mut self) -> Result<(), EngineError> {
+    /// Makes the next entry begin a new file.
+    pub fn end_file(&mut self) -> Result<(), EngineError> {
         let Some(writer) = self.writer.take() else { return Ok(()) };
         if let Some((id, checksum)) = writer.finish().map_err(translate)? {
             self.files.push(self.store.open_file(id, checksum)?);

@@ -64,9 +64,9 @@ fn rebuild(tables: &Path, listed: &Listed, draft: &Path) -> Result<bool, EngineE
     let first = Header::decode_from(&mut &damaged[..]).map_err(translate)?;
     let is_compressed = first.data_length != first.uncompressed_length;
     let compression = if is_compressed { CompressionType::Lz4 } else { CompressionType::None };
-    for has_small_entries in [false, true] {
+    for is_filter_partitioned in [false, true] {
         ignore_missing(fs::remove_file(draft)).map_err(translate_io)?;
-        let layout = Layout { file_bytes: u64::MAX, has_small_entries, is_compressed };
+        let layout = Layout { file_bytes: u64::MAX, is_filter_partitioned, is_compressed };
         let (mut writer, mut rest) = (layout.writer(draft.to_owned(), listed.id)?, &damaged[..]);
         while begins_with_data_block(rest) {
             let block =

@@ -19,9 +19,11 @@ use crate::engine::corruption::CorruptionLatch;
 /// The room that a flush or a step of a merge needs besides its entries: for indexes, filters and
 /// the manifest.
 pub(super) const MARGIN_BYTES: u64 = 1 << 20;
-/// Files grow with the tree once it has this many, which keeps the manifest short.
-const FILES_PER_TREE: u64 = 256;
-const FILE_GROWTH_MAX: u64 = 4;
+/// Files grow to at most this multiple of [`DiskOptions::file_bytes`], because a step of a merge and a
+/// repair each rewrite a whole one.
+const FILE_GROWTH_MAX: u64 = 128;
+/// While its files grow, a tree has this many spans. Smaller ones would spend more on splitting files.
+const SPANS_PER_TREE: u64 = 8;
 
 pub(super) struct Store {
     pub options: DiskOptions,
@@ -187,7 +189,13 @@ impl Store {
     /// The size at which a new file ends.
     pub fn file_bytes(&self) -> u64 {
         let least = self.options.file_bytes;
-        (self.tree().file_bytes() / FILES_PER_TREE).clamp(least, least * FILE_GROWTH_MAX)
+        (self.tree().file_bytes() / self.options.tree_files).clamp(least, least * FILE_GROWTH_MAX)
+    }
+
+    /// The size of the key span that one merge for garbage rewrites. It stops growing when files do.
+    pub fn span_bytes(&self) -> u64 {
+        self.file_bytes().max(2 * self.options.file_bytes) * self.options.tree_files
+            / SPANS_PER_TREE
     }
 
     pub fn free_bytes(&self) -> Option<u64> {

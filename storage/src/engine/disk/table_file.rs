@@ -4,7 +4,7 @@
 //! notice an intact block or file that belongs elsewhere.
 
 use std::fs::File;
-use std::io::{self, Cursor, ErrorKind};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use bytes::Buf;
 use lsm_tree::coding::Decode;
 use lsm_tree::table::block::Header;
 use lsm_tree::{Cache, Checksum, DescriptorTable, Table, TreeId};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::manifest::Listed;
 use super::tree::file_bytes;
@@ -31,6 +31,7 @@ const VERSION_SECTION: &[u8] = b"table_version";
 const VERSION: u8 = 3;
 /// How much of the smallest files is read at each start.
 const CHECKED_BYTES: u64 = 16 << 20;
+const READ_BYTES: usize = 256 << 10;
 
 pub(super) fn open(
     folder: &Path,
@@ -84,31 +85,49 @@ pub(super) fn check_smallest<'a>(
 /// Fails if `file` differs from the listed one although all its blocks are intact.
 pub(super) fn check_identity(file: &Table) -> Result<(), EngineError> {
     // A read of the affected block meets the same error, and reports it.
-    let Ok(bytes) = std::fs::read(&*file.path) else { return Ok(()) };
-    if xxh3_128(&bytes) != file.checksum().into_u128()
+    let Ok(checksum) = checksum_of(&file.path) else { return Ok(()) };
+    if checksum != file.checksum().into_u128()
         && check_section_list(&file.path).is_ok()
-        && verify_blocks(&bytes).is_some()
+        && verify_blocks(&file.path).is_some()
     {
         return Err(damaged(&file.path, "does not match its checksum in the manifest"));
     }
     Ok(())
 }
 
+fn checksum_of(path: &Path) -> io::Result<u128> {
+    checksum_of_rest(&mut BufReader::with_capacity(READ_BYTES, File::open(path)?))
+}
+
+fn checksum_of_rest(bytes: &mut impl BufRead) -> io::Result<u128> {
+    let mut hasher = Xxh3Default::new();
+    while let chunk @ [_, ..] = bytes.fill_buf()? {
+        hasher.update(chunk);
+        let length = chunk.len();
+        bytes.consume(length);
+    }
+    Ok(hasher.digest128())
+}
+
 /// Returns `None` if a block fails its own checksum, or if a field that no read uses has changed.
-fn verify_blocks(file: &[u8]) -> Option<()> {
-    let reader = sfa::Reader::from_reader(&mut Cursor::new(file)).ok()?;
-    let mut fields = &file.last_chunk::<16>()?[..];
+fn verify_blocks(path: &Path) -> Option<()> {
+    let (file, mut fields, mut version) = (File::open(path).ok()?, [0; 16], [0]);
+    let (length, mut bytes) = (file.metadata().ok()?.len(), BufReader::new(&file));
+    let reader = sfa::Reader::from_reader(&mut bytes).ok()?;
+    file.read_exact_at(&mut fields, length.checked_sub(16)?).ok()?;
+    file.read_exact_at(&mut version, reader.toc().section(VERSION_SECTION)?.pos()).ok()?;
+    let mut fields = &fields[..];
     let list_end = fields.get_u64_le().checked_add(fields.get_u64_le())?;
-    let version = *file.get(reader.toc().section(VERSION_SECTION)?.pos() as usize)?;
-    if version != VERSION || list_end != (file.len() - TRAILER_BYTES) as u64 {
+    if version != [VERSION] || list_end.checked_add(TRAILER_BYTES as u64)? != length {
         return None;
     }
     for section in reader.toc().iter().filter(|section| section.name() != VERSION_SECTION) {
-        let mut rest = file.get(section.pos() as usize..)?.get(..section.len() as usize)?;
-        while !rest.is_empty() {
+        bytes.seek(SeekFrom::Start(section.pos())).ok()?;
+        let mut rest = bytes.by_ref().take(section.len());
+        while rest.limit() > 0 {
             let header = Header::decode_from(&mut rest).ok()?;
-            let block = rest.split_off(..header.data_length as usize)?;
-            (xxh3_128(block) == header.checksum.into_u128()).then_some(())?;
+            let mut block = rest.by_ref().take(header.data_length.into());
+            (checksum_of_rest(&mut block).ok()? == header.checksum.into_u128()).then_some(())?;
         }
     }
     Some(())

@@ -40,8 +40,12 @@ fn open(folder: &Path) -> DiskEngine {
 
 /// The engine's files without its compaction thread.
 fn open_store(folder: &Path) -> Store {
-    let opened = folder::open(folder, &options()).expect("opens");
-    Store::new(folder, &options(), opened).expect("opens")
+    open_store_with(folder, &options())
+}
+
+fn open_store_with(folder: &Path, options: &DiskOptions) -> Store {
+    let opened = folder::open(folder, options).expect("opens");
+    Store::new(folder, options, opened).expect("opens")
 }
 
 fn noise(seed: u32, bytes: usize) -> Vec<u8> {
@@ -197,6 +201,94 @@ fn merge_rewrites_only_the_files_that_other_runs_overlap() {
     assert_eq!(stored_contents(&store).len(), 2_000);
 }
 
+/// A start opens each file, and the manifest lists each. Files of the first size would be 512 at the end.
+#[test]
+fn number_of_files_stays_constant_while_the_tree_grows_sixteenfold() {
+    let folder = folder();
+    let options = DiskOptions { file_bytes: 32 << 10, tree_files: 16, ..options() };
+    let store = open_store_with(folder.path(), &options);
+    for number in 0..64 {
+        add_run(&store, (number + 1).into(), (0..64).map(|key| (number * 64 + key, 4_000)));
+        let sizes = || store.tree().runs.iter().map(|run| Some(run.bytes)).collect::<Vec<_>>();
+        while let Some(range) = choose(&sizes()) {
+            let is_deepest = range.end == sizes().len();
+            let mut merge = Merge::new(&store, &store.tree().runs[range], is_deepest);
+            while merge.step(&store, u64::MAX).expect("merges") {}
+        }
+        let files = store.tree().files().count() as u64;
+        assert!(files <= 8 * options.tree_files, "{files} files after run {number}");
+    }
+    let copy = folder.path().join("keyspaces/1").join(manifest::COPY);
+    assert!(copy.metadata().expect("exists").len() < 3_000);
+    assert_eq!(stored_contents(&store).len(), 64 * 64);
+}
+
+/// A tenth of the keys has most of the garbage, and a newer run overlaps every file.
+#[test]
+fn merge_for_garbage_rewrites_as_much_in_a_tree_of_four_times_the_size() {
+    const SPAN_BYTES: u64 = 8 * FILE_BYTES;
+    for keys in [1_000, 4_000] {
+        let folder = folder();
+        let store = open_store(folder.path());
+        add_run(&store, 1, (0..keys).map(|key| (key, 4_000)));
+        add_run(&store, 2, (0..keys).step_by(25).map(|key| (key, 4_000)));
+        add_run(&store, 3, (300..500).map(|key| (key, 0)));
+        let (expected, before) = (stored_contents(&store), store.tree());
+        let span = garbage::estimate(&before.runs, SPAN_BYTES, 1).expect("reads").fullest;
+        let mut merge = Merge::of_span(&store, span.expect("several spans"));
+        while merge.step(&store, u64::MAX).expect("merges") {}
+        let after = store.tree();
+        let new = after.files().filter(|file| before.files().all(|old| old.id() != file.id()));
+        let written: u64 = new.map(tree::file_bytes).sum();
+        assert!(written < 3 * SPAN_BYTES / 2, "{written} bytes for {keys} keys");
+        assert!(after.file_bytes() + 400_000 < before.file_bytes() && after.runs.len() <= 3);
+        assert!(stored_contents(&store) == expected);
+    }
+}
+
+/// Runs are added and merges are given up between the steps, as flushes and crashes do.
+#[test]
+fn every_step_of_merges_of_random_spans_leaves_the_same_contents() {
+    let mut random = StdRng::seed_from_u64(4);
+    let folder = folder();
+    let store = open_store_with(folder.path(), &DiskOptions { file_bytes: 8 << 10, ..options() });
+    let (mut model, mut merge) = (Model::new(), None::<Merge>);
+    for seqno in 1..200 {
+        if seqno < 4 || random.random_bool(0.08) {
+            let size = |key| (key, [0, 0, 30, 600][random.random_range(0..4)]);
+            let mut entries: Vec<_> = (0..400).map(size).collect();
+            entries.retain(|_| random.random_bool(0.3));
+            for (key, bytes) in entries.iter().copied() {
+                model.insert(u32::to_be_bytes(key).to_vec(), noise(key + seqno, bytes));
+            }
+            model.retain(|_, value| !value.is_empty());
+            add_run(&store, seqno.into(), entries.into_iter());
+        }
+        let mut running = merge.take().unwrap_or_else(|| {
+            let first = random.random_range(0..400_u32);
+            let [start, end] = [first, first + random.random_range(0..200)]
+                .map(|key| (key % 5 > 0).then(|| spaced(Space::Pages, &key.to_be_bytes()).into()));
+            Merge::of_span(&store, garbage::KeySpan { start, end })
+        });
+        let has_more = running.step(&store, u64::MAX).expect("merges");
+        merge = Some(running).filter(|_| has_more && random.random_bool(0.97));
+        assert!(stored_contents(&store) == model, "after step {seqno}");
+    }
+}
+
+#[test]
+fn idle_engine_frees_the_garbage_of_one_span_after_another() {
+    let folder = folder();
+    let engine = DiskEngine::open(folder.path(), &DiskOptions { tree_files: 32, ..options() });
+    let engine = engine.expect("opens");
+    store(&engine, 0..2_000, 4_000);
+    store(&engine, (0..2_000).step_by(2), 0);
+    drop(engine);
+    let engine = DiskEngine::open(folder.path(), &DiskOptions { tree_files: 32, ..options() });
+    wait_until_at_most(folder.path(), 4_000_000 * 7 / 5);
+    assert_eq!(contents(engine.expect("opens").view().as_ref()).len(), 1_000);
+}
+
 #[test]
 fn garbage_is_measured_in_bytes_whatever_the_sizes_of_the_values() {
     let size = |key: u32| if key.is_multiple_of(100) { 200_000 } else { 100 };
@@ -204,10 +296,10 @@ fn garbage_is_measured_in_bytes_whatever_the_sizes_of_the_values() {
         let folder = folder();
         let store = open_store(folder.path());
         add_run(&store, 1, (0..5_000).map(|key| (key, size(key))));
-        assert_eq!(garbage::estimate(&store.tree().runs, 0).expect("reads"), 0);
+        assert_eq!(garbage::estimate(&store.tree().runs, u64::MAX, 0).expect("reads").bytes, 0);
         let hidden = (0..5_000).filter(|key| (size(*key) > 100) == hides_large);
         add_run(&store, 2, hidden.map(|key| (key, 1)));
-        let garbage = garbage::estimate(&store.tree().runs, 1).expect("reads");
+        let garbage = garbage::estimate(&store.tree().runs, u64::MAX, 1).expect("reads").bytes;
         let share = garbage as f64 / store.tree().file_bytes() as f64;
         assert!(expected.contains(&share), "{share}");
     }
@@ -296,6 +388,21 @@ fn batch_in_many_parts_takes_effect_at_once_or_not_at_all() {
     drop(engine);
     let found = contents(open(folder.path()).view().as_ref());
     assert_eq!((found.len(), &found[&b"last"[..]][..]), (303, &299_u32.to_be_bytes()[..]));
+}
+
+#[test]
+fn batch_in_ascending_parts_becomes_one_run() {
+    let folder = folder();
+    let engine = open(folder.path());
+    let written = engine.write_parts(&mut |sink| {
+        (0..100_u32).try_for_each(|number| {
+            let mut part = WriteBatch::new();
+            part.put(Space::Pages, &number.to_be_bytes(), &[&noise(number, 40_000)]);
+            sink(&part)
+        })
+    });
+    written.expect("written");
+    assert_eq!((engine.store.tree().runs.len(), contents(engine.view().as_ref()).len()), (1, 100));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
-use lsm_tree::{BoxedIterator, InternalValue, Memtable, SeqNo, Slice, Table};
+use lsm_tree::{BoxedIterator, InternalValue, Memtable, SeqNo, Slice, Table, TableId};
 
 use super::salvage::in_file;
 
@@ -34,6 +34,19 @@ impl Run {
     /// Keeps the files for which `keep` returns true.
     pub fn retain(&mut self, keep: impl Fn(&Table) -> bool) {
         *self = Run::new(self.id, self.files.iter().filter(|file| keep(file)).cloned());
+    }
+
+    /// Puts `new` in the place of the file `old`, if the run has it.
+    pub fn replace(&mut self, old: TableId, new: &[Table]) {
+        if let Some(at) = self.files.iter().position(|file| file.id() == old) {
+            *self = Run::new(self.id, [&self.files[..at], new, &self.files[at + 1..]].concat());
+        }
+    }
+
+    /// Whether all keys of this run are below all keys of `other`.
+    pub fn is_below(&self, other: &Run) -> bool {
+        let ends = self.files.last().zip(other.files.first());
+        ends.is_none_or(|(last, first)| last_key(last) < first_key(first))
     }
 
     /// The entries within `bounds`. The iterator keeps the files from being deleted.

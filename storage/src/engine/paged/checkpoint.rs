@@ -2,8 +2,12 @@
 //!
 //! A checkpoint ends the current epoch and writes the trees as they were then. Writes continue in
 //! the next epoch meanwhile. The nodes that have not changed again then become clean.
+//!
+//! The records are passed on in parts, so a checkpoint needs little memory of its own. They ascend by
+//! key, apart from the removals at the end, so the base engine need not merge the parts.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::MutexGuard;
@@ -11,13 +15,12 @@ use parking_lot::MutexGuard;
 use super::areas::Areas;
 use super::cache::{Cache, Slot};
 use super::node::{Child, Epoch, Node, Place};
+use super::page::Page;
 use super::records::{Loader, RecordWriter, delta_key, page_key, put_root};
 use super::update::Changes;
+use super::write_through::PART_BYTES;
 use super::{PagedEngine, Roots};
-use crate::engine::{EngineError, Space, WriteBatch};
-
-/// The room that a batch reserves for the root record.
-const ROOT_RECORD_BYTES: usize = 256;
+use crate::engine::{EngineError, PartSink, Space, WriteBatch};
 
 /// The proof that the caller holds `PagedEngine::checkpointing`.
 pub(super) type Checkpointing<'a> = MutexGuard<'a, ()>;
@@ -37,10 +40,11 @@ impl PagedEngine {
         writer.epoch += 1;
         drop(writer);
 
-        let mut batch = WriteBatch::new();
-        encode(&roots, &freed, epoch, &mut batch);
-        let written = self.shared.base.write(&batch);
-        drop(batch);
+        let written = self.shared.base.write_parts(&mut |sink| {
+            encode(&roots, &freed, epoch, WriteBatch::new(), &mut |part| {
+                sink(part).inspect(|()| _ = self.stored_parts.fetch_add(1, Ordering::Relaxed))
+            })
+        });
 
         let mut writer = self.writer.lock();
         if let Err(error) = written {
@@ -70,11 +74,14 @@ impl PagedEngine {
     }
 }
 
-/// Adds the checkpoint of `roots` to `batch`. A new node may have the name of a freed one. No key is
-/// written twice, because a reader could find the key's old value between the two writes.
-///
-/// A delta is removed only after its page is replaced or removed; see `Loader::read`.
-pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut WriteBatch) {
+/// Passes `first` and the checkpoint of `roots` to `sink`.
+pub(super) fn encode(
+    roots: &Roots,
+    freed: &[Vec<u8>],
+    epoch: Epoch,
+    mut first: WriteBatch,
+    sink: PartSink<'_>,
+) -> Result<(), EngineError> {
     assert!(epoch > roots.stored, "a checkpoint has a later epoch than the stored one");
     let mut dirty = Vec::new();
     for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
@@ -82,61 +89,74 @@ pub(super) fn encode(roots: &Roots, freed: &[Vec<u8>], epoch: Epoch, batch: &mut
             list_dirty(&tree.root, tree.place(space), &mut dirty);
         }
     }
-    encode_nodes(dirty, freed, (&roots.areas, roots.stored), epoch, batch);
-    put_root(roots, epoch, batch);
+    put_root(roots, epoch, &mut first);
+    encode_nodes(dirty, freed, (&roots.areas, roots.stored), epoch, &mut first, sink)?;
+    sink(&first)
 }
 
-/// Adds the records of the dirty nodes at and below `child` to `batch`.
+/// Adds the records of the dirty nodes at and below `child` to `part`, which goes to `sink` when it is full.
 pub(super) fn encode_below(
     child: &Child,
     place: Place<'_>,
     loader: &Loader<'_>,
     epoch: Epoch,
-    batch: &mut WriteBatch,
-) {
+    part: &mut WriteBatch,
+    sink: PartSink<'_>,
+) -> Result<(), EngineError> {
     let mut dirty = Vec::new();
     list_dirty(child, place, &mut dirty);
-    encode_nodes(dirty, &[], (&loader.areas, loader.stored), epoch, batch);
+    encode_nodes(dirty, &[], (&loader.areas, loader.stored), epoch, part, sink)
 }
 
-/// `stored` is the last checkpoint that the base engine has.
+/// `stored` is the last checkpoint that the base engine has. A new node may have the name of a freed
+/// one. No key is written twice, because a reader could find the key's old value between the two writes.
+///
+/// A delta is removed only after its page is replaced or removed; see `Loader::read`.
 fn encode_nodes(
     dirty: Vec<(Place<'_>, &Node)>,
     freed: &[Vec<u8>],
     (areas, stored): (&Areas, Epoch),
     epoch: Epoch,
-    batch: &mut WriteBatch,
-) {
-    let (mut pages, mut deltas, mut merged) = (Vec::new(), Vec::new(), Vec::new());
+    part: &mut WriteBatch,
+    sink: PartSink<'_>,
+) -> Result<(), EngineError> {
+    let (mut records, mut merged) = (Vec::new(), Vec::new());
     for (place, node) in dirty {
         debug_assert!(node.changed <= epoch, "a checkpoint holds no change of a later epoch");
         debug_assert!(place.height == 0 || node.delta.is_empty(), "only a leaf has a delta");
         if node.packed > stored {
             assert!(node.separate.is_none(), "only a stored page is separate");
-            pages.push((page_key(areas.of(place), place), node.page.bytes()));
+            records.push((page_key(areas.of(place), place), Record::Page(&node.page)));
         }
         if !node.delta.is_empty() {
-            deltas.push((delta_key(place), node.delta.bytes()));
+            records.push((delta_key(place), Record::Delta(&node.delta)));
         } else if node.may_have_stored_delta {
             merged.push(delta_key(place));
         }
     }
-    let records = pages.iter().chain(&deltas);
+    records.sort_unstable_by(|left, right| left.0.cmp(&right.0));
+    let mut writer = RecordWriter::new(epoch);
+    for (key, record) in &records {
+        match record {
+            Record::Page(page) => writer.put(part, key, page.bytes()),
+            Record::Delta(delta) => writer.put_plain(part, key, delta.bytes()),
+        }
+        if part.size_bytes() >= PART_BYTES.get() {
+            sink(&std::mem::take(part))?;
+        }
+    }
     let mut written: HashSet<&[u8]> = HashSet::new();
     if !freed.is_empty() {
-        written.extend(
-            records.clone().map(|(key, _)| &key[..]).chain(merged.iter().map(|key| &key[..])),
-        );
+        written.extend(records.iter().map(|(key, _)| key).chain(&merged).map(|key| &key[..]));
     }
-    let removed: Vec<_> =
-        freed.iter().filter(|key| written.insert(&key[..])).chain(&merged).collect();
-    let sizes = records.map(|(key, page)| key.len() + page.len() + size_of::<Epoch>());
-    let bytes: usize = sizes.chain(removed.iter().map(|key| key.len())).sum();
-    batch.reserve(pages.len() + deltas.len() + removed.len() + 1, bytes + ROOT_RECORD_BYTES);
-    let mut writer = RecordWriter::new(batch, epoch);
-    pages.iter().for_each(|(key, page)| writer.put(key, page));
-    deltas.iter().for_each(|(key, delta)| writer.put_plain(key, delta));
-    removed.into_iter().for_each(|key| batch.remove(Space::Pages, key));
+    let removed = freed.iter().filter(|key| written.insert(&key[..])).chain(&merged);
+    removed.for_each(|key| part.remove(Space::Pages, key));
+    Ok(())
+}
+
+enum Record<'a> {
+    Page(&'a Page),
+    Delta(&'a Page),
 }
 
 fn list_dirty<'a>(child: &'a Child, place: Place<'a>, dirty: &mut Vec<(Place<'a>, &'a Node)>) {

@@ -65,38 +65,37 @@ pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item 
     })
 }
 
-/// Adds the records of one checkpoint to a batch.
-pub(super) struct RecordWriter<'a> {
-    batch: &'a mut WriteBatch,
+/// Encodes the records of one checkpoint.
+pub(super) struct RecordWriter {
     epoch: Epoch,
     compressed: Vec<u8>,
 }
 
-impl<'a> RecordWriter<'a> {
-    pub fn new(batch: &'a mut WriteBatch, epoch: Epoch) -> RecordWriter<'a> {
-        RecordWriter { batch, epoch, compressed: Vec::new() }
+impl RecordWriter {
+    pub fn new(epoch: Epoch) -> RecordWriter {
+        RecordWriter { epoch, compressed: Vec::new() }
     }
 
     /// Stores `page` as it is. That suits a delta, which is small and soon replaced.
-    pub fn put_plain(&mut self, key: &[u8], page: &[u8]) {
-        self.batch.put(Space::Pages, key, &[page, &self.epoch.to_le_bytes()]);
+    pub fn put_plain(&self, batch: &mut WriteBatch, key: &[u8], page: &[u8]) {
+        batch.put(Space::Pages, key, &[page, &self.epoch.to_le_bytes()]);
     }
 
     /// Stores `page`, compressed if that makes it smaller. Compaction then copies fewer bytes.
-    pub fn put(&mut self, key: &[u8], page: &[u8]) {
+    pub fn put(&mut self, batch: &mut WriteBatch, key: &[u8], page: &[u8]) {
         if page.len() > COMPRESSED_PAGE_BYTES_MAX {
-            return self.put_plain(key, page);
+            return self.put_plain(batch, key, page);
         }
         let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
         self.compressed.resize(room.max(self.compressed.len()), 0);
         let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
             .expect("there is room");
         if size > page.len() - page.len() / BYTES_PER_SAVED_BYTE {
-            return self.put_plain(key, page);
+            return self.put_plain(batch, key, page);
         }
         let (length, epoch) = (page.len() as u32, self.epoch | IS_COMPRESSED);
         let parts = [&length.to_le_bytes()[..], &self.compressed[..size], &epoch.to_le_bytes()];
-        self.batch.put(Space::Pages, key, &parts);
+        batch.put(Space::Pages, key, &parts);
     }
 }
 
@@ -157,6 +156,7 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
 }
 
 /// Loads the clean nodes of one state of the trees.
+#[derive(Clone)]
 pub(super) struct Loader<'a> {
     pub shared: &'a Shared,
     /// The last checkpoint that the state includes.
@@ -167,6 +167,8 @@ pub(super) struct Loader<'a> {
     /// current state.
     pub view: Option<(&'a dyn KvView, u64)>,
     pub admission: Admission,
+    /// Is called with the name of each node that is about to be loaded, and may load it.
+    pub before_load: Option<&'a dyn Fn(&[u8])>,
 }
 
 /// The records of a node that are loaded.
@@ -180,14 +182,14 @@ impl Loader<'_> {
     pub fn node(&self, child: &Child, place: Place<'_>) -> Result<Arc<Node>, EngineError> {
         match child {
             Child::Dirty(node) => Ok(Arc::clone(node)),
-            Child::Clean(slot) => self.cached(slot, || self.load(place, Records::All)),
+            Child::Clean(slot) => self.cached(slot, place, || self.load(place, Records::All)),
         }
     }
 
     /// The page of `leaf`, which is at `place`.
     pub fn page(&self, leaf: &Node, place: Place<'_>) -> Result<Page, EngineError> {
         let Some(separate) = &leaf.separate else { return Ok(leaf.page.clone()) };
-        Ok(self.cached(&separate.slot, || self.load(place, Records::Page))?.page.clone())
+        Ok(self.cached(&separate.slot, place, || self.load(place, Records::Page))?.page.clone())
     }
 
     pub fn leaf(&self, child: &Child, place: Place<'_>) -> Result<Leaf, EngineError> {
@@ -255,7 +257,7 @@ impl Loader<'_> {
     }
 
     /// The leaf `child`, in which `key` is about to be looked up.
-    fn leaf_of(
+    pub fn leaf_of(
         &self,
         child: &Child,
         place: Place<'_>,
@@ -263,7 +265,7 @@ impl Loader<'_> {
     ) -> Result<Arc<Node>, EngineError> {
         match child {
             Child::Dirty(node) => Ok(Arc::clone(node)),
-            Child::Clean(slot) => self.cached(slot, || {
+            Child::Clean(slot) => self.cached(slot, place, || {
                 // A key that is not found is usually about to be inserted, and others will follow.
                 let mut leaf = self.load(place, Records::All)?;
                 if leaf.delta.search(key).is_err() && leaf.page.search(key).is_err() {
@@ -277,12 +279,21 @@ impl Loader<'_> {
     fn cached(
         &self,
         slot: &Arc<Slot>,
+        place: Place<'_>,
         load: impl FnOnce() -> Result<Node, EngineError>,
     ) -> Result<Arc<Node>, EngineError> {
-        match slot.node() {
-            Some(node) => Ok(node),
-            None => limits::uncharged(|| Ok(self.shared.cache.fill(slot, load()?, self.admission))),
+        if let Some(node) = slot.node() {
+            return Ok(node);
         }
+        limits::uncharged(|| {
+            if let Some(before_load) = self.before_load {
+                before_load(place.name);
+                if let Some(node) = slot.node() {
+                    return Ok(node);
+                }
+            }
+            Ok(self.shared.cache.fill(slot, self.shared.pool.timed(load)?, self.admission))
+        })
     }
 
     /// Tries the current records first. The view has those that a later checkpoint has replaced.

@@ -184,3 +184,68 @@ fn random_inserts_beyond_the_cache_rarely_load_a_page() {
     engine.persist().expect("persists");
     assert_eq!((row_count(&engine), stored_row_count(&base)), (120_000, 120_000));
 }
+
+/// The rows take two thirds of the cache, and each batch changes most of their leaves.
+#[test]
+fn random_load_within_the_cache_needs_few_checkpoints_in_small_parts() {
+    const ROWS: u64 = 80_000;
+    let base = Arc::new(Counting::default());
+    let options =
+        PageOptions { cache_bytes: 12 << 20, checkpoint_bytes: 5 << 20, ..PageOptions::default() };
+    let engine = PagedEngine::open(base.clone(), &options).expect("opens");
+    engine.enable_pages().expect("converts");
+    let mut checkpoints = 0;
+    for first in (0..ROWS).step_by(500) {
+        let keys = (first..first + 500).map(|number| number * 7_919 % ROWS);
+        engine.write(&batch_of(keys, 88)).expect("writes");
+        assert!(engine.dirty_bytes() < 9 << 20);
+        if engine.should_persist() {
+            engine.persist().expect("persists");
+            checkpoints += 1;
+        }
+    }
+    engine.persist().expect("persists");
+    let written_bytes = base.written_bytes.load(Ordering::Relaxed);
+    assert!((1..=3).contains(&checkpoints), "{checkpoints} checkpoints");
+    assert!(written_bytes < 3 * 100 * ROWS as usize, "{written_bytes} bytes");
+    assert!(base.largest_bytes.load(Ordering::Relaxed) < 2 << 20);
+    assert!(engine.checkpoint_steps() >= written_bytes as u64 >> 21, "each part shows as progress");
+    assert_eq!((engine.dirty_bytes(), stored_row_count(&base)), (0, ROWS as usize));
+}
+
+/// The keys are far denser in the first half of the range.
+#[test]
+fn sample_of_leaves_estimates_the_rows_with_as_many_reads_in_a_larger_tree() {
+    const WANTED: usize = 300;
+    let options = PageOptions { page_bytes: 256, fanout: 16, ..options() };
+    let [small, large] = [20_000_u64, 200_000].map(|rows| {
+        let base = Arc::new(Counting::default());
+        let engine = PagedEngine::open(base.clone(), &options).expect("opens");
+        engine.enable_pages().expect("converts");
+        let key = |row: u64| if row < rows / 2 { row } else { row << 20 };
+        engine
+            .write(&batch_of((0..rows).map(key), 8))
+            .and_then(|()| engine.persist())
+            .expect("stored");
+        let engine = PagedEngine::open(base.clone(), &options).expect("opens");
+        let [start, end] = [rows / 10, rows / 10 * 9].map(|row| key(row).to_be_bytes());
+        base.reads.store(0, Ordering::Relaxed);
+        let sample = engine.sample_leaves((&start, &end), WANTED).expect("reads").expect("large");
+        let reads = base.reads.load(Ordering::Relaxed);
+        let mut found = 0.0;
+        for (first, after) in &sample.ranges {
+            assert!(start[..] <= first[..] && first < after && after[..] <= end[..]);
+            let (first, after) = (Bound::Included(&first[..]), Bound::Excluded(&after[..]));
+            let mut pairs = engine.view().range(Space::Latest, first, after, Direction::Ascending);
+            while pairs.next().expect("reads").is_some() {
+                found += 1.0;
+            }
+        }
+        assert!(sample.ranges.is_sorted_by(|left, right| left.1 <= right.0));
+        assert!((WANTED * 3 / 4..WANTED * 5 / 4).contains(&sample.ranges.len()));
+        assert!((0.65..0.95).contains(&(found / sample.share / rows as f64)), "{found}");
+        assert!(engine.sample_leaves((&start, &end), 1 << 20).expect("reads").is_none());
+        reads
+    });
+    assert!(small < WANTED && large < 2 * WANTED, "{small} and {large} reads");
+}

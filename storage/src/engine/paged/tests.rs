@@ -375,11 +375,9 @@ fn no_checkpoint_follows_one_that_panicked() {
 fn checkpoint_stores_one_record_for_each_changed_leaf() {
     let (base, engine) = paged(&PageOptions::default());
     fill(&engine, 0..100_000, 1, Some(&[7; 100]));
-    assert!(!engine.has_scattered_writes());
     engine.persist().expect("persists");
     assert!(base.keys.swap(0, Ordering::Relaxed) < 1_000);
     (0..100).for_each(|number| fill(&engine, [number * 1_000].into_iter(), 2, Some(&[8; 100])));
-    assert!(engine.has_scattered_writes());
     engine.persist().expect("persists");
     assert_eq!(base.keys.swap(0, Ordering::Relaxed), 101, "a delta each, and the root record");
     engine.persist().expect("persists");
@@ -542,7 +540,12 @@ fn checkpoint_writes_no_key_twice() {
     fill(&engine, 0..2_000, 2, Some(b"row"));
     let (writer, mut batch) = (engine.writer.lock(), WriteBatch::new());
     assert!(!writer.changes.freed.is_empty());
-    checkpoint::encode(&engine.roots(), &writer.changes.freed, writer.epoch, &mut batch);
+    let mut sink = |part: &WriteBatch| {
+        batch.append(part);
+        Ok(())
+    };
+    let (roots, freed) = (engine.roots(), &writer.changes.freed);
+    checkpoint::encode(&roots, freed, writer.epoch, WriteBatch::new(), &mut sink).expect("encodes");
     let keys: BTreeSet<_> = batch.writes().map(|write| write.spaced_key).collect();
     assert_eq!(keys.len(), batch.len());
 }

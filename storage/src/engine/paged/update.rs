@@ -10,9 +10,10 @@ use protocol::threshold::Threshold;
 pub(super) use self::replace::Renewal;
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
 use super::page::{Entry, Page, entry_bytes, merge};
+use super::read_ahead::ReadAhead;
 use super::records::{Loader, delta_key, page_key};
 use super::write_through::Parts;
-use super::{PageOptions, Roots};
+use super::{PageOptions, PagedEngine, Roots};
 use crate::engine::{BatchWrite, EngineError, Space};
 
 /// If a batch begins with this many ascending writes to a key space, only the others are sorted.
@@ -60,6 +61,7 @@ pub(super) struct Pruning<'a> {
 }
 
 pub(super) struct Updater<'a> {
+    pub engine: &'a PagedEngine,
     pub loader: Loader<'a>,
     pub options: &'a PageOptions,
     pub epoch: Epoch,
@@ -119,7 +121,13 @@ impl Updater<'_> {
         let tree =
             stored.get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
         let place = tree.place(space);
-        if let Some(mut nodes) = self.apply(&mut tree.root, place, entries, parts.as_deref_mut())? {
+        let ahead = ReadAhead::new(self.engine, space, entries);
+        let before_load = |name: &[u8]| ahead.before_load(name);
+        let loader = Loader { before_load: Some(&before_load), ..self.loader.clone() };
+        let mut reading = Updater { loader, changes: std::mem::take(&mut self.changes), ..*self };
+        let replacement = reading.apply(&mut tree.root, place, entries, parts.as_deref_mut());
+        self.changes = reading.changes;
+        if let Some(mut nodes) = replacement? {
             if let Some(parts) = parts {
                 self.store_all(parts, &mut nodes, place)?;
             }

@@ -20,7 +20,7 @@ use super::{PagedEngine, Roots, Stage, Writer};
 use crate::engine::{EngineError, KvView, PartSink, Space, WriteBatch};
 
 /// The size at which records are passed on to the base engine.
-const PART_BYTES: Threshold = Threshold::new(1 << 20, 256..=16 << 10);
+pub(super) const PART_BYTES: Threshold = Threshold::new(1 << 20, 256..=16 << 10);
 
 /// The view of the base engine that readers use during [`PagedEngine::write_through`], and
 /// `Shared::through_writes` when it was opened.
@@ -42,13 +42,10 @@ impl Parts<'_> {
     ) -> Result<(), EngineError> {
         // A new node may have the name of a freed one, so the removals go first.
         self.remove(&std::mem::take(&mut updater.changes.freed));
-        encode_below(child, place, &updater.loader, updater.epoch, &mut self.records);
+        encode_below(child, place, &updater.loader, updater.epoch, &mut self.records, self.sink)?;
         let (cache, mut slots) = (&updater.loader.shared.cache, Vec::new());
         clean_node(child, updater.epoch, cache, &mut slots);
         cache.admit(slots);
-        if self.records.size_bytes() >= PART_BYTES.get() {
-            (self.sink)(&std::mem::take(&mut self.records))?;
-        }
         Ok(())
     }
 
@@ -114,7 +111,6 @@ impl PagedEngine {
                 None => records.remove(write.space, write.key),
             }
         }
-        encode(roots, &updater.changes.freed, writer.epoch, &mut records);
-        sink(&records)
+        encode(roots, &updater.changes.freed, writer.epoch, records, sink)
     }
 }

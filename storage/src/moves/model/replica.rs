@@ -111,7 +111,12 @@ fn open(
         true => Arc::new(PagedEngine::open(disk.clone(), &PageOptions::tiny()).expect("opens")),
         false => disk.clone(),
     };
-    let options = StorageOptions { retention_nanos: RETENTION, share, ..StorageOptions::default() };
+    let options = StorageOptions {
+        retention_nanos: RETENTION,
+        share,
+        buffer_bytes: 32 << 10,
+        ..StorageOptions::default()
+    };
     let storage = Storage::open(engine.clone(), options).expect("opens");
     storage.follow_version(ActiveVersion::latest());
     (engine, storage)
@@ -149,6 +154,7 @@ impl Replica {
 
     /// Every row in the engine, whatever its slot. A tombstone is listed with an empty value.
     pub fn stored_rows(&self) -> Vec<StoredRow> {
+        self.storage.merge().expect("merges");
         let row = |(key, stored): (Bytes, Bytes)| {
             let (_, value) = split_latest(&stored).expect("a version");
             StoredRow { key, value: Bytes::copy_from_slice(value.unwrap_or_default()) }

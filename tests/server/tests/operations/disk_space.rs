@@ -91,3 +91,19 @@ async fn node_compact_frees_all_expired_garbage_at_once() {
     assert!(poll_async(LIMIT, is_free).await.is_some(), "{} bytes", file_bytes(&server));
     assert_eq!(rows(&client, "select count(*) from event").await, ["18500"]);
 }
+
+/// The statement follows the rows at once, so it does not find them stored by the background thread.
+#[tokio::test]
+async fn checkpoint_statement_returns_when_the_rows_are_in_files() {
+    for isolation in ["thread", "process"] {
+        let server = Server::start(Options::default().with(&["--qp-isolation", isolation]));
+        let client = connect(&server).await;
+        let setup = "create extension pgcrypto; create table t (body bytea);
+            create role operator in role pg_checkpoint";
+        client.batch_execute(setup).await.expect("created");
+        rows(&client, "insert into t select gen_random_bytes(1024) from generate_series(1, 1000)")
+            .await;
+        rows(&client, "set role operator; checkpoint").await;
+        assert!(file_bytes(&server) > 1_000_000, "{isolation}: {} bytes", file_bytes(&server));
+    }
+}

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tests::connect::{connect, rows};
+use tests::server::metric;
 use tests::{Options, Server};
 
 /// The time limit for an automatic ANALYZE. It allows for several rounds of the background job on a
@@ -44,6 +45,35 @@ async fn analyze_statistics_survive_a_restart() {
     let other = "create role curious; grant select (id) on t to curious; set role curious";
     client.batch_execute(other).await.expect("valid");
     assert_eq!(rows(&client, "select attname from pg_stats where tablename = 't'").await, ["id"]);
+}
+
+/// With the lowest target, the sample has 300 pages. The table has four rows in each of 2,500.
+#[tokio::test]
+async fn analyze_of_a_large_table_reads_a_sample_of_its_pages() {
+    for isolation in ["thread", "process"] {
+        let server = Server::start(Options::default().with(&["--qp-isolation", isolation]));
+        let client = connect(&server).await;
+        let setup = "create table t (id int primary key, kind int, pad text) with (autovacuum_enabled = false);
+            insert into t select n, case when n > 2500 then 3 else n + 3 end, repeat('x', 4000)
+            from generate_series(1, 10000) as n";
+        client.batch_execute(setup).await.expect("valid");
+        let read_bytes = || metric(&server, "quorate_storage_read_bytes_total").expect("a counter");
+        let before = read_bytes();
+        rows(&client, "checkpoint; set default_statistics_target = 1; analyze t").await;
+        assert!(read_bytes() - before < 10e6, "{isolation}: {} bytes", read_bytes() - before);
+        let all = estimate(&rows(&client, "explain select * from t").await);
+        assert!((8_000..12_000).contains(&all), "{isolation}: {all} rows");
+        let common = estimate(&rows(&client, ESTIMATE).await);
+        assert!((5_500..9_500).contains(&common), "{isolation}: {common} rows");
+
+        let own_rows =
+            "begin; insert into t select generate_series(10001, 30000); analyze t; commit";
+        client.batch_execute(own_rows).await.expect("valid");
+        assert_eq!(
+            rows(&client, "select reltuples from pg_class where relname = 't'").await,
+            ["30000"]
+        );
+    }
 }
 
 #[tokio::test]

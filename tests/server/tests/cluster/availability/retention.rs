@@ -36,6 +36,10 @@ async fn write_until_trimmed(client: &Client, megabytes: usize, servers: &[&Serv
         if !servers.iter().any(|server| has_first_segment(server)) {
             return;
         }
+        // A checkpoint follows once little is written.
+        if id >= megabytes {
+            retry(client, "select pg_sleep(0.05)").await;
+        }
     }
     panic!("the log is not trimmed");
 }
