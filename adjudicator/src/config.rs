@@ -12,7 +12,7 @@ pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
 /// How far a new ceiling is set above the timestamp for which the shard has to raise it: 1 second.
 pub const STRIDE_NANOS: u64 = 1_000_000_000;
 /// When a shard raises its ceiling in order to close a timestamp, it sets the ceiling this far
-/// above that timestamp. If `stride_nanos` is smaller, the shard uses `stride_nanos` instead.
+/// above that timestamp, or further if its quorum is distant. A smaller `stride_nanos` takes its place.
 ///
 /// This value affects failover time, because a new leader commits nothing until the clock has
 /// passed the previous leader's ceiling. While readers keep asking to close timestamps, the ceiling

@@ -24,7 +24,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::config::CLOSING_STRIDE_NANOS;
 use crate::short_lead::LeadMode;
 
 const MILLI: u64 = 1_000_000;
@@ -185,10 +184,7 @@ impl Readers {
             Some(delay) => {
                 // A voter has synced an entry one delay before the leader hears of that.
                 let to_voter = delay.max(normal.saturating_sub(delay));
-                // A ceiling must last for its own append and for that of the next one. If it does not,
-                // closed timestamps stop for the difference.
-                let stop = (2 * normal).saturating_sub(CLOSING_STRIDE_NANOS);
-                normal.min(to_voter + self.interval() + stop)
+                normal.min(to_voter + self.interval())
             }
             None => normal,
         }
@@ -237,7 +233,6 @@ mod tests {
         readers.set_mode(LeadMode::Short);
         let leads = [80, 90, 20].map(|append| readers.lead(Some(append * MILLI)) / MILLI);
         assert_eq!((readers.interval(), leads), (5 * MILLI, [45, 55, 20]));
-        assert_eq!(readers.lead(Some(400 * MILLI)), 400 * MILLI, "ceilings come too late");
         readers.set_mode(LeadMode::Listing);
         assert_eq!(readers.lead(Some(80 * MILLI)), 80 * MILLI);
     }

@@ -28,8 +28,8 @@ use crate::config::{ENTRY_NANOS, IN_FLIGHT_MAX};
 use crate::outcomes::Record;
 
 impl Adjudicator {
-    /// Adapts to the measured append latency. A longer latency allows more appends in flight, and a
-    /// very long one needs higher ceilings.
+    /// Adapts to the measured append latency. A longer latency allows more appends in flight, and
+    /// needs higher ceilings.
     pub fn set_append_latency(&mut self, nanos: u64) {
         self.append_nanos = nanos;
         let wanted = usize::try_from(nanos / ENTRY_NANOS).unwrap_or(IN_FLIGHT_MAX);

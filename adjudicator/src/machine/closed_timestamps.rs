@@ -13,7 +13,13 @@
 //!
 //! The ceiling is raised on demand: when a closed timestamp or a vote does not fit under it, and
 //! early when a closed timestamp comes near it, so that steady traffic never waits. An idle
-//! adjudicator appends nothing.
+//! adjudicator appends nothing. With a distant quorum, the distances grow with the append latency:
+//!
+//! | distance to the ceiling | must cover |
+//! | --- | --- |
+//! | a vote's room | the way of the other prepares and votes to the deciding shard: one round trip |
+//! | the room at which it is renewed | a vote's room, and the append of the new ceiling |
+//! | a new ceiling's stride | that room, and its own append, during which no other ceiling is appended |
 //!
 //! A request from a distant node costs a round trip. So while there are readers, commit timestamps
 //! run ahead of the clock by the *timestamp lead*, and the timestamps below them are closed and
@@ -173,8 +179,10 @@ impl Adjudicator {
             token,
             closed: Some(PushedClosedTimestamp { closed, in_flight_up_to }),
         });
-        if self.is_near_ceiling(closable) {
-            self.raise_ceiling_by(self.closing_stride(), now, closable, outputs);
+        // A vote measures its room from the clock's upper bound.
+        let needed = now.latest.plus_nanos(lead_nanos).previous();
+        if self.is_near_ceiling(needed) {
+            self.raise_ceiling_by(self.closing_stride(), now, needed, outputs);
         }
     }
 
@@ -187,21 +195,41 @@ impl Adjudicator {
         ClosedTimestamp { journal: self.journal(), up_to, after: self.last_position }
     }
 
+    /// The round trip to the quorum. An append that takes over half a stride has waited for a disk,
+    /// and must not delay a successor by a multiple of that time.
+    fn round_trip(&self) -> u64 {
+        self.append_nanos.min(self.config.stride_nanos / 2)
+    }
+
+    fn slow_round_trip(&self) -> u64 {
+        self.round_trip() / 4 * 5
+    }
+
+    /// How far the ceiling must be above the expected commit timestamp for a vote.
+    pub(super) fn vote_room(&self) -> u64 {
+        self.config.minimum_room_nanos.max(self.slow_round_trip())
+    }
+
+    fn renewal_room(&self) -> u64 {
+        let least = (self.config.stride_nanos / 2).min(CLOSING_STRIDE_NANOS / 3 * 2);
+        least.max(self.vote_room() + self.slow_round_trip())
+    }
+
     fn closing_stride(&self) -> u64 {
-        self.config.stride_nanos.min(CLOSING_STRIDE_NANOS)
+        let least = self.config.stride_nanos.min(CLOSING_STRIDE_NANOS);
+        least.max(self.renewal_room() + self.round_trip())
     }
 
     fn is_near_ceiling(&self, closed: Timestamp) -> bool {
-        let room = (self.config.stride_nanos / 2).min(CLOSING_STRIDE_NANOS / 3 * 2);
-        closed.plus_nanos(room) > self.ceiling
+        closed.plus_nanos(self.renewal_room()) > self.ceiling
     }
 
     /// Appends a new ceiling that is at least `stride_nanos` above both `needed` and the clock.
     /// Only one ceiling append is in flight at a time. If the new ceiling is still too low for a
     /// waiting request, that request causes another append.
     ///
-    /// If appends are slow, the ceiling is set higher, so that half a stride is left when it is
-    /// durable. Otherwise no ceiling would ever have room for a vote.
+    /// If appends are slow, the ceiling is set higher, so that it still has room for a vote when it
+    /// is durable.
     pub(super) fn raise_ceiling(
         &mut self,
         now: ClockReading,
@@ -210,7 +238,9 @@ impl Adjudicator {
     ) {
         let stride = self.config.stride_nanos;
         let append = self.append_nanos.min(self.config.max_ahead_nanos);
-        self.raise_ceiling_by(stride.max(append + stride / 2), now, needed, outputs);
+        let for_vote = append + self.vote_room() + stride / 4;
+        let stride = stride.max(for_vote).max(self.closing_stride());
+        self.raise_ceiling_by(stride, now, needed, outputs);
     }
 
     fn raise_ceiling_by(

@@ -178,7 +178,7 @@ impl Adjudicator {
                 // before voting. Assume that the deciding shard chooses timestamps as far ahead of
                 // the clock (`lead_nanos`) as this shard does.
                 let needed = now.latest.plus_nanos(self.lead_nanos).max(minimum);
-                if self.ceiling < needed.plus_nanos(self.config.minimum_room_nanos) {
+                if self.ceiling < needed.plus_nanos(self.vote_room()) {
                     self.waiting.push_back((WaitFor::Ceiling, Waiter::Prepare(prepare)));
                     return self.raise_ceiling(now, needed, outputs);
                 }

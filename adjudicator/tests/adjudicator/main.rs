@@ -1,5 +1,6 @@
 //! The adjudicator through its public interface.
 
+mod ceilings;
 mod cluster;
 mod entries;
 mod handover;

@@ -11,7 +11,6 @@ use tests::wire::values;
 
 const SCHEMA: &str = "create table t (id int primary key, n int); create index on t (n);
                       insert into t values (1, 0), (2, 0)";
-/// Short enough that a leader renews its ceiling in time.
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 const LIMIT: Duration = Duration::from_secs(60);
 
