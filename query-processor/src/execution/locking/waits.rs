@@ -26,6 +26,9 @@ use crate::transaction::held_locks::BATCH_KEYS;
 /// The writers of a frequently written (hot) key queue for the key's row lock, which is called a
 /// permit. A writer stops waiting once a single holder has kept the permit for this long.
 const STALLED_HOLDER: Duration = Duration::from_secs(1);
+/// A holder in another region keeps a permit for up to two round trips, so a writer also waits for at
+/// least this many.
+const STALLED_HOLDER_ROUND_TRIPS: u32 = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between requests while a shard has no leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -437,6 +440,8 @@ pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> Sql
         new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);
     let _timer = environment.session.trace.time_lock_wait();
     let (began, mut holder) = (Instant::now(), None);
+    let round_trip = environment.services.diagnosis.region_round_trip();
+    let stalled_after = STALLED_HOLDER.max(round_trip * STALLED_HOLDER_ROUND_TRIPS);
     let is_granted = loop {
         let grant = send_request(environment, &mut request, None).await?;
         let Status::Queued(owner, sequence) = grant.status else {
@@ -446,7 +451,7 @@ pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> Sql
             Some((known, since)) if known == (owner, sequence) => since,
             _ => holder.insert(((owner, sequence), Instant::now())).1,
         };
-        if since.elapsed() + locks::POLL >= STALLED_HOLDER || began.elapsed() >= PERMIT_TIMEOUT {
+        if since.elapsed() + locks::POLL >= stalled_after || began.elapsed() >= PERMIT_TIMEOUT {
             break false;
         }
     };
