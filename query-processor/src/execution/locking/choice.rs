@@ -254,3 +254,29 @@ fn release_surplus(environment: &StatementEnvironment, answers: &[Vec<Answer>], 
         environment.transaction.locks.withdraw(run[0].0..run[run.len() - 1].0 + 1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use locks::Verdict::{Busy, Granted, MayHaveChanged, NotExamined};
+
+    use super::*;
+
+    #[test]
+    fn busy_key_skips_only_its_own_rows_that_were_not_examined() {
+        let rows = [
+            ("a", NotExamined, Busy),
+            ("a", Busy, Busy),
+            ("a", NotExamined, Busy),
+            // An earlier request has locked this row, so the statement must keep or release it.
+            ("a", Granted, Granted),
+            ("b", Granted, Granted),
+            ("b", NotExamined, NotExamined),
+            ("c", MayHaveChanged, MayHaveChanged),
+            ("c", NotExamined, NotExamined),
+        ];
+        let keys = rows.map(|(key, ..)| Bytes::from(key));
+        let mut answers = rows.map(|(_, verdict, _)| Answer { verdict, ..Answer::NONE });
+        share_busy_verdicts(&keys, &mut answers);
+        assert_eq!(answers.map(|answer| answer.verdict), rows.map(|(.., shared)| shared));
+    }
+}

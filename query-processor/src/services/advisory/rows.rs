@@ -186,6 +186,9 @@ pub fn read_all(
 }
 
 #[cfg(test)]
+mod model_tests;
+
+#[cfg(test)]
 mod tests {
     use locks::advisory::Mode::{Exclusive, Shared};
     use locks::advisory::Scope::{Session, Transaction};

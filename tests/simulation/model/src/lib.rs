@@ -21,7 +21,8 @@
 //! delivery that changes nothing is not explored, because it is equivalent to losing the message.
 //!
 //! Separate models cover the choice of rows that are committed ahead of their transaction ([`ahead`]),
-//! row locks ([`locks`]), advisory locks ([`advisory`]) and validation in storage ([`read_committed`]).
+//! row locks ([`locks`], [`early_release`]), exclusion constraints ([`announcements`]), advisory locks
+//! ([`advisory`]) and validation in storage ([`read_committed`]).
 //!
 //! # Limits
 //!
@@ -32,7 +33,9 @@
 
 pub mod advisory;
 pub mod ahead;
+pub mod announcements;
 mod digest;
+pub mod early_release;
 pub mod locks;
 pub mod properties;
 pub mod read_committed;

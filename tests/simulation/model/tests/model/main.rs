@@ -3,6 +3,8 @@
 mod acknowledgements;
 mod advisory;
 mod ahead;
+mod announcements;
+mod early_release;
 mod exhaustive;
 mod locks;
 mod mutations;
