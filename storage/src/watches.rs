@@ -59,7 +59,7 @@ struct Watch {
 
 impl Watches {
     /// Starts a watch that records which keys in `start..end` change. The caller must hold
-    /// storage's writer lock, so that the watch does not miss a transaction that is being applied.
+    /// storage's applier lock, so that the watch does not miss a transaction that is being applied.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
         let mut filtering = self.filtering.lock();
         let starts_after = filtering.filtered_up_to.unwrap_or_default();

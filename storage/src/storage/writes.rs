@@ -37,14 +37,13 @@ const SLICE_CACHE_PERCENT: usize = 10;
 
 impl Storage {
     pub(super) fn apply_all(&self, delivery: &Delivery) -> Result<(), EngineError> {
-        loop {
-            let is_complete = self.apply_part(delivery)?;
+        // A delivery that is repeated after a failed merge must not add another part each time.
+        self.make_room()?;
+        while !self.apply_part(delivery)? {
             self.make_room()?;
-            if is_complete {
-                return Ok(());
-            }
             reached(Mark::DeliveryInParts);
         }
+        self.make_room()
     }
 
     /// Buffers the next commits of `delivery` that are above the watermark, and advances the watermark.

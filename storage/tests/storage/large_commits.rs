@@ -108,7 +108,7 @@ fn apply_with_failures(commits: Vec<DecidedTransaction>) -> (Vec<i64>, usize) {
         assert!(matches!(result, Err(ApplyError::Retry { .. })), "{result:?}");
         if batches % 2 == 0 {
             storage = open_upgraded(engine.clone(), short_retention(1_000));
-            assert!(storage.watermark() < Timestamp(20));
+            assert_eq!(storage.watermark(), Timestamp(10));
         } else {
             buffered = counters(&storage, 20);
         }
@@ -162,4 +162,21 @@ fn partly_written_commit_that_is_not_delivered_again_has_no_effect() {
     let storage = open_upgraded(engine, short_retention(1_000));
     storage.apply(&delivery(Vec::new(), 30, 30)).expect("applies");
     assert_eq!(counters(&storage, 30), [0; ROWS as usize]);
+}
+
+#[test]
+fn repeated_delivery_adds_nothing_to_the_buffer_while_merges_fail() {
+    let (engine, storage) = loaded();
+    let commit =
+        |number: u32| transaction(20 + u64::from(number), vec![write(&key(number), Some(&row(1)))]);
+    let commits = delivery((0..ROWS).map(commit).collect(), 1_000, 20);
+    engine.batches_left.store(0, Ordering::Relaxed);
+    let watermarks = [(); 3].map(|()| {
+        assert!(matches!(storage.apply(&commits), Err(ApplyError::Retry { .. })));
+        storage.watermark()
+    });
+    assert_eq!(watermarks, [watermarks[0]; 3]);
+    engine.batches_left.store(usize::MAX, Ordering::Relaxed);
+    storage.apply(&commits).expect("applies");
+    assert_eq!(counters(&storage, 1_000), [1; ROWS as usize]);
 }
