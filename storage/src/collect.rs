@@ -16,15 +16,16 @@ use protocol::threshold::Threshold;
 
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
-    Garbage, GarbageKind, HORIZON_KEY, decode_garbage, encode_timestamp, history_key, split_latest,
+    Garbage, GarbageKind, decode_garbage, encode_timestamp, history_key, split_latest,
     timed_key_tau,
 };
+use crate::sorted_reads;
 
-/// The number of removals at which a garbage collection batch ends. The writer lock is released
+/// The least number of removals at which a garbage collection batch ends. The writer lock is released
 /// between batches.
 pub const REMOVALS_PER_STEP: Threshold = Threshold::new(256, 2..=16);
 
-/// A batch also ends once it has read old versions of this size, because commits wait for it.
+/// A batch also ends once it has read old versions of this size, because merges wait for it.
 const UNDO_BYTES_PER_STEP: usize = 1 << 20;
 
 /// A garbage collection queue (`Garbage` or `OutcomeTimes`), and how far it has been collected.
@@ -56,11 +57,11 @@ impl Queue {
     }
 
     /// Takes the records with timestamps at or below `horizon` from the front of this garbage
-    /// collection queue, and adds their removal to `batch`.
+    /// collection queue, up to about `most` items, and adds their removal to `batch`.
     fn take(
         &mut self,
         engine: &dyn KvEngine,
-        horizon: Timestamp,
+        (horizon, most): (Timestamp, u64),
         batch: &mut WriteBatch,
         mut remove: impl FnMut(&[u8], &mut WriteBatch) -> Result<u64, EngineError>,
     ) -> Result<u64, EngineError> {
@@ -75,7 +76,7 @@ impl Queue {
         self.first = Some(horizon.next());
         while let Some((key, value)) = records.next()? {
             let tau = timed_key_tau(key)?;
-            if tau > horizon || batch.len() >= REMOVALS_PER_STEP.get() {
+            if tau > horizon || removed >= most {
                 self.first = Some(tau);
                 break;
             }
@@ -88,45 +89,73 @@ impl Queue {
     }
 }
 
-/// Runs one step of garbage collection, and returns the number of row versions removed. Once
-/// `queue.is_due(horizon)` is false, no garbage remains at or below the horizon.
-pub fn collect_versions(
+/// A version in `Latest` that no read needs.
+pub struct DeadRow {
+    pub key: Bytes,
+    pub tau: Timestamp,
+    pub is_deleted: bool,
+}
+
+/// The removals of one step. They are found without the writer lock, so that no merge waits for the reads.
+#[derive(Default)]
+pub struct Step {
+    pub batch: WriteBatch,
+    /// The number of items that `batch` removes.
+    pub count: u64,
+    /// Further removals, in key order. A merge may replace these versions until the writer lock is held.
+    pub rows: Vec<DeadRow>,
+}
+
+impl Step {
+    /// Keeps only the rows whose version is still the newest. Their pages are loaded together.
+    pub fn skip_replaced(&mut self, engine: &dyn KvEngine) -> Result<(), EngineError> {
+        let keys: Vec<&[u8]> = self.rows.iter().map(|row| &row.key[..]).collect();
+        let mut found = Vec::with_capacity(keys.len());
+        sorted_reads::visit(engine, &keys, |stored| {
+            let newest = stored.map(split_latest).transpose()?;
+            found.push(newest.map(|(tau, value)| (tau, value.is_none())));
+            Ok(())
+        })?;
+        let mut found = found.into_iter();
+        self.rows.retain(|row| found.next().flatten() == Some((row.tau, row.is_deleted)));
+        Ok(())
+    }
+
+    /// Returns the number of items removed. The caller must hold the writer lock.
+    pub fn write(mut self, engine: &dyn KvEngine) -> Result<u64, EngineError> {
+        self.rows.iter().for_each(|row| self.batch.remove(Space::Latest, &row.key));
+        engine.write(&self.batch)?;
+        Ok(self.count + self.rows.len() as u64)
+    }
+}
+
+/// Finds the row versions of one step. Once `queue.is_due(horizon)` is false, no garbage remains at or
+/// below the horizon. If the step is not written, `queue` must be replaced.
+pub fn take_versions(
     engine: &dyn KvEngine,
     queue: &mut Queue,
-    horizon: Timestamp,
-) -> Result<u64, EngineError> {
-    let mut batch = WriteBatch::new();
-    // The horizon is stored in the same batch as the removals, so that reads below it are still
-    // rejected after a crash.
-    batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
-    let removed = queue.take(engine, horizon, &mut batch, |record, batch| {
-        let mut removed = 0;
-        for Garbage { kind, key, tau } in decode_garbage(record)? {
+    (horizon, most): (Timestamp, u64),
+) -> Result<Step, EngineError> {
+    let (mut batch, mut rows) = (WriteBatch::new(), Vec::new());
+    let taken = queue.take(engine, (horizon, most), &mut batch, |record, batch| {
+        let items = decode_garbage(record)?;
+        let count = items.len() as u64;
+        for Garbage { kind, key, tau } in items {
             match kind {
-                GarbageKind::Expiring => {
-                    batch.remove(Space::Latest, &key);
-                    removed += 1;
-                }
-                GarbageKind::Version => {
-                    batch.remove(Space::History, &history_key(&key, tau));
-                    removed += 1;
-                }
-                GarbageKind::Tombstone => {
-                    let newest = engine.get(Space::Latest, &key)?;
-                    let newest = newest.as_deref().map(split_latest).transpose()?;
-                    if newest == Some((tau, None)) {
-                        batch.remove(Space::Latest, &key);
-                        removed += 1;
-                    }
-                }
+                GarbageKind::Expiring => batch.remove(Space::Latest, &key),
+                GarbageKind::Version => batch.remove(Space::History, &history_key(&key, tau)),
+                GarbageKind::Tombstone => rows.push(DeadRow { key, tau, is_deleted: true }),
             }
         }
-        Ok(removed)
+        Ok(count)
     })?;
-    if batch.len() > 1 {
-        queue.write(engine, &batch)?;
-    }
-    Ok(removed)
+    let count = taken - rows.len() as u64;
+    // Only the last tombstone of a key can be its newest version.
+    rows.sort_by(|one, other| one.key.cmp(&other.key).then(other.tau.cmp(&one.tau)));
+    rows.dedup_by(|older, newer| older.key == newer.key);
+    let mut step = Step { batch, count, rows };
+    step.skip_replaced(engine)?;
+    Ok(step)
 }
 
 /// Adds removals of the first records of `Undo` to `batch`, for one step. They are not needed at
@@ -153,12 +182,12 @@ pub fn take_undo(
 pub fn collect_outcomes(
     engine: &dyn KvEngine,
     queue: &mut Queue,
-    until: Timestamp,
+    (until, most): (Timestamp, u64),
 ) -> Result<u64, EngineError> {
     let mut batch = WriteBatch::new();
     let mut key = [0; PREFIX_BYTES + 16];
     key[..PREFIX_BYTES].copy_from_slice(&prefix(OUTCOME_TABLE, PRIMARY_INDEX));
-    let removed = queue.take(engine, until, &mut batch, |record, batch| {
+    let removed = queue.take(engine, (until, most), &mut batch, |record, batch| {
         let ids = record.chunks_exact(16);
         if !ids.remainder().is_empty() {
             return Err(EngineError::Corrupt("invalid outcome record".to_owned()));

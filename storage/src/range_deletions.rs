@@ -23,6 +23,7 @@ use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::{TableId, Timestamp};
 
+use crate::collect::{DeadRow, Step};
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
 use crate::layout::{RANGE_DELETION_KEY, decode_timestamp, encode_timestamp, split_latest};
 
@@ -86,14 +87,13 @@ impl RangeDeletion {
         }
     }
 
-    /// Runs one step of removing the rows under this range tombstone. The step scans row versions,
-    /// starting at the key `from`, and adds deletions of them to `batch`. Returns the key to resume
-    /// at. At the end of the range, that is `None`, and `batch` also removes the range tombstone.
+    /// Adds some of the rows under this range tombstone to `step`, starting at the key `from`. Returns the
+    /// key to resume at. At the end of the range, that is `None`, and `step` also removes the tombstone.
     pub fn purge_step(
         &self,
         engine: &dyn KvEngine,
         from: &[u8],
-        batch: &mut WriteBatch,
+        step: &mut Step,
     ) -> Result<Option<Bytes>, EngineError> {
         let (start, end) = (Bound::Included(from), Bound::Excluded(&self.end[..]));
         let mut pairs = engine.view().range(Space::Latest, start, end, Direction::Ascending);
@@ -110,10 +110,12 @@ impl RangeDeletion {
             // garbage collection removes it together with those versions.
             let (written_at, value) = split_latest(stored)?;
             if written_at < self.tau && (value.is_some() || !self.is_mixed()) {
-                batch.remove(Space::Latest, key);
+                let key = Bytes::copy_from_slice(key);
+                step.rows.push(DeadRow { key, tau: written_at, is_deleted: value.is_none() });
             }
         }
-        batch.remove(Space::Meta, &self.meta_key());
+        step.batch.remove(Space::Meta, &self.meta_key());
+        step.count += 1;
         Ok(None)
     }
 }

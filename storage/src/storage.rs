@@ -38,7 +38,7 @@ use crate::maintenance::{CheckpointSignals, DirtyFlag};
 use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
 use crate::progress::{Operations, StorageProgress};
-use crate::range_deletions::{DeletionSet, RangeDeletion, RangeDeletions};
+use crate::range_deletions::{DeletionSet, RangeDeletions};
 use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, BATCH_KEYS_MIN};
@@ -82,13 +82,7 @@ struct Writer {
     is_upgraded: bool,
     /// Whether a crash or a failed write may have left a commit applied in part.
     may_be_interrupted: bool,
-    /// The horizon at which `Undo` was last found to have no garbage.
-    undo_collected_to: Timestamp,
-    versions: Queue,
     outcomes: Queue,
-    /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
-    /// at which to continue.
-    purging: Option<(Arc<RangeDeletion>, Bytes)>,
     slots: Arc<Slots>,
     /// The last merged commit of each journal.
     heads: Option<Heads>,
@@ -130,7 +124,7 @@ pub struct Storage {
     /// The pass that deletes dropped slots. It is locked before `writer`.
     slot_deletion: Mutex<Option<Deletion>>,
     /// Held during garbage collection. It is locked before `writer`.
-    collecting: Mutex<()>,
+    collector: Mutex<collection::Collector>,
     watches: Watches,
     recent_writes: RecentWrites,
     condition: RwLock<Condition>,
@@ -198,7 +192,7 @@ impl Storage {
             horizon: Horizon::new(horizon),
             slots: SharedSlots::new(slots.clone()),
             slot_deletion: Mutex::default(),
-            collecting: Mutex::default(),
+            collector: Mutex::default(),
             watches: Watches::default(),
             recent_writes: RecentWrites::after(applied.watermark),
             condition: RwLock::new(Condition::Healthy),
@@ -215,10 +209,7 @@ impl Storage {
                 uses_undo,
                 is_upgraded: false,
                 may_be_interrupted: true,
-                undo_collected_to: Timestamp::ZERO,
-                versions: Queue::new(Space::Garbage),
                 outcomes: Queue::new(Space::OutcomeTimes),
-                purging: None,
                 slots,
                 heads,
             }),

@@ -1,23 +1,44 @@
-//! The garbage collection of a [`Storage`]. It runs in steps, so that transactions can be applied
-//! between them.
+//! The garbage collection of a [`Storage`]. It runs in steps. A step finds its row versions without the
+//! writer lock, and takes that lock only to remove them, so that merges do not wait for its page reads.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, SLOT_TABLE, prefix};
 use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
-use super::{Storage, Writer};
-use crate::collect::{collect_outcomes, collect_versions, take_undo};
-use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use super::Storage;
+use crate::collect::{Queue, REMOVALS_PER_STEP, Step, collect_outcomes, take_undo, take_versions};
+use crate::engine::{EngineError, KvEngine, Space};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
 
 /// While no commit moves it, the horizon may fall this far behind the retention.
 const HORIZON_LAG_NANOS: u64 = 30_000_000_000;
+/// Under load, steps and merges take turns. So a step is as large as a slice of a merge, up to this
+/// multiple of [`REMOVALS_PER_STEP`].
+const STEP_FACTOR_MAX: usize = 32;
+
+/// How far garbage is collected.
+pub(super) struct Collector {
+    /// The horizon at which `Undo` was last found to have no garbage.
+    undo_collected_to: Timestamp,
+    versions: Queue,
+    /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
+    /// at which to continue.
+    purging: Option<(Arc<RangeDeletion>, Bytes)>,
+}
+
+impl Default for Collector {
+    fn default() -> Collector {
+        let versions = Queue::new(Space::Garbage);
+        Collector { undo_collected_to: Timestamp::ZERO, versions, purging: None }
+    }
+}
 
 impl Storage {
     /// Whether versions may have expired by `now` that no commit has made storage collect. The caller
@@ -35,7 +56,7 @@ impl Storage {
 
     /// Collects garbage until none is due or `most` items are removed. Returns the number removed.
     pub fn collect(&self, most: u64) -> Result<u64, EngineError> {
-        let _collecting = self.collecting.lock();
+        let mut collector = self.collector.lock();
         // The limit stays fixed while commits continue, so that the call gets to each kind of garbage.
         // A replication slot that is not applied yet starts above this watermark.
         let watermark = ReadStorage::watermark(self);
@@ -51,11 +72,8 @@ impl Storage {
         let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));
         let mut removed = 0;
         while removed < most {
-            let Some(step) =
-                self.collect_step(limit, until).inspect_err(|error| self.note(error))?
-            else {
-                break;
-            };
+            let step = self.collect_step(&mut collector, limit, until);
+            let Some(step) = step.inspect_err(|error| self.note(error))? else { break };
             self.metrics.collected_versions.increment(step);
             removed += step;
             if step > 0 {
@@ -94,80 +112,117 @@ impl Storage {
     /// Runs one step of garbage collection, and returns the number of items removed. Returns `None`
     /// if there is nothing to collect yet. The horizon does not pass `limit`, and outcomes expire up
     /// to `until`.
-    fn collect_step(&self, limit: Timestamp, until: Timestamp) -> Result<Option<u64>, EngineError> {
+    fn collect_step(
+        &self,
+        collector: &mut Collector,
+        limit: Timestamp,
+        until: Timestamp,
+    ) -> Result<Option<u64>, EngineError> {
+        let (engine, horizon) = (self.engine.as_ref(), self.horizon.advance(limit));
+        assert!(horizon <= self.buffer.merged(), "the horizon never passes a buffered commit");
+        assert!(
+            collector.undo_collected_to <= horizon,
+            "no version above the horizon is collected"
+        );
+        let least = REMOVALS_PER_STEP.get();
+        let most = self.buffer.slice_versions().clamp(least, STEP_FACTOR_MAX * least) as u64;
+        if collector.versions.is_due(horizon) {
+            let step = take_versions(engine, &mut collector.versions, (horizon, most));
+            let removed = step.and_then(|step| match step.batch.is_empty() {
+                true => Ok(0),
+                false => self.write_with_horizon(step),
+            });
+            let restart = |_: &EngineError| collector.versions = Queue::new(Space::Garbage);
+            return removed.inspect_err(restart).map(Some);
+        }
+        if collector.undo_collected_to < horizon {
+            return self.collect_undo(collector, horizon).map(Some);
+        }
         let mut writer = self.writer.lock();
-        let horizon = self.horizon.advance(limit);
-        assert!(horizon <= writer.applied.watermark, "the horizon never passes a buffered commit");
-        assert!(writer.undo_collected_to <= horizon, "no version above the horizon is collected");
-        let engine = self.engine.as_ref();
-        let step = if writer.versions.is_due(horizon) {
-            collect_versions(engine, &mut writer.versions, horizon)?
-        } else if writer.uses_undo && writer.undo_collected_to < horizon {
-            self.collect_undo(&mut writer, horizon)?
-        } else if writer.outcomes.is_due(until) {
-            collect_outcomes(engine, &mut writer.outcomes, until)?
-        } else if let Some((deletion, from)) = writer.purging.clone() {
-            let mut batch = WriteBatch::new();
-            let next = deletion.purge_step(engine, &from, &mut batch)?;
-            let removed = batch.len() as u64;
-            engine.write(&batch)?;
-            if next.is_none() {
-                self.deletions.remove(&deletion);
-            }
-            writer.purging = next.map(|next| (deletion, next));
-            removed
-        } else if let Some(deletion) = self.deletions.due(horizon) {
-            let mut batch = WriteBatch::new();
-            batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
-            engine.write(&batch)?;
-            drop(writer);
-            return self.begin_purge(deletion).map(|()| Some(0));
-        } else {
-            return Ok(None);
-        };
+        if writer.outcomes.is_due(until) {
+            let removed = collect_outcomes(engine, &mut writer.outcomes, (until, most))?;
+            MutexGuard::unlock_fair(writer);
+            return Ok(Some(removed));
+        }
+        drop(writer);
+        if let Some((deletion, from)) = collector.purging.clone() {
+            let (removed, next) = self.purge(&deletion, &from)?;
+            collector.purging = next.map(|next| (deletion, next));
+            return Ok(Some(removed));
+        }
+        let Some(deletion) = self.deletions.due(horizon) else { return Ok(None) };
+        self.begin_purge(&deletion)?;
+        collector.purging = Some((Arc::clone(&deletion), deletion.start.clone()));
+        Ok(Some(0))
+    }
+
+    /// Stores the horizon in the same batch as the removals, so that reads below it are still rejected
+    /// after a crash. It is read under the lock, because a repair may have raised and stored it.
+    fn write_with_horizon(&self, mut step: Step) -> Result<u64, EngineError> {
+        let (engine, writer) = (self.engine.as_ref(), self.writer.lock());
+        step.skip_replaced(engine)?;
+        step.batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(self.horizon.get())]);
+        let removed = step.write(engine)?;
         MutexGuard::unlock_fair(writer);
-        Ok(Some(step))
+        Ok(removed)
     }
 
     /// Drops the pages of `Undo` that no read at `horizon` needs, and removes some of the remaining
     /// records. Returns about how many records are gone.
     fn collect_undo(
         &self,
-        writer: &mut MutexGuard<'_, Writer>,
+        collector: &mut Collector,
         horizon: Timestamp,
     ) -> Result<u64, EngineError> {
-        let engine = self.engine.as_ref();
-        let mut batch = WriteBatch::new();
-        batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(horizon)]);
-        let (taken, has_more) = take_undo(engine, horizon, &mut batch)?;
+        let (engine, mut step) = (self.engine.as_ref(), Step::default());
+        let (taken, has_more) = take_undo(engine, horizon, &mut step.batch)?;
         if taken > 0 {
-            engine.write(&batch)?;
+            self.write_with_horizon(step)?;
         }
         if !has_more {
-            writer.undo_collected_to = horizon;
+            collector.undo_collected_to = horizon;
             return Ok(taken);
         }
         // The batch has stored the horizon, which must reach the disk no later than the drop.
         let end = encode_timestamp(horizon.next());
         let dropped = match engine.has_pages() {
-            true => MutexGuard::unlocked(writer, || engine.drop_files(Space::Undo, &[], &end))?,
+            true => engine.drop_files(Space::Undo, &[], &end)?,
             false => 0,
         };
         Ok(taken + dropped)
     }
 
+    /// Removes some of the rows under `deletion`. Returns their number, and the key at which to continue.
+    fn purge(
+        &self,
+        deletion: &Arc<RangeDeletion>,
+        from: &[u8],
+    ) -> Result<(u64, Option<Bytes>), EngineError> {
+        let (engine, mut step) = (self.engine.as_ref(), Step::default());
+        let next = deletion.purge_step(engine, from, &mut step)?;
+        let writer = self.writer.lock();
+        if deletion.is_mixed() {
+            step.skip_replaced(engine)?;
+        }
+        let removed = step.write(engine)?;
+        if next.is_none() {
+            self.deletions.remove(deletion);
+        }
+        MutexGuard::unlock_fair(writer);
+        Ok((removed, next))
+    }
+
     /// Starts to remove the rows that the range tombstone `deletion` covers, by dropping the pages
     /// or files that lie entirely within its range. Dropping files is durable at once, so the range
     /// tombstone and the horizon are made durable first.
-    fn begin_purge(&self, deletion: Arc<RangeDeletion>) -> Result<(), EngineError> {
+    fn begin_purge(&self, deletion: &RangeDeletion) -> Result<(), EngineError> {
         assert!(deletion.tau <= self.horizon.get(), "no read can see the rows that are purged");
+        self.write_with_horizon(Step::default())?;
         if !self.engine.has_pages() {
             self.engine.persist()?;
         }
         deletion.drop_files(self.engine.as_ref())?;
         self.dirty.mark();
-        let start = deletion.start.clone();
-        self.writer.lock().purging = Some((deletion, start));
         Ok(())
     }
 

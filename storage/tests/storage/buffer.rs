@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use protocol::delivery::DeliverySink;
-use protocol::key::{PRIMARY_INDEX, prefix};
+use protocol::key::{PRIMARY_INDEX, prefix, range_deletion_key};
 use protocol::storage::{Direction, ReadError, ReadStorage};
-use protocol::transaction::{DecidedTransaction, Delta, RowDelta};
+use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{TableId, Timestamp};
 use storage::engine::{KvView, Space, WriteBatch};
 use storage::{
@@ -117,20 +117,22 @@ fn commit(storage: &Storage, transaction: DecidedTransaction) {
     storage.apply(&delivery(vec![transaction], tau, tau)).expect("applies");
 }
 
+/// Opens storage with an empty cache.
+fn open_on(disk: &Arc<SlowDisk>, buffer_bytes: usize) -> Arc<Storage> {
+    let pages = PageOptions { page_bytes: 1 << 10, read_threads: 16, ..PageOptions::default() };
+    let engine = Arc::new(PagedEngine::open(disk.clone(), &pages).expect("opens"));
+    open_upgraded(engine, StorageOptions { buffer_bytes, ..StorageOptions::default() })
+}
+
 /// Storage with [`ROWS`] rows at timestamp 10, of which none is cached.
 fn cold(buffer_bytes: usize) -> (Arc<SlowDisk>, Arc<Storage>) {
     let disk = Arc::new(SlowDisk::default());
-    let open = || {
-        let pages = PageOptions { page_bytes: 1 << 10, read_threads: 16, ..PageOptions::default() };
-        let engine = Arc::new(PagedEngine::open(disk.clone(), &pages).expect("opens"));
-        open_upgraded(engine, StorageOptions { buffer_bytes, ..StorageOptions::default() })
-    };
-    let loading = open();
+    let loading = open_on(&disk, buffer_bytes);
     while loading.compact().expect("converts") {}
     let rows = (0..ROWS).map(|number| write(&key(number), Some(&row(0)))).collect();
     commit(&loading, transaction(10, rows));
     loading.persist().expect("persists");
-    let storage = open();
+    let storage = open_on(&disk, buffer_bytes);
     storage.apply(&delivery(Vec::new(), 11, 11)).expect("applies");
     disk.take_counts();
     OWN_READS.set(0);
@@ -203,6 +205,54 @@ fn merges_and_batched_reads_overlap_their_page_reads() {
     let values = storage.multi_get(&keys, Timestamp(10)).expect("reads");
     assert_eq!(values, vec![Some(row(0)); keys.len()]);
     assert_overlap(&disk);
+}
+
+/// Makes the `deletions` at timestamp 20 garbage, and collects it from a stalled disk. Meanwhile row 0 is
+/// written again, and merged.
+fn collect_during_a_merge(deletions: Vec<DecidedWrite>) -> (Arc<SlowDisk>, Arc<Storage>) {
+    const LATER: u64 = 1_000_000_000_000;
+    let (disk, storage) = cold(1 << 20);
+    commit(&storage, transaction(20, deletions));
+    storage.persist().expect("persists");
+    let storage = open_on(&disk, 1 << 20);
+    // These calls load all pages but those of the other deleted rows.
+    assert_eq!(storage.collect(u64::MAX), Ok(0));
+    commit(&storage, transaction(LATER, vec![write(&key(1), Some(&row(1)))]));
+    storage.merge().expect("merges");
+    disk.take_counts();
+    disk.stall(true);
+    std::thread::scope(|scope| {
+        let (storage, (sender, merged)) = (&storage, std::sync::mpsc::channel());
+        scope.spawn(|| storage.collect(u64::MAX).expect("collects"));
+        while disk.running.load(Ordering::Relaxed) == 0 {
+            std::thread::yield_now();
+        }
+        commit(storage, transaction(LATER + 1, vec![write(&key(0), Some(&row(2)))]));
+        scope.spawn(move || sender.send(storage.merge()).expect("the receiver exists"));
+        let result = merged.recv_timeout(Duration::from_secs(20));
+        disk.stall(false);
+        assert_eq!(result, Ok(Ok(())), "the merge does not wait for garbage collection");
+    });
+    assert_eq!(storage.get(&key(0), Timestamp(LATER + 1)).expect("reads"), Some(row(2)));
+    assert_eq!(storage.written_at(&key(STEP as u32)).expect("reads"), None);
+    (disk, storage)
+}
+
+#[test]
+fn row_is_merged_and_kept_while_garbage_collection_reads_its_tombstone() {
+    let deleted = (0..ROWS).step_by(STEP).take(100).map(|number| write(&key(number), None));
+    let (reads, lone_reads) = collect_during_a_merge(deleted.collect()).0.take_counts();
+    assert!(reads >= 198 && lone_reads < reads / 2, "{lone_reads} of {reads}");
+}
+
+#[test]
+fn row_is_merged_and_kept_while_its_deleted_range_is_purged() {
+    // This prefix covers the first 256 rows.
+    let range = range_deletion_key(&key(0)[..key(0).len() - 1]);
+    let (_, storage) = collect_during_a_merge(vec![write(&range, Some(&[]))]);
+    let rows = scan(&*storage, &key(0), &key(257), storage.watermark().0, Direction::Ascending, 9);
+    let keys: Vec<Bytes> = rows.expect("reads").into_iter().map(|row| row.key).collect();
+    assert_eq!(keys, [0, 1, 256].map(key));
 }
 
 /// The commit at τ adds 1 to each counter, and replaces the row of its predecessor with one of its own.
