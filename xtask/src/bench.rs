@@ -17,6 +17,8 @@ const OPTIMIZED: &[&str] = &["--config", "profile.dev.package.benchmarks.opt-lev
 pub enum Benchmark {
     /// Run an application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
     App(Forwarded),
+    /// Measure the CPU time of a real application that Quorate was not tuned on, beside PostgreSQL.
+    Untuned(Forwarded),
     /// Report the statements that take over ten times the CPU time that they take on PostgreSQL.
     Costs(Forwarded),
     /// Measure the CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
@@ -70,6 +72,7 @@ pub struct Options {
 pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     match benchmark {
         Benchmark::App(forwarded) => forwarded.exec(&mut program("app")?),
+        Benchmark::Untuned(forwarded) => forwarded.exec(&mut program("untuned")?),
         Benchmark::Costs(forwarded) => to_differential("costs", forwarded),
         Benchmark::Writes(forwarded) => forwarded.exec(&mut program("writes")?),
         Benchmark::Vectors(forwarded) => forwarded.exec(&mut program("vectors")?),

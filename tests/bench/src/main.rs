@@ -28,6 +28,8 @@ use versus_postgres::exchange;
 enum Benchmark {
     /// An application's SQL on PostgreSQL and on Quorate, in both concurrency modes.
     App(scripts::AppOptions),
+    /// The CPU time of a real application that Quorate was not tuned on, beside PostgreSQL.
+    Untuned(scripts::UntunedOptions),
     /// The CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
     Writes(writes::Options),
     /// The CPU time to load rows with random keys and indexes, beside PostgreSQL.
@@ -57,6 +59,7 @@ enum Benchmark {
 fn main() -> ExitCode {
     let result = match Benchmark::parse() {
         Benchmark::App(options) => scripts::app(&options),
+        Benchmark::Untuned(options) => scripts::untuned(&options),
         Benchmark::Writes(options) => writes::run(&options),
         Benchmark::Vectors(options) => scripts::vectors(&options),
         Benchmark::UuidLoad(options) => scripts::uuid_load(&options),

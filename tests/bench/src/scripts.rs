@@ -1,5 +1,6 @@
-//! The benchmarks that are Python programs: `cargo xtask bench app`, `uuid-load`, `vectors` and `tpch`.
-//! Each program describes its method. This module starts the two servers that they compare.
+//! The benchmarks that are Python programs: `cargo xtask bench app`, `untuned`, `uuid-load`,
+//! `vectors` and `tpch`. Each program describes its method. This module starts the two servers that
+//! they compare.
 //!
 //! Both servers have TLS, SCRAM and equal caches, and PostgreSQL has the planner settings that
 //! are usual for an application on an SSD.
@@ -56,6 +57,15 @@ pub struct AppOptions {
 }
 
 #[derive(Args)]
+pub struct UntunedOptions {
+    /// How often the application runs on each system. The median counts.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    rounds: u32,
+    #[command(flatten)]
+    setup: Setup,
+}
+
+#[derive(Args)]
 pub struct UuidOptions {
     /// How often each load runs on each system. The median counts.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
@@ -101,6 +111,13 @@ pub fn app(options: &AppOptions) -> Result<(), String> {
     let mut script = servers.comparison("python/app.py")?;
     script.arg(format!("--metrics=http://{}/metrics", servers.addresses.http));
     step(script.arg(format!("--rounds={}", options.rounds)).args(&options.only))
+}
+
+pub fn untuned(options: &UntunedOptions) -> Result<(), String> {
+    let interpreter = workspace::installed("applications-wagtail")?.join("bin/python");
+    let servers = Servers::start(&options.setup)?;
+    let mut script = servers.comparison("python/untuned.py")?;
+    step(script.arg("--python").arg(interpreter).arg(format!("--rounds={}", options.rounds)))
 }
 
 pub fn uuid_load(options: &UuidOptions) -> Result<(), String> {

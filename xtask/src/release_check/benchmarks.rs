@@ -18,6 +18,10 @@ const APP_LOCKING: Parts = &[
     ("CPU in locking mode: geometric mean **{}**, median {}, lowest {}", CPU),
 ];
 const PGBENCH: Parts = &[("workloads: geometric mean **{}**, median {}, lowest {}", SPEED)];
+const WRITES: Parts = &[
+    ("| simple update (-N) | 32 | {} | {} | {} |", "**{2}** with 32 clients"),
+    ("| simple update (-N), one client | 1 | {} | {} | {} |", "{2} with one"),
+];
 const TPCH: Parts = &[("22 queries: geometric mean {}, median {}, lowest {}", SPEED)];
 const UUID_LOAD: Parts = &[
     ("| commits of 100 rows | {} |", "**{0}** per CPU-second in commits of 100 rows"),
@@ -30,8 +34,13 @@ pub const BENCHMARKS: &[Step] = &[
         Row("app", APP),
         Row("app-locking", APP_LOCKING),
     ]),
-    step("everyday", 380, "cargo xtask bench vs-postgres --rounds 3 --seconds 2")
-        .gives(&[Report("everyday"), Row("everyday", PGBENCH)]),
+    step("untuned", 180, "cargo xtask bench untuned --rounds 3")
+        .gives(&[Row("untuned", &[("| Wagtail | {} |", "**{0}** per CPU-second")])]),
+    step("everyday", 380, "cargo xtask bench vs-postgres --rounds 3 --seconds 2").gives(&[
+        Report("everyday"),
+        Row("everyday", PGBENCH),
+        Row("writes", WRITES),
+    ]),
     step("tpcc", 85, "cargo xtask bench tpcc --rounds 3 --seconds 5")
         .gives(&[Row("tpcc", &[("| tpmC | {} | {} | {} |", "**{2}**; {1} tpmC")])]),
     step("tpch", 55, "cargo xtask bench tpch --scale 0.1 --runs 3").gives(&[Row("tpch", TPCH)]),
