@@ -123,7 +123,7 @@ pub struct Storage {
     slots: SharedSlots,
     /// The pass that deletes dropped slots. It is locked before `writer`.
     slot_deletion: Mutex<Option<Deletion>>,
-    /// Held during garbage collection. It is locked before `writer`.
+    /// Held during garbage collection. It is locked before `applier`.
     collector: Mutex<collection::Collector>,
     watches: Watches,
     recent_writes: RecentWrites,

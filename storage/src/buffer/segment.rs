@@ -19,8 +19,10 @@ use crate::range_deletions::RangeDeletion;
 
 /// A leaf of the sorted array is halved when it has this many entries.
 const LEAF_ENTRIES: Threshold = Threshold::new(128, 2..=8);
-/// A value of this size is not copied if it is most of its transaction.
-const SHARED_VALUE_BYTES: Threshold = Threshold::new(256 << 10, 16..=256);
+/// In a transaction of this size, the values of at least [`SHARED_VALUE_BYTES`] are not copied. The
+/// segment keeps the transaction's memory instead.
+const SHARED_RUN_BYTES: Threshold = Threshold::new(256 << 10, 16..=256);
+const SHARED_VALUE_BYTES: Threshold = Threshold::new(256, 1..=32);
 const NO_VERSION: u32 = u32::MAX;
 
 /// The first 16 bytes of `key`, padded with zeros. Of two keys, the greater never has the smaller head.
@@ -131,6 +133,8 @@ pub struct Segment {
     pub deletions: Vec<Arc<RangeDeletion>>,
     /// The memory of the entries, in leaves that are half full, and of the shared values.
     other_bytes: usize,
+    /// Whether the last commit has a shared value.
+    shares_run: bool,
 }
 
 fn hash_of(id: TransactionId) -> u64 {
@@ -171,6 +175,7 @@ impl Segment {
         let (index, first_version) = (offset(self.commits.len()), self.versions.len());
         debug_assert!(self.commits.last().is_none_or(|last| last.tau <= tau), "commits ascend");
         self.commits.push(Commit { id, tau, journal, changes_catalog: false, first_version });
+        self.shares_run = false;
         let commits = &self.commits;
         self.outcomes.insert_unique(hash_of(id), index, |at| hash_of(commits[*at as usize].id));
     }
@@ -190,9 +195,12 @@ impl Segment {
             Change::Write(None) => (Kind::Deletion, Span::default()),
             Change::Write(Some(value))
                 if value.len() >= SHARED_VALUE_BYTES.get()
-                    && value.len() > run.size_bytes() / 2 =>
+                    && run.size_bytes() >= SHARED_RUN_BYTES.get() =>
             {
-                self.other_bytes += run.size_bytes();
+                if !std::mem::replace(&mut self.shares_run, true) {
+                    self.other_bytes += run.size_bytes();
+                }
+                self.other_bytes += size_of::<Bytes>();
                 (Kind::SharedValue, Span::append(&mut self.shared, &[run.share(value)]))
             }
             Change::Write(Some(value)) => (Kind::Value, Span::append(&mut self.bytes, value)),
@@ -284,10 +292,33 @@ impl Segment {
 mod tests {
     use std::collections::BTreeMap;
 
+    use protocol::transaction::DecidedWrite;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
     use super::*;
+
+    #[test]
+    fn wide_rows_of_a_large_commit_are_not_copied_and_are_counted_once() {
+        let row = |number: u8| DecidedWrite {
+            key: vec![number].into(),
+            value: Some(vec![number; 8 << 10].into()),
+        };
+        let run: DecidedRun = (0..100).map(row).collect::<Vec<_>>().into();
+        let mut segment = Segment::default();
+        for count in 1..=2 {
+            let tau = Timestamp(count as u64);
+            segment.begin(TransactionId(uuid::Uuid::from_u128(count as u128)), tau, JournalId(0));
+            for write in run.iter() {
+                let change = Change::Write(write.value);
+                segment.add(write.key, Version { tau, change, expires: false }, &run);
+                let newest = segment.find(write.key).and_then(|one| segment.versions(one).next());
+                let stored = newest.and_then(|version| version.change.value());
+                assert_eq!(stored.map(<[u8]>::as_ptr_range), write.value.map(<[u8]>::as_ptr_range));
+            }
+            assert_eq!(segment.memory_bytes() / run.size_bytes(), count);
+        }
+    }
 
     #[test]
     fn segment_orders_keys_that_share_their_head_and_chains_their_versions() {
