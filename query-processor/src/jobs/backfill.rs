@@ -1,8 +1,10 @@
-//! Backfills a new index: in bulk as long as nothing writes to its table, and otherwise in small
-//! transactions.
+//! Backfills a new index: in [bulk](sorted), and in small transactions for the rows that the bulk load
+//! has left.
 
+mod changed_rows;
 mod sorted;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse};
+use spill::SortedPairs;
 use types::SqlResult;
 
 use crate::errors;
@@ -37,32 +40,78 @@ const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
 /// The number of rows that are read between two checks of that size.
 const READ_ROWS: usize = 32;
 
+/// The rows that remain to be indexed.
+#[derive(Clone)]
+enum Remaining {
+    /// All rows from the job's next key on.
+    Table,
+    /// The rows with these keys. The job's record does not say which of them are done.
+    Keys(VecDeque<Bytes>),
+    Nothing,
+}
+
 /// Writes the index entries of all rows.
 pub async fn fill(system: &SystemSession, job: &mut Job) -> SqlResult<WorkResult<()>> {
-    if job.next.is_empty() {
-        job.rows = 0;
-        let (environment, seen) = (system.begin().await?, job.clone());
-        if let Some(rows) = system.run(move || sorted::fill(&environment, seen)).await? {
-            job.rows = rows;
-            return Ok(WorkResult::Done(()));
+    let mut limit = STEP_ROWS.0.get() as u64;
+    if !job.next.is_empty() {
+        return fill_rows(system, job, Remaining::Table, &mut limit).await;
+    }
+    job.rows = 0;
+    let Some(sorted::Loaded { rows, progress, mut deferred }) = sorted::fill(system, job).await?
+    else {
+        return fill_rows(system, job, Remaining::Table, &mut limit).await;
+    };
+    job.rows = progress;
+    while deferred.peek().is_some() {
+        let keys;
+        (keys, deferred) = system.run(move || Ok((next_keys(&mut deferred)?, deferred))).await?;
+        let filled = fill_rows(system, job, Remaining::Keys(keys), &mut limit).await?;
+        if matches!(filled, WorkResult::Obsolete) {
+            return Ok(filled);
         }
     }
-    let mut limit = STEP_ROWS.0.get() as u64;
-    loop {
-        match step(system, job, &mut limit).await? {
-            WorkResult::Done(true) => {}
-            WorkResult::Done(false) => return Ok(WorkResult::Done(())),
+    job.rows = rows;
+    Ok(WorkResult::Done(()))
+}
+
+/// Takes as many distinct keys as one transaction can index.
+fn next_keys(sorted: &mut SortedPairs) -> SqlResult<VecDeque<Bytes>> {
+    let (mut keys, mut bytes) = (VecDeque::<Bytes>::new(), 0);
+    while let Some((key, _)) = sorted.peek() {
+        if keys.back().is_none_or(|last| last[..] != *key) {
+            if keys.len() >= STEP_ROWS.1.get() || bytes >= STEP_BYTES.get() {
+                break;
+            }
+            bytes += key.len();
+            keys.push_back(Bytes::copy_from_slice(key));
+        }
+        sorted.advance()?;
+    }
+    Ok(keys)
+}
+
+async fn fill_rows(
+    system: &SystemSession,
+    job: &mut Job,
+    mut remaining: Remaining,
+    limit: &mut u64,
+) -> SqlResult<WorkResult<()>> {
+    while !matches!(remaining, Remaining::Nothing) {
+        match step(system, job, &remaining, limit).await? {
+            WorkResult::Done(rest) => remaining = rest,
             WorkResult::Obsolete => return Ok(WorkResult::Obsolete),
         }
     }
+    Ok(WorkResult::Done(()))
 }
 
-/// Commits the index entries of the next batch of rows. Returns whether rows remain.
+/// Commits the index entries of the next batch of rows. Returns the rest.
 async fn step(
     system: &SystemSession,
     job: &mut Job,
+    remaining: &Remaining,
     limit: &mut u64,
-) -> SqlResult<WorkResult<bool>> {
+) -> SqlResult<WorkResult<Remaining>> {
     let mut contended: Vec<Bytes> = Vec::new();
     let mut retries = CommitRetries::default();
     loop {
@@ -72,19 +121,22 @@ async fn step(
         // permits, those writers wait for its commit instead of conflicting with it.
         refresh_with_permits(&environment, &contended).await?;
         let (before, context, rows) = (job.clone(), Arc::clone(&environment), *limit);
-        let written = system.run(move || write_entries(&context, before, rows)).await;
-        let WorkResult::Done((after, more)) =
+        let remaining = remaining.clone();
+        let written = system.run(move || write_entries(&context, before, remaining, rows)).await;
+        let WorkResult::Done((after, rest)) =
             written.inspect_err(|_| environment.transaction.release_locks())?
         else {
             return Ok(WorkResult::Obsolete);
         };
         match system.commit(&environment).await {
             Ok(_) => {
+                metrics::counter!("quorate_index_backfill_rows_total")
+                    .increment(after.rows - job.rows);
                 *job = after;
                 if contended.is_empty() {
                     *limit = (*limit * 2).min(STEP_ROWS.1.after(job.rows as usize) as u64);
                 }
-                return Ok(WorkResult::Done(more));
+                return Ok(WorkResult::Done(rest));
             }
             Err(CommitFailure::Refused(
                 Refusal::Data { key, .. } | Refusal::Fenced { key, .. },
@@ -108,12 +160,13 @@ async fn step(
 }
 
 /// Adds the index entries of up to `limit` rows to the transaction's write set, along with the
-/// job's progress. Returns the updated job and whether rows remain.
+/// job's progress. Returns the updated job and the rest of the rows.
 fn write_entries(
     environment: &Arc<StatementEnvironment>,
     mut job: Job,
+    remaining: Remaining,
     limit: u64,
-) -> SqlResult<WorkResult<(Job, bool)>> {
+) -> SqlResult<WorkResult<(Job, Remaining)>> {
     let Some((relation, position)) = index_of(&environment.catalog, &job) else {
         return Ok(WorkResult::Obsolete);
     };
@@ -123,7 +176,11 @@ fn write_entries(
     let used = bound.map(used_columns::of_index);
     let wanted =
         Wanted::whole_rows(relation, |at| used.as_ref().is_none_or(|used| used.contains(&at)));
-    let (stored, more) = read_rows(environment, relation, wanted, &job.next, limit)?;
+    let (stored, rest) = match remaining {
+        Remaining::Table => read_rows(environment, relation, wanted, &mut job, limit)?,
+        Remaining::Keys(keys) => read_keys(environment, keys, &wanted, &mut job, limit)?,
+        Remaining::Nothing => (Vec::new(), Remaining::Nothing),
+    };
     let mut rows = Vec::with_capacity(stored.len());
     for row in &stored {
         rows.push((row.key.clone(), codec.decode(&row.value)?));
@@ -150,28 +207,21 @@ fn write_entries(
         transaction.check(Check { key: row.key.clone(), class: ConflictClass::Read });
     }
     transaction.schema_use(SchemaUse::Rows(TableId(relation.oid)));
-    if let Some(last) = stored.last() {
-        job.next = last.key.to_vec();
-        job.next.push(0);
-    }
-    job.rows += stored.len() as u64;
-    // A later attempt keeps this progress, so the earlier attempts no longer count.
-    job.attempts = job.attempts.min(1);
     transaction.write(job.write(None)?)?;
-    Ok(WorkResult::Done((job, more)))
+    Ok(WorkResult::Done((job, rest)))
 }
 
-/// Reads the rows of one transaction, from the key `next` on. Also returns whether rows may remain.
+/// Reads the rows of one transaction, from the job's next key on, and advances the job past them.
 fn read_rows(
     environment: &StatementEnvironment,
     relation: &Relation,
     wanted: Wanted,
-    next: &[u8],
+    job: &mut Job,
     limit: u64,
-) -> SqlResult<(Vec<StoredRow>, bool)> {
+) -> SqlResult<(Vec<StoredRow>, Remaining)> {
     let first = prefix(relation.table_id, PRIMARY_INDEX);
     let request = ReadRequest {
-        start: Bytes::copy_from_slice(next.max(&first[..])),
+        start: Bytes::copy_from_slice(job.next.as_slice().max(&first[..])),
         end: prefix_end(&first).expect("not the last table").into(),
         direction: Direction::Ascending,
         filter: None,
@@ -186,5 +236,41 @@ fn read_rows(
         bytes += rows[known..].iter().map(|row| row.value.len()).sum::<usize>();
     }
     more |= rows.len() as u64 >= limit;
-    Ok((rows, more))
+    if let Some(last) = rows.last() {
+        job.next = last.key.to_vec();
+        job.next.push(0);
+    }
+    job.rows += rows.len() as u64;
+    // A later attempt keeps this progress, so the earlier attempts no longer count.
+    job.attempts = job.attempts.min(1);
+    Ok((rows, if more { Remaining::Table } else { Remaining::Nothing }))
+}
+
+/// Reads the rows of one transaction, by the first of `keys`. A missing row needs no conflict check,
+/// because whoever inserts it also writes its entries.
+fn read_keys(
+    environment: &StatementEnvironment,
+    mut keys: VecDeque<Bytes>,
+    wanted: &Wanted,
+    job: &mut Job,
+    limit: u64,
+) -> SqlResult<(Vec<StoredRow>, Remaining)> {
+    let (mut rows, mut bytes, end) = (Vec::new(), 0, job.rows + limit);
+    while !keys.is_empty() && job.rows < end && bytes < STEP_BYTES.get() {
+        let count = READ_ROWS.min((end - job.rows) as usize);
+        let next: Vec<Bytes> = keys.iter().take(count).cloned().collect();
+        let values = environment.multi_get_stored(&next)?;
+        for (key, value) in next.into_iter().zip(values) {
+            keys.pop_front();
+            job.rows += 1;
+            let Some(value) = value else { continue };
+            let value = environment.large_values(false).load(&key, value, wanted)?;
+            bytes += value.len();
+            rows.push(StoredRow { key, value });
+            if bytes >= STEP_BYTES.get() {
+                break;
+            }
+        }
+    }
+    Ok((rows, if keys.is_empty() { Remaining::Nothing } else { Remaining::Keys(keys) }))
 }

@@ -5,10 +5,12 @@ use tests::command::assert_intact;
 use tests::connect::{connect, failure};
 use tests::server::metric;
 use tests::{Options, Server, forming, global};
+use tokio_postgres::Client;
 
 use super::{run, spilling, value, wait_for_metric};
 
 const INGESTED: &str = "quorate_storage_ingested_writes_total";
+const READ_AGAIN: &str = "quorate_index_backfill_rows_total";
 const LOAD: &str =
     "create table t as select g id, g * 7919 % 20000 n, g % 2 odd from generate_series(1, 20000) g";
 
@@ -77,9 +79,50 @@ async fn parallel_index_build_has_the_entries_of_a_serial_one() {
     }
 }
 
-/// A writer interrupts each index build, at a different point each time. An interrupted build falls
-/// back from a sorted bulk load to a row-by-row backfill. The test checks only that the indexes are
-/// intact.
+/// Runs `writes` while the build of an index on `held(n)` is in the middle of its scan. Returns the
+/// statement that waits for the build.
+async fn write_during_scan(client: &Client, build: &str, writes: &str) -> String {
+    run(client, "select setval('go', 1, false)").await;
+    let job = value(client, build).await;
+    while value(client, "select is_called from go").await != "t" {}
+    run(client, writes).await;
+    run(client, "select setval('go', 1000000)").await;
+    format!("select sys.wait_for_job({job})")
+}
+
+#[tokio::test]
+async fn index_build_beside_writers_reads_only_the_changed_rows_again() {
+    let server = Server::start(spilling());
+    let client = connect(&server).await;
+    let setup = "create table t (id int primary key, n int, extra int); create sequence go;
+        insert into t select i, i, 0 from generate_series(1, 3000) i;
+        create function held(n int) returns int immutable language plpgsql as 'begin
+            while n = 1500 and nextval(''go'') < 1000000 loop perform pg_sleep(0.02); end loop;
+            return n; end'";
+    run(&client, setup).await;
+    for (round, unique) in [(1, ""), (2, "unique")] {
+        let build = format!("create {unique} index async i on t (held(n)) include (extra)");
+        // Each statement changes rows on both sides of the scan's position.
+        let writes = format!(
+            "update t set n = -n where id % 300 = {round};
+             update t set extra = 1 where id % 300 = 10 + {round};
+             delete from t where id % 300 = 20 + {round};
+             insert into t values (-{round}, 320 + {round}, 0), (-10 - {round}, 5000 + {round}, 0)"
+        );
+        let before = metric(&server, READ_AGAIN).unwrap_or_default();
+        run(&client, &write_during_scan(&client, &build, &writes).await).await;
+        assert_eq!(metric(&server, READ_AGAIN), Some(before + 30.0), "{build}");
+        assert_intact(&server);
+        run(&client, "drop index i").await;
+    }
+    // The writer finds no entry of the row that has this value, so the build must find the writer's.
+    let build = "create unique index async i on t (held(n))";
+    let wait = write_during_scan(&client, build, "insert into t values (0, 100, 0)").await;
+    assert_eq!(failure(&client, &wait).await, "23505");
+}
+
+/// A writer interrupts each index build, at a different point each time, and then writes throughout
+/// two builds. The test checks only that the indexes are intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn index_stays_intact_when_writes_interrupt_its_build() {
     let nodes = forming::nodes(3, &forming::stall_tolerant(Options::default()));
@@ -94,6 +137,23 @@ async fn index_stays_intact_when_writes_interrupt_its_build() {
             run(&writer, &format!("update t set odd = odd + 2 where id % 500 = {quarter}")).await;
         };
         tokio::join!(run(&builder, "create unique index on t (odd, id)"), write);
+    }
+    let mut turn = 0;
+    for build in ["create index on t (odd) include (n)", "create unique index on t (id, odd)"] {
+        let write = async {
+            loop {
+                turn += 1;
+                let id = turn * 7919 % 6000;
+                let sql = format!("update t set odd = odd + 2 where id between {id} and {id} + 9");
+                if let Err(error) = writer.batch_execute(&sql).await {
+                    assert_eq!(error.code().map(|code| code.code()), Some("40001"), "{error}");
+                }
+            }
+        };
+        tokio::select! {
+            () = run(&builder, build) => {}
+            () = write => {}
+        }
     }
     assert_intact(&nodes[2]);
 }
