@@ -140,6 +140,9 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
             // Sync the rename before the file is reused, or a crash could restore the old name with
             // new contents.
             shared.files.sync_directory(directory)?;
+            // Bulk appends and recovery leave large units in the page cache, which would make every
+            // small append expensive. See `File::write_zeros`.
+            segment.file.drop_cached_pages();
             let file = segment.file.clone();
             return Ok(Some(Spare { path, file, bytes: size, unwritten: size }));
         }

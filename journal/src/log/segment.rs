@@ -20,8 +20,6 @@ use super::end::{End, HEADER_COPIES};
 use super::format::SegmentHeader;
 use super::{DATA_ALIGNMENT, LogConfig};
 
-/// The size of each write when zero-filling a segment.
-const ZEROS_BYTES: usize = 1 << 20;
 /// The space that the first segment leaves for the other files that a node writes when it starts.
 const LEFT_FREE_BYTES: u64 = 64 << 10;
 /// An append or a batch of at least this many bytes is a bulk append.
@@ -82,13 +80,7 @@ pub(crate) fn prepare(
     let file = files.create(&path)?;
     let filled = (|| {
         file.preallocate(bytes)?;
-        let zeros = vec![0; ZEROS_BYTES.min(unwritten as usize)];
-        let mut offset = 0;
-        while offset < unwritten {
-            let count = zeros.len().min((unwritten - offset) as usize);
-            file.write_at(&zeros[..count], offset)?;
-            offset += count as u64;
-        }
+        file.write_zeros(unwritten, 0)?;
         file.sync_all()
     })();
     match filled {
@@ -180,4 +172,31 @@ pub(crate) fn read_around_errors(
         }
     }
     Ok((bytes, unreadable))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use runtime::files::SystemFiles;
+
+    use super::*;
+
+    /// The bytes of the page cache that this thread has made dirty, if the kernel counts them.
+    fn dirtied_bytes() -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        let bytes = counters.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+        bytes.map_or(0, |bytes| bytes.parse().expect("a number"))
+    }
+
+    #[test]
+    fn small_write_to_a_zero_filled_segment_dirties_few_pages() {
+        const BYTES: u64 = (2 << 20) + 8;
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = spare_path(directory.path(), 1);
+        let file = prepare(&SystemFiles, path, BYTES, Fill::Zeros).expect("prepared").file;
+        assert_eq!(file.size().expect("a size"), BYTES);
+        let before = dirtied_bytes();
+        file.write_at(b"record", 1 << 20).expect("written");
+        let dirtied = dirtied_bytes() - before;
+        assert!(dirtied <= 256 << 10, "{dirtied} bytes");
+    }
 }

@@ -25,7 +25,6 @@ use bytes::Bytes;
 use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::files::File;
 
-use super::Shared;
 use super::end::{Address, EndFile, EndRecord, HEADER_COPIES};
 use super::format::{
     DATA_START, KEEP_NONE, RecordHeader, RecordKind, SegmentHeader, checksum, record_bytes,
@@ -35,6 +34,7 @@ use super::state::{
     Completion, EntryId, GroupMetadata, LiveSegment, LogEntry, Placed, Request, StoredVote,
 };
 use super::writer_metrics::WriterMetrics;
+use super::{DATA_ALIGNMENT, Shared};
 use crate::error::LogFailure;
 
 /// The writer adds no more records to a batch once it has this many bytes.
@@ -46,6 +46,8 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 /// The number of zeros that follow a small batch which reaches blocks that were never written.
 const ZEROS_AHEAD_BYTES: u64 = 256 << 10;
+/// The zeros that fill a batch's last page.
+static PAGE_OF_ZEROS: [u8; DATA_ALIGNMENT as usize] = [0; DATA_ALIGNMENT as usize];
 /// A node without peers updates the segment's header once in this many batches. That saves a block
 /// in most syncs, and no other node could settle a doubt about the last batch.
 const LONE_BATCHES: u64 = 16;
@@ -387,9 +389,8 @@ impl Writer {
     ) -> Result<(), LogFailure> {
         assert!(self.end + batch.bytes <= self.bytes, "a batch fits into its segment");
         if batch.bytes > 0 {
-            let zeros = self.zeros_after(batch);
-            self.write_slices(batch, zeros)?;
-            self.unwritten = self.unwritten.max(self.end + batch.bytes + zeros);
+            let end = self.write_slices(batch)?;
+            self.write_zeros_ahead(batch, end)?;
             self.record_batch_in_flight(batch)?;
             let started = Instant::now();
             self.file.sync_data().map_err(|error| self.failure("sync", error))?;
@@ -416,23 +417,31 @@ impl Writer {
         Ok(())
     }
 
-    /// The number of zeros to write after `batch`. When small batches follow a bulk load in a
-    /// segment that was not zero-filled, the zeros spare most of them a slow fsync.
-    fn zeros_after(&self, batch: &Batch) -> u64 {
+    /// Writes the batch, and returns the offset at which the write ends. If the batch begins a page,
+    /// zeros fill that page, because the system would otherwise read an uncached one from the disk.
+    fn write_slices(&self, batch: &Batch) -> Result<u64, LogFailure> {
         let end = self.end + batch.bytes;
-        match end > self.unwritten && Fill::for_append(batch.bytes) == Fill::Zeros {
-            true => ZEROS_AHEAD_BYTES.min(self.bytes.saturating_sub(end)),
-            false => 0,
+        let begins_page = end > self.end.next_multiple_of(DATA_ALIGNMENT);
+        let page_end = end.next_multiple_of(DATA_ALIGNMENT).min(self.bytes);
+        let zeros = if begins_page { page_end - end } else { 0 };
+        let mut slices = batch.slices();
+        if zeros > 0 {
+            slices.push(IoSlice::new(&PAGE_OF_ZEROS[..zeros as usize]));
         }
+        self.with_space(|| self.file.write_vectored_at(&slices, self.end))?;
+        Ok(end + zeros)
     }
 
-    fn write_slices(&self, batch: &Batch, zeros: u64) -> Result<(), LogFailure> {
-        let zeros = vec![0; zeros as usize];
-        let mut slices = batch.slices();
-        if !zeros.is_empty() {
-            slices.push(IoSlice::new(&zeros));
+    /// When small batches follow a bulk load in a segment that was not zero-filled, writes zeros from
+    /// `end` on. They spare most of these batches a slow fsync.
+    fn write_zeros_ahead(&mut self, batch: &Batch, end: u64) -> Result<(), LogFailure> {
+        let mut zeros = 0;
+        if end > self.unwritten && Fill::for_append(batch.bytes) == Fill::Zeros {
+            zeros = ZEROS_AHEAD_BYTES.min(self.bytes - end);
+            self.with_space(|| self.file.write_zeros(zeros, end))?;
         }
-        self.with_space(|| self.file.write_vectored_at(&slices, self.end))
+        self.unwritten = self.unwritten.max(end + zeros);
+        Ok(())
     }
 
     /// Describes the batch that has just been written in the segment's header, before their sync.

@@ -21,6 +21,9 @@ use std::sync::Arc;
 pub use simulated::{IoCounters, SimulatedFiles};
 pub use system::SystemFiles;
 
+/// The size of each write of the default [`File::write_zeros`].
+const ZEROS_BYTES: u64 = 1 << 20;
+
 /// A file system.
 pub trait Files: Send + Sync {
     /// Creates a directory and its parents, unless it exists. Its entry in its parent is durable on
@@ -59,6 +62,18 @@ pub trait File: Send + Sync {
     /// Writes the slices contiguously from `offset`. After an error, any part of them may have been
     /// written.
     fn write_vectored_at(&self, slices: &[io::IoSlice<'_>], offset: u64) -> io::Result<()>;
+
+    /// Writes `bytes` zeros at `offset`, for small writes to overwrite later. After an error, any
+    /// part of them may have been written.
+    fn write_zeros(&self, bytes: u64, offset: u64) -> io::Result<()> {
+        let zeros = vec![0; ZEROS_BYTES.min(bytes) as usize];
+        (0..bytes).step_by(ZEROS_BYTES as usize).try_for_each(|done| {
+            self.write_at(&zeros[..ZEROS_BYTES.min(bytes - done) as usize], offset + done)
+        })
+    }
+
+    /// Advises the system to drop the file's synced pages from its cache. The contents stay.
+    fn drop_cached_pages(&self) {}
 
     /// Reads into `buffer` from `offset` and returns the number of bytes read, which is short only
     /// at the end of the file.

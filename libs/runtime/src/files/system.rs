@@ -10,6 +10,8 @@ use super::{File, Files};
 
 /// The most slices that one system call takes (`IOV_MAX` of Linux).
 const SLICES_MAX: usize = 1024;
+/// One page of zeros.
+static ZEROS: [u8; 4096] = [0; 4096];
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,6 +100,25 @@ impl File for SystemFile {
             }
         }
         Ok(())
+    }
+
+    /// Writes page by page. Linux caches a larger write as one unit (a folio). Each small write to
+    /// it, and each sync, then visits all of its blocks, and `write_bytes` counts all of its bytes.
+    fn write_zeros(&self, bytes: u64, offset: u64) -> io::Result<()> {
+        let (page, end) = (ZEROS.len() as u64, offset + bytes);
+        let mut at = offset;
+        while at < end {
+            let count = (page - at % page).min(end - at);
+            self.file.write_all_at(&ZEROS[..count as usize], at)?;
+            at += count;
+        }
+        Ok(())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn drop_cached_pages(&self) {
+        // If the advice fails, only performance is affected.
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
