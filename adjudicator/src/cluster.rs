@@ -26,10 +26,11 @@ use crate::config::Config;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
 use crate::pending_writes::PendingWrites;
+use crate::published::Published;
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::routed_commit::{InDoubtCommit, RoutedCommit};
 use crate::routing::{Inboxes, LocalShard, Router};
-use crate::task::{INBOX, Peers, Published, Request, ShardTask, sleep_until_past};
+use crate::task::{INBOX, Peers, Request, ShardTask, sleep_until_past};
 use crate::timestamp_lead::Readers;
 
 /// Keeps a shard from admitting work during a planned transfer. Dropping it ends the transfer.
@@ -98,6 +99,7 @@ impl Cluster {
         }
         let router = Router {
             shards,
+            peers,
             map,
             remote,
             clock,
@@ -290,7 +292,9 @@ impl Cluster {
         }
         match request {
             ShardRequest::Decide(message) => match decided_transaction(&message) {
-                Some(id) => ShardResponse::Outcome(router.decide_local(shard, message, id).await),
+                Some(id) => ShardResponse::Outcome(
+                    router.decide_local(shard, message, id, Vec::new()).await,
+                ),
                 None => ShardResponse::NotLeader,
             },
             ShardRequest::Status(query) => {
@@ -330,8 +334,8 @@ impl Cluster {
 
     /// Handles a one-way message from another node. It is dropped if the inbox is full.
     pub fn handle_message(&self, shard: ShardId, message: ShardMessage) {
-        if let Some(shard) = self.router.shards.get(shard.0 as usize) {
-            let _ = shard.inbox.try_send(Request::Message(message));
+        if let Some((deciding_shard, vote)) = self.router.peers.send_local(shard, message) {
+            self.router.peers.send(deciding_shard, vote);
         }
     }
 

@@ -23,6 +23,7 @@
 //! | `routed_commit` | runs the coordinator of one commit |
 //! | `routing` | sends a request to a shard's current leader |
 //! | `task` | runs one shard's state machine, and performs its outputs |
+//! | `published` | the state that a shard's task shares, and the calls that bypass its inbox |
 //! | `remote` | the interface to shards on other nodes |
 //! | `metrics` | the metrics of one shard |
 //! | `timestamp_lead` | chooses how far commit timestamps run ahead of the clock, and how often to push closed timestamps |
@@ -50,6 +51,7 @@ pub mod machine;
 mod metrics;
 mod outcomes;
 mod pending_writes;
+mod published;
 pub mod push;
 pub mod remote;
 mod routed_commit;

@@ -11,11 +11,11 @@ use protocol::adjudication::{ShardMessage, ShardStatus};
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
-use tokio::sync::oneshot;
 
+use crate::published::Addressed;
 use crate::remote::ShardLeader;
 use crate::routing::Router;
-use crate::task::{Request, sleep_until_past};
+use crate::task::sleep_until_past;
 
 /// Identifies a commit whose outcome may have to be looked up after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +24,15 @@ pub struct InDoubtCommit {
     pub tau_start: Timestamp,
     /// The shard whose journal holds the transaction if it has committed.
     pub deciding_shard: ShardId,
+}
+
+/// The participants' prepare messages that accompany the message for the deciding shard.
+#[derive(Default)]
+struct Prepares {
+    /// Those to resend if the deciding shard's leader changes.
+    copies: Vec<Addressed>,
+    /// Those that the deciding shard's task passes on.
+    local: Vec<Addressed>,
 }
 
 /// A commit whose shards are chosen, with the coordinator that will run it.
@@ -94,7 +103,10 @@ impl RoutedCommit {
         let mut actions = Vec::new();
         self.coordinator.start(&mut actions);
         loop {
-            let mut prepares = self.prepares_in(&actions);
+            let mut prepares = Prepares {
+                copies: self.prepares_in(&actions),
+                local: self.take_local_prepares(&mut actions),
+            };
             for action in actions.drain(..) {
                 match action {
                     Action::Done(outcome) => {
@@ -119,7 +131,7 @@ impl RoutedCommit {
     /// Copies from `actions` the prepare messages for all participants except the deciding shard,
     /// so that they can be resent if the deciding shard's leader changes. Returns nothing on a
     /// single node.
-    fn prepares_in(&self, actions: &[Action]) -> Vec<(ShardId, ShardMessage)> {
+    fn prepares_in(&self, actions: &[Action]) -> Vec<Addressed> {
         let can_move = self.router.remote.as_ref().is_some_and(|remote| remote.has_peers());
         let prepares = actions.iter().filter_map(|action| match action {
             Action::Send { to, message }
@@ -132,12 +144,25 @@ impl RoutedCommit {
         prepares.collect()
     }
 
-    async fn send(
-        &mut self,
-        to: ShardId,
-        message: ShardMessage,
-        prepares: &mut Vec<(ShardId, ShardMessage)>,
-    ) {
+    /// If this node leads the deciding shard, removes from `actions` the prepare messages for the
+    /// other shards that it leads.
+    fn take_local_prepares(&self, actions: &mut Vec<Action>) -> Vec<Addressed> {
+        let is_local = |action: &mut Action| match action {
+            Action::Send { to, .. } => {
+                self.coordinator.deciding_shard() != Some(*to)
+                    && self.is_decided_locally()
+                    && self.router.leader(*to) == ShardLeader::Local
+            }
+            Action::Wait { .. } | Action::Done(_) => false,
+        };
+        let prepares = actions.extract_if(.., is_local).map(|action| match action {
+            Action::Send { to, message } => (to, message),
+            Action::Wait { .. } | Action::Done(_) => unreachable!("only sends are removed"),
+        });
+        prepares.collect()
+    }
+
+    async fn send(&mut self, to: ShardId, message: ShardMessage, prepares: &mut Prepares) {
         let (id, router) = (self.id, self.router.clone());
         if let ShardMessage::Status(query) = message {
             let answer = async move {
@@ -153,32 +178,15 @@ impl RoutedCommit {
                 tokio::spawn(router.send_prepare_after_election(to, unsent));
             }
         } else if router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
-            let prepares = std::mem::take(prepares);
+            let Prepares { copies, local } = std::mem::take(prepares);
             let answer =
-                async move { Event::Reply(router.decide(to, message, id, prepares).await) };
+                async move { Event::Reply(router.decide(to, message, id, copies, local).await) };
             self.answers.push(Box::pin(answer));
         } else {
-            self.send_local(to, message).await;
+            let local = std::mem::take(&mut prepares.local);
+            let answer =
+                async move { Event::Reply(router.decide_local(to, message, id, local).await) };
+            self.answers.push(Box::pin(answer));
         }
-    }
-
-    /// Sends `message` to the deciding shard, which runs on this node. The message is queued at
-    /// once, so that it arrives before the participants' votes.
-    async fn send_local(&mut self, to: ShardId, message: ShardMessage) {
-        let stopped = || "the adjudicator has stopped".to_owned();
-        let Some(shard) = self.router.shards.get(to.0 as usize) else { return };
-        let (reply, answer) = oneshot::channel();
-        let id = self.id;
-        if shard.inbox.send(Request::Commit { message, id, reply }).await.is_err() {
-            let refusal = Refusal::unavailable(stopped());
-            let refused = Event::Reply(Outcome::Refused(refusal));
-            self.answers.push(Box::pin(std::future::ready(refused)));
-            return;
-        }
-        self.answers.push(Box::pin(async move {
-            // The task stopped after it had received the commit, so the outcome is unknown.
-            let lost = |_| Outcome::Unknown { reason: stopped() };
-            Event::Reply(answer.await.unwrap_or_else(lost))
-        }));
     }
 }

@@ -17,8 +17,9 @@ use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::published::{Addressed, Published};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
-use crate::task::{Peers, Published, Request};
+use crate::task::{Peers, Request};
 
 /// How long a request waits for its shard to have a leader. This equals the time that a new
 /// transaction may wait for its snapshot.
@@ -32,15 +33,15 @@ const ELECTION_POLLS: u32 = 50;
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
 
-/// Delivers messages between shards: to a local shard's inbox, or by RPC. A message to a full inbox
-/// is dropped, which the protocol allows; the transaction then times out.
+/// Delivers messages between shards: by a function call, to a local shard's inbox, or by RPC. A
+/// message to a full inbox is dropped, which the protocol allows; the transaction then times out.
 pub(crate) struct Inboxes {
     pub local: Vec<(mpsc::WeakSender<Request>, Arc<Published>)>,
     pub remote: Option<Arc<dyn RemoteShards>>,
 }
 
 impl Peers for Inboxes {
-    fn send(&self, _from: ShardId, to: ShardId, message: ShardMessage) {
+    fn send(&self, to: ShardId, message: ShardMessage) {
         if let Some(remote) = &self.remote {
             match remote.leader(to) {
                 ShardLeader::Local => {}
@@ -48,10 +49,30 @@ impl Peers for Inboxes {
                 ShardLeader::Unknown => return,
             }
         }
-        let inbox = self.local.get(to.0 as usize).and_then(|(inbox, _)| inbox.upgrade());
-        if let Some(inbox) = inbox {
-            // If the inbox is full or closed, the message is dropped.
-            let _ = inbox.try_send(Request::Message(message));
+        if let Some((deciding_shard, vote)) = self.send_local(to, message) {
+            self.send(deciding_shard, vote);
+        }
+    }
+
+    fn send_local(&self, to: ShardId, message: ShardMessage) -> Option<Addressed> {
+        let (inbox, published) = self.local.get(to.0 as usize)?;
+        let inbox = inbox.upgrade().filter(|inbox| !inbox.is_closed())?;
+        match published.call(message) {
+            Ok(called) => {
+                if called.needs_task {
+                    // If the inbox is full, the task runs anyway.
+                    let _ = inbox.try_send(Request::Wake);
+                }
+                called.vote
+            }
+            Err(message) => {
+                let room = inbox.try_reserve().ok()?;
+                if matches!(message, ShardMessage::Decision(_)) {
+                    published.queued_decisions.fetch_add(1, Ordering::SeqCst);
+                }
+                room.send(Request::Message(message));
+                None
+            }
         }
     }
 
@@ -85,6 +106,7 @@ pub(crate) struct LocalShard {
 /// share one router.
 pub(crate) struct Router {
     pub shards: Vec<LocalShard>,
+    pub peers: Arc<dyn Peers>,
     pub map: ShardMap,
     pub remote: Option<Arc<dyn RemoteShards>>,
     pub clock: Arc<dyn Clock>,
@@ -148,12 +170,13 @@ impl Router {
         shard: ShardId,
         message: ShardMessage,
         id: TransactionId,
+        local_prepares: Vec<Addressed>,
     ) -> Outcome {
         let stopped = || "the adjudicator has stopped".to_owned();
         let refused = || Outcome::Refused(Refusal::unavailable(stopped()));
         let Some(shard) = self.shards.get(shard.0 as usize) else { return refused() };
         let (reply, answer) = oneshot::channel();
-        if shard.inbox.send(Request::Commit { message, id, reply }).await.is_err() {
+        if shard.inbox.send(Request::Commit { message, id, local_prepares, reply }).await.is_err() {
             return refused();
         }
         // The task stopped after it had received the commit, so the outcome is unknown.
@@ -163,18 +186,28 @@ impl Router {
     /// Sends a transaction to the leader of its deciding shard. Retries while that shard has no
     /// leader, or while the node that was asked replies *not leader*. The other participating
     /// shards may have sent their votes to that node too, so each retry also resends `prepares` to
-    /// make them vote again.
+    /// make them vote again. `local_prepares` are those of them that have not been sent yet.
     pub async fn decide(
         &self,
         shard: ShardId,
         message: ShardMessage,
         id: TransactionId,
-        prepares: Vec<(ShardId, ShardMessage)>,
+        prepares: Vec<Addressed>,
+        mut local_prepares: Vec<Addressed>,
     ) -> Outcome {
         let mut timeout = std::pin::pin!(tokio::time::sleep(LEADER_TIMEOUT));
         loop {
-            let outcome = match self.leader(shard) {
-                ShardLeader::Local => self.decide_local(shard, message.clone(), id).await,
+            let leader = self.leader(shard);
+            if leader != ShardLeader::Local {
+                for (to, prepare) in std::mem::take(&mut local_prepares) {
+                    self.try_send_prepare(to, prepare).await;
+                }
+            }
+            let outcome = match leader {
+                ShardLeader::Local => {
+                    let local_prepares = std::mem::take(&mut local_prepares);
+                    self.decide_local(shard, message.clone(), id, local_prepares).await
+                }
                 ShardLeader::Remote(node) => {
                     let request = ShardRequest::Decide(message.clone());
                     match self.call_node(node, shard, request).await {

@@ -4,34 +4,39 @@
 //! The task passes all requests in its inbox to the state machine, and only then tells the machine
 //! to flush its pending commits. The commits of one batch of requests therefore become one journal
 //! entry. Journal appends start in order and may overlap; their results are fed back as inputs. The
-//! only timer is the state machine's next deadline, so an idle shard never wakes.
+//! only timer is for the deadlines of votes, so an idle shard never wakes.
+//!
+//! The deciding shard's task also prepares the participants on this node, and passes them its
+//! decision. Those are usually [function calls](crate::published), so only one task runs.
 //!
 //! The task is an [inline task](runtime::inline), so a session's thread or the WAL's thread may
 //! poll it. It moves to a worker thread before it handles a large batch.
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::MappedMutexGuard;
 use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
-use protocol::threshold::Threshold;
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::{Clock, inline};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Sleep;
 
 use crate::handover::Handover;
 use crate::machine::{Adjudicator, Input, Output};
 use crate::metrics::Metrics;
 use crate::pending_writes::PendingWrites;
+use crate::published::{Addressed, INLINE_KEYS, Published, keys_of};
 use crate::remote::ShardState;
 use crate::timestamp_lead::Quantile;
 
@@ -39,8 +44,6 @@ use crate::timestamp_lead::Quantile;
 pub(crate) const INBOX: usize = 8_192;
 /// The maximum number of requests that the shard's task takes from its inbox at once.
 const BATCH: usize = 1_024;
-/// The task handles a batch of requests inline only if they have at most this many keys.
-const INLINE_KEYS: Threshold = Threshold::new(1_024, 4..=64);
 /// The delay before waiting for leadership again, after the journal returned an error.
 const LEAD_RETRY: Duration = Duration::from_millis(100);
 /// The delay before waiting for leadership again, after a rejected append. A leader that has lost
@@ -59,7 +62,11 @@ const INJECTED_DELAY: Duration = Duration::from_millis(50);
 ///
 /// Contract: a message arrives at most once, in any order, or never.
 pub(crate) trait Peers: Send + Sync {
-    fn send(&self, from: ShardId, to: ShardId, message: ShardMessage);
+    fn send(&self, to: ShardId, message: ShardMessage);
+
+    /// Passes `message` to this node's shard `to`, whether or not that leads. If the shard votes on
+    /// it at once, the caller must send the returned vote.
+    fn send_local(&self, to: ShardId, message: ShardMessage) -> Option<Addressed>;
 
     /// Asks the other shards that this node leads to close `tau`, without waiting for their
     /// answers.
@@ -73,6 +80,8 @@ pub(crate) enum Request {
     Commit {
         message: ShardMessage,
         id: TransactionId,
+        /// The prepare messages for the participants on this node, which the task passes on.
+        local_prepares: Vec<Addressed>,
         reply: oneshot::Sender<Outcome>,
     },
     Status {
@@ -82,6 +91,8 @@ pub(crate) enum Request {
     },
     /// A one-way message: a vote, a decision, or a prepare for a participant.
     Message(ShardMessage),
+    /// Only wakes the task, because a direct call has left work for it.
+    Wake,
     CloseTimestamp {
         at_least: Timestamp,
         reply: oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>,
@@ -118,67 +129,12 @@ pub(crate) enum Request {
 impl Request {
     /// The number of keys that the shard must check or append for this request.
     fn keys(&self) -> usize {
-        let (Request::Commit { message, .. } | Request::Message(message)) = self else { return 0 };
-        match message {
-            ShardMessage::Commit(request) => {
-                request.writes.len() + request.row_deltas.len() + request.checks.len()
-            }
-            ShardMessage::Prepare(prepare) => {
-                let appended = prepare.deciding_part.as_ref();
-                prepare.part.keys.len()
-                    + appended.map_or(0, |part| part.writes.len() + part.row_deltas.len())
-            }
-            ShardMessage::Vote(_) | ShardMessage::Decision(_) | ShardMessage::Status(_) => 0,
-        }
-    }
-}
-
-/// The state that a shard's task shares with other tasks, so that they can read it without sending
-/// it a request.
-pub(crate) struct Published {
-    /// Other tasks use it only in [`Published::close_directly`].
-    machine: Mutex<Adjudicator>,
-    clock: Arc<dyn Clock>,
-    metrics: Metrics,
-    /// The number of transactions that the shard has voted for and whose outcome it does not know
-    /// yet. The crossbar's deliveries are passed to the shard only while this is not zero.
-    pub open_votes: AtomicUsize,
-    /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
-    /// close the same or a lower timestamp is answered from this field.
-    closed: Mutex<Option<ClosedTimestamp>>,
-    /// The journal's measured append latency, which determines how far ahead of the clock the shard
-    /// chooses commit timestamps. See [`Quantile::append_latency`].
-    pub append_nanos: Mutex<Option<u64>>,
-    /// The keys of the shard's appended commits. `None` unless the lead is short, or lately was.
-    pub pending: RwLock<Option<PendingWrites>>,
-}
-
-impl Published {
-    pub fn new(machine: Adjudicator, clock: Arc<dyn Clock>) -> Published {
-        let (open_votes, closed, append_nanos, pending) = Default::default();
-        let metrics = Metrics::new(ShardId(machine.journal().0));
-        let machine = Mutex::new(machine);
-        Published { machine, clock, metrics, open_votes, closed, append_nanos, pending }
-    }
-
-    /// Closes `at_least` on the caller's thread. Returns `None` if the shard's task must do it,
-    /// because the shard is busy or has to append or wait first.
-    pub fn close_directly(&self, at_least: Timestamp) -> Option<ClosedTimestamp> {
-        let known = *self.closed.lock();
-        if known.is_some_and(|closed| closed.up_to >= at_least) {
-            return known;
-        }
-        let closed = self.machine.try_lock()?.close_if_idle(self.clock.now(), at_least)?;
-        self.metrics.closed_timestamp();
-        self.note_closed(closed);
-        Some(closed)
-    }
-
-    fn note_closed(&self, closed: ClosedTimestamp) {
-        let mut furthest = self.closed.lock();
-        if furthest.is_none_or(|known| known.up_to < closed.up_to) {
-            *furthest = Some(closed);
-        }
+        let (message, others) = match self {
+            Request::Commit { message, local_prepares, .. } => (message, &local_prepares[..]),
+            Request::Message(message) => (message, &[][..]),
+            _ => return 0,
+        };
+        keys_of(message) + others.iter().map(|(_, prepare)| keys_of(prepare)).sum::<usize>()
     }
 }
 
@@ -198,6 +154,9 @@ pub(crate) struct ShardTask {
     close_requests: HashMap<u64, oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>>,
     push_requests: HashMap<u64, oneshot::Sender<Option<PushedClosedTimestamp>>>,
     next_token: u64,
+    /// The sleep until `timer_at`, the last value of [`Published::timer`].
+    timer: Option<Pin<Box<Sleep>>>,
+    timer_at: Option<Timestamp>,
     handover: Option<oneshot::Sender<Arc<Handover>>>,
     transfer_ended: Option<oneshot::Receiver<()>>,
     /// Whether the last append failed because another node leads or the journal is closed.
@@ -231,6 +190,8 @@ impl ShardTask {
             close_requests: HashMap::new(),
             push_requests: HashMap::new(),
             next_token: 0,
+            timer: None,
+            timer_at: None,
             handover: None,
             transfer_ended: None,
             deposed: false,
@@ -241,16 +202,19 @@ impl ShardTask {
         }
     }
 
-    fn machine(&self) -> MutexGuard<'_, Adjudicator> {
-        self.published.machine.lock()
+    fn machine(&self) -> MappedMutexGuard<'_, Adjudicator> {
+        self.published.machine()
     }
 
     /// Runs until all senders of the inbox are dropped.
     pub async fn run(mut self) {
         let mut requests = Vec::with_capacity(BATCH);
         loop {
-            let wake = self.machine().next_wake();
-            let sleep = wake.map(|at| self.until(at));
+            let at = self.published.timer();
+            if at != self.timer_at {
+                self.timer = at.map(|at| Box::pin(tokio::time::sleep(self.until(at))));
+                self.timer_at = at;
+            }
             tokio::select! {
                 biased;
                 Some(appended) = self.appends.next(), if !self.appends.is_empty() => {
@@ -269,7 +233,10 @@ impl ShardTask {
                         return;
                     }
                 }
-                () = pause(sleep), if sleep.is_some() => self.step(Input::Tick),
+                () = resolved(&mut self.timer), if self.timer.is_some() => {
+                    (self.timer, self.timer_at) = (None, None);
+                    self.step(Input::Tick);
+                }
             }
             if requests.iter().any(|request| matches!(request, Request::Commit { .. })) {
                 // Tokio runs a newly woken task ahead of the tasks that are already queued. Yield,
@@ -353,15 +320,30 @@ impl ShardTask {
 
     fn handle(&mut self, request: Request) {
         match request {
-            Request::Commit { message, id, reply } => {
+            Request::Commit { message, id, local_prepares, reply } => {
                 self.commits.entry(id).or_default().push(reply);
+                // The participants come first, so that those with many keys work in parallel.
+                let prepare = |(to, prepare)| self.peers.send_local(to, prepare);
+                let votes: Vec<Addressed> =
+                    local_prepares.into_iter().filter_map(prepare).collect();
                 self.step(Input::Message(message));
+                for (to, vote) in votes {
+                    assert_eq!(to, self.shard, "a vote goes to the deciding shard");
+                    self.step(Input::Message(vote));
+                }
             }
             Request::Status { message, id, reply } => {
                 self.status_queries.entry(id).or_default().push(reply);
                 self.step(Input::Message(message));
             }
-            Request::Message(message) => self.step(Input::Message(message)),
+            Request::Message(message) => {
+                let is_decision = matches!(message, ShardMessage::Decision(_));
+                self.step(Input::Message(message));
+                if is_decision {
+                    self.published.queued_decisions.fetch_sub(1, Ordering::SeqCst);
+                }
+            }
+            Request::Wake => {}
             Request::CloseTimestamp { reply, .. } if fires(Site::CloseTimestampRejected) => {
                 let reason = "injected failure".to_owned();
                 // A send fails only if the caller has stopped waiting.
@@ -421,17 +403,12 @@ impl ShardTask {
                 matches!(result, Err(JournalError::NotLeader { .. } | JournalError::Closed { .. }));
         }
         let mut outputs = std::mem::take(&mut self.outputs);
-        self.machine().step(self.clock.now(), input, &mut outputs);
-        // Publish the number of this shard's undecided votes before sending any vote. The
-        // crossbar's deliveries are forwarded to a shard only while its published number is above
-        // zero. If the number were published later, this shard could miss the commit of a
-        // transaction that it has voted for.
-        self.published.open_votes.store(self.machine().open_votes(), Ordering::SeqCst);
+        self.published.step(input, &mut outputs);
         for output in outputs.drain(..) {
             self.perform(output);
         }
         self.outputs = outputs;
-        if !self.machine().is_draining() {
+        if self.handover.is_some() && !self.machine().is_draining() {
             self.handover = None;
         }
     }
@@ -452,7 +429,7 @@ impl ShardTask {
                 }));
             }
             Output::Reply { id, outcome } => self.reply(id, outcome),
-            Output::Send { to, message } => self.peers.send(self.shard, to, message),
+            Output::Send { to, message } => self.peers.send(to, message),
             Output::Closed { token, answer } => {
                 self.metrics.closed_timestamp();
                 if let Ok(closed) = &answer {
@@ -548,13 +525,6 @@ pub(crate) async fn sleep_until_past(clock: &dyn Clock, tau: Timestamp) {
 async fn resolved<F: Future + Unpin>(future: &mut Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn pause(duration: Option<Duration>) {
-    match duration {
-        Some(duration) => tokio::time::sleep(duration).await,
         None => std::future::pending().await,
     }
 }

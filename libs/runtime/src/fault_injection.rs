@@ -33,10 +33,12 @@ pub enum Site {
     DeliverySplit,
     /// Storage writes a checkpoint right after a step of a slot move, and then the power fails.
     CrashInMove,
+    /// A message for a shard on the same node goes through its inbox, as if the shard were busy.
+    ShardBusy,
 }
 
 impl Site {
-    pub const ALL: [Site; 10] = [
+    pub const ALL: [Site; 11] = [
         Site::LogBatchOfOne,
         Site::LogSegmentCut,
         Site::LogNoSpace,
@@ -47,6 +49,7 @@ impl Site {
         Site::DeliveryLate,
         Site::DeliverySplit,
         Site::CrashInMove,
+        Site::ShardBusy,
     ];
 
     /// The site's name in a simulation's coverage report.
@@ -64,6 +67,7 @@ impl Site {
             Site::DeliveryLate => "buggify: crossbar: a delivery is late",
             Site::DeliverySplit => "buggify: storage: a delivery is split",
             Site::CrashInMove => "buggify: storage: power is lost after a step of a move",
+            Site::ShardBusy => "buggify: adjudicator: a shard is too busy for a direct call",
         }
     }
 }

@@ -54,6 +54,7 @@ fn per_mille(site: Site) -> u64 {
         Site::LogSegmentCut | Site::LogNoSpace => 10,
         Site::LeadRetried => 300,
         Site::LinkBreaks => 1,
+        Site::ShardBusy => 500,
     }
 }
 
