@@ -286,7 +286,8 @@ impl NodeView for View {
 
     fn sample_pages(&self, (start, end): (Bytes, Bytes), wanted: usize) -> Option<PageSample> {
         let sample = self.replica.sample_pages((&start, &end), wanted)?;
-        Some(PageSample { ranges: sample.ranges, share: sample.share })
+        let slots = self.replica.slots().held();
+        Some(PageSample { ranges: sample.ranges, share: sample.share, slots })
     }
 
     fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -84,6 +85,8 @@ pub struct PageSample {
     pub ranges: Vec<(Bytes, Bytes)>,
     /// The probability with which any one row is in `ranges`.
     pub share: f64,
+    /// The slots whose rows the pages have.
+    pub slots: SlotSet,
 }
 
 /// The query processor's interface to its node.

@@ -2,7 +2,8 @@
 //! and correlation.
 //!
 //! As in PostgreSQL, the rows are sampled from a sample of the table's pages, and the number of rows is
-//! estimated from those pages. A table that has no more pages than the sample is read in full.
+//! estimated from those pages. A table that has no more pages than the sample is read in full, and so
+//! is one whose sampled pages are mostly empty.
 //!
 //! A large value is loaded only for extended statistics. Otherwise its reference gives its size, and
 //! its hash tells it from other values.
@@ -20,7 +21,9 @@ use executor::memory::row_bytes;
 use executor::operators::pushdown::survey::{Survey, Totals};
 use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
-use protocol::key::{PRIMARY_INDEX, prefix, prefix_end};
+use protocol::key::{FIRST_SPREAD_TABLE, PRIMARY_INDEX, home_of, prefix, prefix_end};
+use protocol::placement::Placement;
+use protocol::slots::SlotSet;
 use protocol::storage::{ScanCursor, StoredRow};
 use types::{Datum, Oid, Row, SqlResult, oid};
 
@@ -37,6 +40,8 @@ const PAGES_PER_TARGET: usize = 300;
 /// If rows are divided, only one in this many of the sampled pages is read. Each takes a round trip, and
 /// brings the rows that all other nodes have in its key range.
 const PAGES_PER_REMOTE_READ: usize = 16;
+/// With more sampled pages than this for each row, most rows are deleted, and the others may have been missed.
+const PAGES_PER_ROW_MAX: u64 = 2;
 /// A sample is halved when its decoded rows, without the largest one, take this much memory.
 const SAMPLE_BYTES: usize = 64 << 20;
 /// However wide rows are on average, holders return this many: a few huge ones may make the average.
@@ -103,9 +108,22 @@ impl SampledRows {
 /// The pages of `table` that ANALYZE should read with the statistics target `target`; `None` for all.
 pub fn pages_of(services: &Services, table: TableId, target: usize) -> Option<PageSample> {
     let pages = services.node.sample_pages(rows_of(table), PAGES_PER_TARGET * target.max(1))?;
-    let step = if services.storage.is_scattered() { PAGES_PER_REMOTE_READ } else { 1 };
-    let ranges = pages.ranges.into_iter().step_by(step).collect();
-    Some(PageSample { ranges, share: pages.share / step as f64 })
+    for_whole_table(pages, table)
+}
+
+/// Makes a sample of this node's pages stand for the rows of all nodes.
+///
+/// Few of the pages border on the keys of other nodes, and those ranges may have any number of rows. So
+/// only the rows of this node's slots are counted. They resemble the others unless a key prefix decides the slot.
+fn for_whole_table(pages: PageSample, table: TableId) -> Option<PageSample> {
+    if pages.slots == SlotSet::ALL || Placement::of_table(table) == Placement::EveryNode {
+        return Some(pages);
+    }
+    let is_by_whole_key = table.0 >= FIRST_SPREAD_TABLE && home_of(table).is_none();
+    let held = pages.slots.len() as f64 / SlotSet::ALL.len() as f64;
+    let share = pages.share * held / PAGES_PER_REMOTE_READ as f64;
+    let ranges = pages.ranges.into_iter().step_by(PAGES_PER_REMOTE_READ).collect();
+    (is_by_whole_key && share > 0.0).then_some(PageSample { ranges, share, slots: pages.slots })
 }
 
 /// Opens a scan of a key range, each time at the same snapshot.
@@ -117,9 +135,10 @@ pub struct Sampler {
     open: OpenScan,
     table: TableId,
     cursor: Box<dyn ScanCursor>,
-    /// The key ranges that follow that of `cursor`, and [`PageSample::share`].
-    ranges: std::vec::IntoIter<(Bytes, Bytes)>,
-    share: f64,
+    /// `None` if the whole table is read.
+    pages: Option<PageSample>,
+    /// How many of the pages have been opened.
+    opened: usize,
     /// The rows that have been counted, until the count is complete.
     counted: Option<Totals>,
     survey: Survey,
@@ -139,6 +158,11 @@ fn survey_of(table: Totals) -> Survey {
     Survey { halvings: (1..u64::BITS).take_while(is_enough).last().unwrap_or(0) }
 }
 
+/// Returns empty totals if the holders will count the rows of `cursor`.
+fn count_on_holders(cursor: &mut dyn ScanCursor) -> Option<Totals> {
+    Survey::COUNT.push_down(cursor).then(Totals::default)
+}
+
 impl Sampler {
     pub fn new(
         relation: &Arc<Relation>,
@@ -151,20 +175,17 @@ impl Sampler {
         let (codec, wanted) =
             (RowCodec::new(relation)?, Wanted::whole_rows(relation, |_| is_extended));
         let (table, pages) = (relation.table_id, pages.filter(|pages| !pages.ranges.is_empty()));
-        let (is_whole, share) = (pages.is_none(), pages.as_ref().map_or(1.0, |pages| pages.share));
-        let mut ranges = pages.map(|pages| pages.ranges).unwrap_or_default().into_iter();
-        let mut cursor = open(ranges.next().unwrap_or_else(|| rows_of(table)))?;
-        let counted = (is_whole && Survey::COUNT.push_down(&mut *cursor)).then(Totals::default);
+        let mut cursor = open(pages.as_ref().map_or(rows_of(table), |it| it.ranges[0].clone()))?;
+        let counted = if pages.is_none() { count_on_holders(&mut *cursor) } else { None };
         let sample = Sample { codec, rows: SampledRows::default(), seen: Totals::default() };
-        let survey = Survey { halvings: 0 };
         Ok(Sampler {
             open,
             table,
             cursor,
-            ranges,
-            share,
+            pages,
+            opened: 1,
             counted,
-            survey,
+            survey: Survey { halvings: 0 },
             offered: 0,
             large_values,
             wanted,
@@ -188,13 +209,22 @@ impl Sampler {
         Ok(true)
     }
 
-    /// Moves on to the next page. After the last one, extrapolates the totals and returns `false`.
+    /// Moves on to the next page. After the last one, extrapolates the totals and returns `false`, or
+    /// begins to read the whole table.
     fn next_range(&mut self) -> SqlResult<bool> {
-        if let Some(range) = self.ranges.next() {
-            self.cursor = (self.open)(range)?;
+        let Some(pages) = &self.pages else { return Ok(false) };
+        if let Some(range) = pages.ranges.get(self.opened) {
+            (self.cursor, self.opened) = ((self.open)(range.clone())?, self.opened + 1);
             return Ok(true);
         }
-        let (seen, share) = (&mut self.sample.seen, std::mem::replace(&mut self.share, 1.0));
+        let (seen, share) = (&mut self.sample.seen, pages.share);
+        self.pages = None;
+        if seen.count * PAGES_PER_ROW_MAX < self.opened as u64 {
+            (self.sample.seen, self.sample.rows, self.offered) = Default::default();
+            self.cursor = (self.open)(rows_of(self.table))?;
+            self.counted = count_on_holders(&mut *self.cursor);
+            return Ok(true);
+        }
         for total in [&mut seen.count, &mut seen.key_bytes, &mut seen.value_bytes] {
             *total = (*total as f64 / share).round() as u64;
         }
@@ -204,8 +234,12 @@ impl Sampler {
     fn read_rows(&mut self) -> SqlResult<bool> {
         // The sampled rows from the first one that has large values, and their numbers and skipped values.
         let (mut waiting, mut numbers, sample) = (Vec::new(), Vec::new(), &mut self.sample);
+        let slots = self.pages.as_ref().map(|pages| pages.slots);
         let visited = self.cursor.visit(1_000, &mut |key, value| {
-            if !sample.seen.add(key, value)? || !self.survey.samples(key) {
+            if slots.is_some_and(|slots| !slots.has(key))
+                || !sample.seen.add(key, value)?
+                || !self.survey.samples(key)
+            {
                 return Ok(());
             }
             let number = self.offered;

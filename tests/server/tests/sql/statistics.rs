@@ -73,6 +73,14 @@ async fn analyze_of_a_large_table_reads_a_sample_of_its_pages() {
             rows(&client, "select reltuples from pg_class where relname = 't'").await,
             ["30000"]
         );
+
+        // The snapshots of the last minutes keep the pages of the deleted rows.
+        client.batch_execute("delete from t where id > 7").await.expect("valid");
+        client.batch_execute("checkpoint; analyze t").await.expect("valid");
+        assert_eq!(
+            rows(&client, "select reltuples from pg_class where relname = 't'").await,
+            ["7"]
+        );
     }
 }
 
