@@ -4,10 +4,13 @@
 //! Storage needs room to flush the commits that were accepted, and for the compactions that free
 //! space. So commits start to fail (SQLSTATE 53100) when the free space falls to
 //! `--disk-reserve`. Storage's own reserve is half of that amount. Reads continue, and commits
-//! resume when there is space again.
+//! resume when there is space again. The large files of a large database add to the reserve.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::RwLock;
 
 /// The minimum interval between two measurements of the free disk space with `statvfs`. A
 /// transaction larger than 1/64 of the disk reserve always causes a new measurement.
@@ -27,6 +30,7 @@ pub struct DiskUsage {
 pub struct SpaceGuard {
     path: PathBuf,
     reserve_bytes: u64,
+    merge_room: RwLock<Arc<AtomicU64>>,
     refreshed_at_ms: AtomicU64,
     free_bytes: AtomicU64,
     full: AtomicBool,
@@ -37,10 +41,20 @@ impl SpaceGuard {
         SpaceGuard {
             path,
             reserve_bytes,
+            merge_room: RwLock::default(),
             refreshed_at_ms: AtomicU64::new(0),
             free_bytes: AtomicU64::new(u64::MAX),
             full: AtomicBool::new(false),
         }
+    }
+
+    /// Adds storage's [`merge_room`](storage::DiskEngine::merge_room) to the reserve from now on.
+    pub fn keep_room(&self, merge_room: Arc<AtomicU64>) {
+        *self.merge_room.write() = merge_room;
+    }
+
+    fn reserved_bytes(&self) -> u64 {
+        self.reserve_bytes.saturating_add(self.merge_room.read().load(Ordering::Relaxed))
     }
 
     /// Whether a transaction of this size may be written. `now_ms` may be any monotonic clock.
@@ -56,7 +70,7 @@ impl SpaceGuard {
                 self.free_bytes.store(free, Ordering::Relaxed);
             }
         }
-        let needed = self.reserve_bytes.saturating_add(bytes.saturating_mul(COPIES));
+        let needed = self.reserved_bytes().saturating_add(bytes.saturating_mul(COPIES));
         let admitted = self.free_bytes.load(Ordering::Relaxed) >= needed;
         self.full.store(!admitted, Ordering::Relaxed);
         admitted
@@ -74,7 +88,7 @@ impl SpaceGuard {
         Some(DiskUsage {
             free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
             size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
-            reserve_bytes: self.reserve_bytes,
+            reserve_bytes: self.reserved_bytes(),
         })
     }
 
@@ -93,6 +107,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("temporary directory");
         let roomy = SpaceGuard::new(folder.path().to_owned(), 1);
         assert!(roomy.admits(1, 1_000) && !roomy.is_full());
+        roomy.keep_room(Arc::new(AtomicU64::new(u64::MAX / 2)));
+        assert!(!roomy.admits(1, 1_000) && roomy.is_low());
         let tight = SpaceGuard::new(folder.path().to_owned(), u64::MAX / 2);
         assert!(!tight.admits(1, 1_000) && tight.is_full());
     }

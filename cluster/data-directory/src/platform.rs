@@ -127,6 +127,7 @@ impl Platform for SystemPlatform {
                 return Err(failed(EngineError::Corrupt(reason.to_owned())));
             }
             *self.engine.lock() = Arc::downgrade(&disk);
+            self.space.keep_room(disk.merge_room());
         }
         let engine = PagedEngine::open(disk, &self.pages).map_err(failed)?;
         Ok(origin::attach_base(&self.directory, Arc::new(engine))?)

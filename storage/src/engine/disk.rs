@@ -150,6 +150,12 @@ impl DiskEngine {
         })
     }
 
+    /// The free space that merges need besides the reserve, which the engine keeps up to date. It is zero
+    /// until the files have grown. Without it, no garbage could be freed once the disk is full.
+    pub fn merge_room(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.store.merge_room)
+    }
+
     /// Must be called before `batch` is stored.
     fn admit(&self, batch: &WriteBatch) -> Result<(), EngineError> {
         if batch.writes().any(|write| long_keys::is_long(write.key)) {

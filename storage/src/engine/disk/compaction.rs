@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -241,7 +242,8 @@ impl Shared {
         };
         metrics::gauge!("quorate_storage_garbage_bytes").set(garbage as f64);
         let share = (tree.file_bytes() - garbage) / LIVE_BYTES_PER_GARBAGE_BYTE;
-        let ample_bytes = store.options.reserve_bytes.saturating_mul(LOW_SPACE_RESERVES);
+        let needed_bytes = store.options.reserve_bytes + store.merge_room.load(Ordering::Relaxed);
+        let ample_bytes = needed_bytes.saturating_mul(LOW_SPACE_RESERVES);
         let tolerated = match store.check_room(ample_bytes) {
             Ok(_) => share + recent_bytes,
             Err(_) => share / 2,

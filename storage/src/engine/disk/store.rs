@@ -22,12 +22,18 @@ pub(super) const MARGIN_BYTES: u64 = 1 << 20;
 /// Files grow to at most this multiple of [`DiskOptions::file_bytes`], because a step of a merge and a
 /// repair each rewrite a whole one.
 const FILE_GROWTH_MAX: u64 = 128;
+/// A grown file takes at most the free space divided by this number, so that later merges have room.
+const FREE_BYTES_PER_FILE_BYTE: u64 = 32;
+/// The reserve is enough to merge files of up to this multiple of [`DiskOptions::file_bytes`].
+const RESERVED_FILE_FACTOR: u64 = 4;
 /// While its files grow, a tree has this many spans. Smaller ones would spend more on splitting files.
 const SPANS_PER_TREE: u64 = 8;
 
 pub(super) struct Store {
     pub options: DiskOptions,
     pub corruption: Arc<CorruptionLatch>,
+    /// See [`merge_room`].
+    pub merge_room: Arc<AtomicU64>,
     folder: PathBuf,
     tables: PathBuf,
     cache: Arc<Cache>,
@@ -58,6 +64,7 @@ impl Store {
         Ok(Store {
             options: options.clone(),
             corruption: Arc::new(CorruptionLatch::open(folder, files)?),
+            merge_room: Arc::new(AtomicU64::new(merge_room(&tree.runs, options))),
             folder: folder.to_owned(),
             tables: manifest.folder.join(lsm_tree::file::TABLES_FOLDER),
             cache,
@@ -159,6 +166,7 @@ impl Store {
         // `before` refers to the files meanwhile, so none is deleted between these calls.
         set_deleted(&before.runs, true);
         set_deleted(&runs, false);
+        self.merge_room.store(merge_room(&runs, &self.options), Ordering::Relaxed);
         self.update(|tree| {
             tree.runs = runs;
             tree.sealed.take_if(|_| is_flush);
@@ -188,13 +196,18 @@ impl Store {
 
     /// The size at which a new file ends.
     pub fn file_bytes(&self) -> u64 {
+        let most = self.free_bytes().map_or(u64::MAX, |bytes| bytes / FREE_BYTES_PER_FILE_BYTE);
+        self.grown_file_bytes().min(most).max(self.options.file_bytes)
+    }
+
+    fn grown_file_bytes(&self) -> u64 {
         let least = self.options.file_bytes;
         (self.tree().file_bytes() / self.options.tree_files).clamp(least, least * FILE_GROWTH_MAX)
     }
 
     /// The size of the key span that one merge for garbage rewrites. It stops growing when files do.
     pub fn span_bytes(&self) -> u64 {
-        self.file_bytes().max(2 * self.options.file_bytes) * self.options.tree_files
+        self.grown_file_bytes().max(2 * self.options.file_bytes) * self.options.tree_files
             / SPANS_PER_TREE
     }
 
@@ -218,6 +231,13 @@ impl Store {
             free_bytes => Ok(free_bytes),
         }
     }
+}
+
+/// The free space that a merge needs besides the reserve. It frees a file only after it has copied all
+/// of it, and reads one file of each run at a time.
+fn merge_room(runs: &[Run], options: &DiskOptions) -> u64 {
+    let largest = runs.iter().filter_map(|run| run.files.iter().map(file_bytes).max());
+    largest.filter(|bytes| *bytes > RESERVED_FILE_FACTOR * options.file_bytes).sum()
 }
 
 /// Sets whether the files are deleted when their last reference is dropped.

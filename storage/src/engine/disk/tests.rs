@@ -202,6 +202,8 @@ fn merge_rewrites_only_the_files_that_other_runs_overlap() {
 }
 
 /// A start opens each file, and the manifest lists each. Files of the first size would be 512 at the end.
+/// A merge keeps files of a quarter of the size, and the tree then grows fourfold before their next
+/// merge. That gives up to 4 × (1 + 1/2 + 1/3 + 1/4) times `tree_files`.
 #[test]
 fn number_of_files_stays_constant_while_the_tree_grows_sixteenfold() {
     let folder = folder();
@@ -221,6 +223,27 @@ fn number_of_files_stays_constant_while_the_tree_grows_sixteenfold() {
     let copy = folder.path().join("keyspaces/1").join(manifest::COPY);
     assert!(copy.metadata().expect("exists").len() < 3_000);
     assert_eq!(stored_contents(&store).len(), 64 * 64);
+}
+
+/// Two runs interleave, and hide nothing. A step can write half of the free space.
+#[test]
+fn merge_of_grown_files_fits_in_the_room_that_the_engine_asks_for() {
+    let folder = folder();
+    let options = DiskOptions { file_bytes: 16 << 10, tree_files: 2, ..options() };
+    let store = open_store_with(folder.path(), &options);
+    let merge_room = || store.merge_room.load(Ordering::Relaxed);
+    add_run(&store, 1, (10_000..10_400).map(|key| (key, 4_000)));
+    assert_eq!(merge_room(), 0);
+    for first in 0..2 {
+        add_run(&store, (2 + first).into(), (first..1_000).step_by(2).map(|key| (key, 4_000)));
+    }
+    let disk = disk_bytes(folder.path()) + merge_room() + 4 * options.file_bytes;
+    let mut merge = Merge::new(&store, &store.tree().runs, true);
+    let room = || disk.saturating_sub(disk_bytes(folder.path())) / 2;
+    while merge.step(&store, room()).expect("merges") {
+        assert!(room() > 0, "the merge has filled the disk");
+    }
+    assert_eq!(stored_contents(&store).len(), 1_400);
 }
 
 /// A tenth of the keys has most of the garbage, and a newer run overlaps every file.
