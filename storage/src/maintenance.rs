@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use parking_lot::{Condvar, Mutex};
+use protocol::Timestamp;
 use protocol::delivery::Delivery;
+use protocol::slots::SlotSet;
 use protocol::threshold::Threshold;
 
-use self::schedule::{Round, Schedule};
+use self::schedule::{Round, Schedule, journal_bytes_max};
 use crate::buffer::Merger;
 use crate::engine::EngineError;
 use crate::layout::Applied;
@@ -196,7 +198,9 @@ fn round(
         dirty_bytes: engine.dirty_bytes(),
         free_bytes: engine.free_bytes(),
     };
-    if schedule.is_due(round, storage.options().journal_bytes) {
+    let is_filtered = storage.filtered_up_to() > Timestamp::ZERO;
+    let received = if is_filtered { storage.slots().needed() } else { SlotSet::ALL };
+    if schedule.is_due(round, journal_bytes_max(storage.options().journal_bytes, received)) {
         events.durable(&storage.persist().inspect_err(|_| signals.request())?);
         *schedule = Schedule::after_checkpoint(round);
     } else {

@@ -6,7 +6,7 @@
 //! | condition | purpose |
 //! | --- | --- |
 //! | the engine asks for one | bounds the memory of dirty pages, and the replay after a crash |
-//! | the applied journal entries reach [`StorageOptions::journal_bytes`] | bounds the WAL, also on a node that stores few of its rows |
+//! | the applied journal entries reach [`StorageOptions::journal_bytes`] | bounds the WAL, also that which other nodes keep for this one |
 //! | writes have nearly stopped | an idle node has nothing to replay, and trims its WAL |
 //! | five minutes have passed, or 30 seconds with collected garbage | the space of removed rows returns |
 //! | the disk has little room | the checkpoint must fit, and only it frees the WAL |
@@ -15,6 +15,8 @@
 //!
 //! [`StorageOptions::journal_bytes`]: crate::StorageOptions::journal_bytes
 //! [`StorageOptions::persist_every`]: crate::StorageOptions::persist_every
+
+use protocol::slots::SlotSet;
 
 /// A tick is quiet if its journal entries and the growth of the dirty pages are smaller than this.
 const QUIET_BYTES: u64 = 64 << 10;
@@ -26,6 +28,17 @@ const TICKS_WITH_GARBAGE_MAX: u64 = 30;
 /// The disk has little room if less than `LOW_SPACE_BYTES` plus this multiple of the dirty bytes is free.
 const FREE_BYTES_PER_DIRTY_BYTE: u64 = 4;
 const LOW_SPACE_BYTES: u64 = 1 << 30;
+
+/// A node that receives only some rows lets the journals grow to this multiple of their limit.
+const FILTERED_JOURNAL_FACTOR: u64 = 2;
+
+/// The size of the applied entries at which a checkpoint is due. The entries have only the rows of the
+/// slots `received`, but the nodes with the logs keep all rows until this node has stored its own.
+pub(super) fn journal_bytes_max(limit_bytes: u64, received: SlotSet) -> u64 {
+    let per_slot = limit_bytes / SlotSet::ALL.len() as u64;
+    let slots = received.len().max(1) as u64;
+    per_slot.saturating_mul(FILTERED_JOURNAL_FACTOR * slots).clamp(1, limit_bytes.max(1))
+}
 
 /// The state of storage in one round of the maintenance thread.
 #[derive(Clone, Copy, Default)]
@@ -129,6 +142,13 @@ mod tests {
         let with_free = |mib| Round { free_bytes: Some(mib * MIB), ..Round::default() };
         assert_eq!(checkpoints(3, with_free(500), |_| (MIB, MIB)), [1, 2, 3]);
         assert_eq!(checkpoints(30, with_free(2_048), |_| (MIB, 10 * MIB)), [26]);
+    }
+
+    #[test]
+    fn node_that_receives_few_rows_stores_them_before_the_whole_journal_is_large() {
+        let limits = [SlotSet::ALL, (0..32).collect(), SlotSet::NONE];
+        let limits = limits.map(|received| journal_bytes_max(128 * MIB, received));
+        assert_eq!(limits, [128 * MIB, 32 * MIB, MIB]);
     }
 
     #[test]
