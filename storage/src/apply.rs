@@ -29,8 +29,8 @@ pub(crate) use self::early::{EarlyWrites, revert_delta_results};
 use crate::buffer::segment::{Change, Commit, Entry, Segment, Version};
 use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
 use crate::layout::{
-    GarbageKind, LATEST_HEADER_BYTES, encode_garbage, encode_timestamp, history_key, kind_of,
-    latest_header, outcome_key, split_latest, timed_key,
+    GarbageKind, LATEST_HEADER_BYTES, encode_garbage, history_key, kind_of, latest_header,
+    split_latest, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::sorted_reads;
@@ -44,9 +44,6 @@ pub const BULK_WRITES: Threshold = Threshold::new(512, 2..=16);
 /// The size at which a record of the garbage collection queue is finished and a new one begins. The
 /// limit keeps each step of garbage collection small.
 pub const GARBAGE_RECORD_BYTES: Threshold = Threshold::new(8 << 10, 32..=512);
-/// The maximum number of transaction ids in one record of `OutcomeTimes`, the key space that orders
-/// committed transactions by timestamp.
-const OUTCOMES_PER_RECORD: Threshold = Threshold::new(256, 1..=8);
 /// Reading this many keys counts as progress, so that a long merge is not taken for a stalled disk.
 const KEYS_PER_STEP: usize = 16;
 /// A batch reserves this many bytes for the headers of each write, and room for this many further writes.
@@ -316,7 +313,7 @@ impl<'a> SliceMerge<'a> {
         self.garbage.push(Queued { at: at.max(*self.times.start()), kind, key, tau });
     }
 
-    /// Adds the records of the two garbage collection queues, the outcomes and the range tombstones.
+    /// Adds the records of the garbage collection queue, and the range tombstones.
     fn finish(mut self) -> MergedSlice {
         self.garbage.sort_by_key(|queued| queued.at);
         let (mut record, mut number) = (Vec::new(), 0);
@@ -334,15 +331,6 @@ impl<'a> SliceMerge<'a> {
                 record.clear();
                 number += 1;
             }
-        }
-        for (commits, number) in self.commits.chunks(OUTCOMES_PER_RECORD.get()).zip(0..) {
-            record.clear();
-            for Commit { id, tau, .. } in commits {
-                self.batch.put(Space::Outcomes, &outcome_key(*id), &[&encode_timestamp(*tau)]);
-                record.extend_from_slice(id.0.as_bytes());
-            }
-            let key = timed_key(commits[commits.len() - 1].tau, number);
-            self.batch.put(Space::OutcomeTimes, &key, &[&record]);
         }
         self.changed_deletions.iter().for_each(|deletion| deletion.store(&mut self.batch));
         self.early.finish(&mut self.batch);

@@ -34,8 +34,8 @@ pub enum Space {
     Garbage = 4,
     /// Transaction id → commit timestamp.
     Outcomes = 5,
-    /// The ids of committed transactions, ordered by commit timestamp. Garbage collection uses this
-    /// order to find the entries of `Outcomes` that have expired.
+    /// Ids of committed transactions, ordered by commit timestamp. Garbage collection finds expired
+    /// entries of `Outcomes` here if their ids do not tell their time.
     OutcomeTimes = 6,
     /// Superseded versions, ordered by the commit that superseded them.
     Undo = 7,
@@ -392,6 +392,10 @@ pub trait KvEngine: Send + Sync + 'static {
     fn enable_pages(&self) -> Result<(), EngineError> {
         Ok(())
     }
+
+    /// Lets checkpoints store the pages of `Outcomes` in a smaller layout, until the engine is closed.
+    /// This needs cluster version 5.
+    fn enable_columns(&self) {}
 
     /// Whether [`KvEngine::enable_pages`] has taken effect.
     fn has_pages(&self) -> bool {

@@ -18,7 +18,7 @@
 //! | `Undo` | timestamp of the superseding commit (8), the key | flags (1), `tau_commit` (8), [jumps](crate::undo) (0 or 24), value |
 //! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
-//! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp |
+//! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp, except [timed](crate::outcomes) ones |
 //!
 //! From cluster version 3 on, the engine packs these pairs into [pages](crate::engine::paged).
 //!

@@ -74,6 +74,7 @@ mod layout;
 pub mod load;
 mod maintenance;
 pub mod moves;
+mod outcomes;
 mod progress;
 mod range_deletions;
 pub mod repair;

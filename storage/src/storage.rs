@@ -24,7 +24,6 @@ use protocol::storage::{
 use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 
 use crate::buffer::Buffer;
-use crate::collect::Queue;
 use crate::config::StorageOptions;
 use crate::cursor::as_of;
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
@@ -37,6 +36,7 @@ use crate::layout::{
 use crate::maintenance::{CheckpointSignals, DirtyFlag};
 use crate::moves::deletion::Deletion;
 use crate::moves::receiver::PendingPage;
+use crate::outcomes::Expiry;
 use crate::progress::{Operations, StorageProgress};
 use crate::range_deletions::{DeletionSet, RangeDeletions};
 use crate::scan_snapshot::PausedScans;
@@ -82,7 +82,7 @@ struct Writer {
     is_upgraded: bool,
     /// Whether a crash or a failed write may have left a commit applied in part.
     may_be_interrupted: bool,
-    outcomes: Queue,
+    outcomes: Expiry,
     slots: Arc<Slots>,
     /// The last merged commit of each journal.
     heads: Option<Heads>,
@@ -209,7 +209,7 @@ impl Storage {
                 uses_undo,
                 is_upgraded: false,
                 may_be_interrupted: true,
-                outcomes: Queue::new(Space::OutcomeTimes),
+                outcomes: Expiry::default(),
                 slots,
                 heads,
             }),

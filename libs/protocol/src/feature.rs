@@ -135,6 +135,7 @@ features! {
         ReleaseWithCommit: "A commit releases the locks of its transaction.",
         HomeSequences: "A sequence is served in the home region of its table.",
         AdvisoryHolders: "Each holder of a shared advisory lock has its own row.",
+        CompactOutcomes: "Storage expires the outcomes of commits by the time in their ids, and stores their pages by columns.",
         ReadReservations: "A transaction that keeps failing can reserve the rows on which it failed.",
     }
 }

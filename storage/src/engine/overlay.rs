@@ -141,6 +141,10 @@ impl KvEngine for OverlayEngine {
         self.local.enable_pages()
     }
 
+    fn enable_columns(&self) {
+        self.local.enable_columns();
+    }
+
     fn has_pages(&self) -> bool {
         self.local.has_pages()
     }

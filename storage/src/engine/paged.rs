@@ -27,6 +27,7 @@
 mod areas;
 mod cache;
 mod checkpoint;
+mod columns;
 mod conversion;
 mod filter;
 mod node;
@@ -68,9 +69,10 @@ use self::write_through::FrozenBase;
 use super::disk::DiskEngine;
 use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
-/// The writer itself runs a checkpoint at this multiple of `PageOptions::checkpoint_bytes` or of
-/// [`PageOptions::dirty_share`].
+/// The writer itself runs a checkpoint at no more than this multiple of the sizes that request one.
 const DIRTY_LIMIT: usize = 3;
+/// The cache has this many *shares*. The last one is kept for a batch that begins just below the limit.
+const CACHE_SHARES: usize = 6;
 /// However small the cache is, dirty nodes may take this much memory before a checkpoint.
 const DIRTY_BYTES_MIN: usize = 16 << 20;
 /// However large it is, they take at most this multiple of `PageOptions::checkpoint_bytes`. A replay
@@ -115,9 +117,15 @@ impl PageOptions {
         (self.cache_bytes / 3 * 2).max(self.dirty_share()).min(most)
     }
 
-    /// A quarter of the most memory that dirty nodes may take. One batch can always use this much.
+    /// The memory of dirty nodes at which the next batch waits for a checkpoint.
+    fn dirty_limit(&self) -> usize {
+        let shares = self.cache_bytes / CACHE_SHARES * (CACHE_SHARES - 1);
+        shares.max(DIRTY_LIMIT * self.dirty_share()).min(DIRTY_LIMIT * self.dirty_bytes())
+    }
+
+    /// The memory that one batch may add beyond [`PageOptions::dirty_limit`].
     fn dirty_share(&self) -> usize {
-        (self.cache_bytes / 3).max(self.checkpoint_bytes.min(DIRTY_BYTES_MIN))
+        (self.cache_bytes / CACHE_SHARES).max(self.checkpoint_bytes.min(DIRTY_BYTES_MIN))
     }
 
     /// Sizes for tests and simulations, with which a few rows already cause splits, evictions and
@@ -172,6 +180,8 @@ struct Roots {
     /// The last checkpoint that the state includes.
     stored: Epoch,
     frozen: Option<FrozenBase>,
+    /// The space whose pages a checkpoint stores by [`columns`].
+    by_columns: Option<Space>,
     /// The nodes that wait for a [`repair`]. Their ranges refuse writes.
     lost: Vec<Arc<LostNode>>,
 }
@@ -315,7 +325,7 @@ impl PagedEngine {
         let fill =
             (written_bytes / options.checkpoint_bytes).max(dirty_bytes / options.dirty_bytes());
         let is_at_limit = written_bytes / options.checkpoint_bytes >= DIRTY_LIMIT
-            || dirty_bytes / options.dirty_share() >= DIRTY_LIMIT;
+            || dirty_bytes >= options.dirty_limit();
         self.wants_checkpoint.store(fill >= 1, Ordering::Relaxed);
         self.needs_checkpoint.store(is_at_limit, Ordering::Relaxed);
         self.shared.cache.set_dirty_bytes(dirty_bytes);
@@ -350,9 +360,8 @@ impl PagedEngine {
         let mut writer = self.writer.lock();
         writer.check()?;
         let Changes { pinned_bytes, written_bytes, .. } = writer.changes;
-        let least = self.options.dirty_share();
-        let room_bytes =
-            (least * (DIRTY_LIMIT + 1)).saturating_sub(pinned_bytes + written_bytes).max(least);
+        let room_bytes = self.options.dirty_limit().saturating_sub(pinned_bytes + written_bytes)
+            + self.options.dirty_share();
         if batch.size_bytes() > room_bytes {
             self.dirtied_bytes.store(batch.size_bytes(), Ordering::Relaxed);
             return Ok(false);
@@ -458,6 +467,16 @@ impl KvEngine for PagedEngine {
 
     fn enable_pages(&self) -> Result<(), EngineError> {
         self.begin_conversion()
+    }
+
+    fn enable_columns(&self) {
+        if self.roots().by_columns.is_none() {
+            let _writer = self.writer.lock();
+            self.publish(Roots {
+                by_columns: Some(Space::Outcomes),
+                ..Roots::clone(&self.roots())
+            });
+        }
     }
 
     fn has_pages(&self) -> bool {

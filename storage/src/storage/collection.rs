@@ -11,7 +11,7 @@ use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
 use super::Storage;
-use crate::collect::{Queue, REMOVALS_PER_STEP, Step, collect_outcomes, take_undo, take_versions};
+use crate::collect::{Queue, REMOVALS_PER_STEP, Step, take_undo, take_versions};
 use crate::engine::{EngineError, KvEngine, Space};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
@@ -140,7 +140,7 @@ impl Storage {
         }
         let mut writer = self.writer.lock();
         if writer.outcomes.is_due(until) {
-            let removed = collect_outcomes(engine, &mut writer.outcomes, (until, most))?;
+            let removed = writer.outcomes.step(engine, (until, most))?;
             MutexGuard::unlock_fair(writer);
             return Ok(Some(removed));
         }

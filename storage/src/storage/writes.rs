@@ -22,6 +22,7 @@ use crate::buffer::{Sealed, SharedSegment};
 use crate::engine::{EngineError, Space, WriteBatch};
 use crate::heads::{self, Heads};
 use crate::layout::{APPLIED_KEY, Applied, HEADS_KEY, LATEST_HEADER_BYTES, encode_timestamp};
+use crate::outcomes;
 use crate::range_deletions::RangeDeletion;
 use crate::slots::Slots;
 
@@ -301,6 +302,7 @@ impl Storage {
         if slice.end == segment.commits().len() {
             applied = Applied::clone(&sealed.applied);
         }
+        outcomes::store(engine, self.version.get(), &segment.commits()[slice], &mut merged.batch);
         merged.batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
         if let Some(heads) = &heads {
             merged.batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);

@@ -557,7 +557,7 @@ fn invalid_records_are_reported_as_corruption() {
     assert!(matches!(opened.err(), Some(EngineError::Corrupt(_))));
 }
 
-/// `docs/operating/sizing.md` has this size of an outcome.
+/// These ids do not tell their time, so each is queued too.
 #[test]
 fn outcomes_take_space_for_the_commits_of_their_retention_however_many_rows_there_are() {
     let engine = tiny_pages(Arc::new(MemoryEngine::new()));

@@ -4,6 +4,7 @@ mod buffer;
 mod contract;
 mod large_commits;
 mod model;
+mod outcomes;
 mod paused_scans;
 mod scattered;
 mod support;

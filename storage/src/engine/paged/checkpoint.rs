@@ -90,7 +90,8 @@ pub(super) fn encode(
         }
     }
     put_root(roots, epoch, &mut first);
-    encode_nodes(dirty, freed, (&roots.areas, roots.stored), epoch, &mut first, sink)?;
+    let stored = (&roots.areas, roots.stored);
+    encode_nodes(dirty, freed, stored, (epoch, roots.by_columns), &mut first, sink)?;
     sink(&first)
 }
 
@@ -105,7 +106,7 @@ pub(super) fn encode_below(
 ) -> Result<(), EngineError> {
     let mut dirty = Vec::new();
     list_dirty(child, place, &mut dirty);
-    encode_nodes(dirty, &[], (&loader.areas, loader.stored), epoch, part, sink)
+    encode_nodes(dirty, &[], (&loader.areas, loader.stored), (epoch, None), part, sink)
 }
 
 /// `stored` is the last checkpoint that the base engine has. A new node may have the name of a freed
@@ -116,7 +117,7 @@ fn encode_nodes(
     dirty: Vec<(Place<'_>, &Node)>,
     freed: &[Vec<u8>],
     (areas, stored): (&Areas, Epoch),
-    epoch: Epoch,
+    (epoch, by_columns): (Epoch, Option<Space>),
     part: &mut WriteBatch,
     sink: PartSink<'_>,
 ) -> Result<(), EngineError> {
@@ -126,7 +127,9 @@ fn encode_nodes(
         debug_assert!(place.height == 0 || node.delta.is_empty(), "only a leaf has a delta");
         if node.packed > stored {
             assert!(node.separate.is_none(), "only a stored page is separate");
-            records.push((page_key(areas.of(place), place), Record::Page(&node.page)));
+            let is_by_columns = place.height == 0 && Some(place.space) == by_columns;
+            let record = if is_by_columns { Record::Columns } else { Record::Page };
+            records.push((page_key(areas.of(place), place), record(&node.page)));
         }
         if !node.delta.is_empty() {
             records.push((delta_key(place), Record::Delta(&node.delta)));
@@ -139,6 +142,7 @@ fn encode_nodes(
     for (key, record) in &records {
         match record {
             Record::Page(page) => writer.put(part, key, page.bytes()),
+            Record::Columns(page) => writer.put_columns(part, key, page),
             Record::Delta(delta) => writer.put_plain(part, key, delta.bytes()),
         }
         if part.size_bytes() >= PART_BYTES.get() {
@@ -156,6 +160,7 @@ fn encode_nodes(
 
 enum Record<'a> {
     Page(&'a Page),
+    Columns(&'a Page),
     Delta(&'a Page),
 }
 

@@ -14,7 +14,8 @@
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
 //! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
 //! record is that of the checkpoint that wrote it. If its top bit is set, the page is stored as its
-//! size (4) and an LZ4 block.
+//! size (4) and an LZ4 block. If the next bit is set, which needs cluster version 5, the page has the
+//! [column layout](super::columns).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use super::areas::{Area, Areas};
 use super::cache::{Admission, Slot};
 use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
-use super::{Roots, Shared, Stage};
+use super::{Roots, Shared, Stage, columns};
 use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Space, ValueSink, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
@@ -38,6 +39,7 @@ const STAGE_CLEANING: u8 = 1;
 const STAGE_PAGES: u8 = 2;
 const SECOND_AREA: u8 = u8::MAX;
 const IS_COMPRESSED: Epoch = 1 << 63;
+const HAS_COLUMNS: Epoch = 1 << 62;
 /// A larger page, which holds one row, is not compressed, because that needs a second copy of it.
 const COMPRESSED_PAGE_BYTES_MAX: usize = 4 << 20;
 /// A page is stored compressed if that saves at least one byte in this many.
@@ -83,19 +85,30 @@ impl RecordWriter {
 
     /// Stores `page`, compressed if that makes it smaller. Compaction then copies fewer bytes.
     pub fn put(&mut self, batch: &mut WriteBatch, key: &[u8], page: &[u8]) {
-        if page.len() > COMPRESSED_PAGE_BYTES_MAX {
-            return self.put_plain(batch, key, page);
+        self.put_with(batch, key, page, self.epoch);
+    }
+
+    /// Like [`RecordWriter::put`], in the column layout if the page can have it.
+    pub fn put_columns(&mut self, batch: &mut WriteBatch, key: &[u8], page: &Page) {
+        match columns::encode(page) {
+            Some(stored) => self.put_with(batch, key, &stored, self.epoch | HAS_COLUMNS),
+            None => self.put(batch, key, page.bytes()),
         }
-        let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
-        self.compressed.resize(room.max(self.compressed.len()), 0);
-        let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
-            .expect("there is room");
-        if size > page.len() - page.len() / BYTES_PER_SAVED_BYTE {
-            return self.put_plain(batch, key, page);
+    }
+
+    fn put_with(&mut self, batch: &mut WriteBatch, key: &[u8], page: &[u8], epoch: Epoch) {
+        if page.len() <= COMPRESSED_PAGE_BYTES_MAX {
+            let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
+            self.compressed.resize(room.max(self.compressed.len()), 0);
+            let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
+                .expect("there is room");
+            if size <= page.len() - page.len() / BYTES_PER_SAVED_BYTE {
+                let (length, epoch) = (page.len() as u32, epoch | IS_COMPRESSED);
+                let (length, epoch) = (length.to_le_bytes(), epoch.to_le_bytes());
+                return batch.put(Space::Pages, key, &[&length, &self.compressed[..size], &epoch]);
+            }
         }
-        let (length, epoch) = (page.len() as u32, self.epoch | IS_COMPRESSED);
-        let parts = [&length.to_le_bytes()[..], &self.compressed[..size], &epoch.to_le_bytes()];
-        batch.put(Space::Pages, key, &parts);
+        batch.put(Space::Pages, key, &[page, &epoch.to_le_bytes()]);
     }
 }
 
@@ -337,14 +350,17 @@ impl Loader<'_> {
         let invalid = || EngineError::Corrupt("invalid page".to_owned());
         let (page, epoch) = record.split_last_chunk().ok_or_else(invalid)?;
         let epoch = Epoch::from_le_bytes(*epoch);
-        if epoch & !IS_COMPRESSED > self.stored {
+        if epoch & !(IS_COMPRESSED | HAS_COLUMNS) > self.stored {
             return Ok(None);
         }
         match epoch & IS_COMPRESSED {
             0 => record.truncate(page.len()),
             _ => record = decompress(page).ok_or_else(invalid)?,
         }
-        let page = Page::decode(record)?;
+        let page = match epoch & HAS_COLUMNS {
+            0 => Page::decode(record)?,
+            _ => columns::decode(&record).ok_or_else(invalid)?,
+        };
         if page.is_empty() { Err(invalid()) } else { Ok(Some(page)) }
     }
 }
