@@ -17,7 +17,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::storage::Direction;
+use protocol::storage::{Direction, ExpectedReads};
 use serde::{Deserialize, Serialize};
 
 /// A separate ordered key space, like a column family.
@@ -342,6 +342,9 @@ pub trait KvEngine: Send + Sync + 'static {
     ) -> Result<bool, EngineError> {
         Ok(false)
     }
+
+    /// See [`protocol::storage::ReadStorage::load_pages`].
+    fn load_pages(&self, _reads: ExpectedReads<'_>) {}
 
     /// A snapshot of the current state, retained while the view or one of its streams exists.
     fn view(&self) -> Box<dyn KvView>;

@@ -41,8 +41,8 @@ use protocol::paging::{Page, PagedCursor};
 use protocol::pushdown::{Columns, EvaluatedPage, Pushdown, RangeReads, RangeRows};
 use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
-    ChangeWatch, Changed, ColumnTest, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest,
-    SnapshotPin, SomeValues, compare_values, read_ahead_by_sample,
+    ChangeWatch, Changed, ColumnTest, Direction, ExpectedReads, ReadError, ReadStorage, ScanCursor,
+    ScanRequest, SnapshotPin, SomeValues, compare_values, read_ahead_by_sample,
 };
 use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
@@ -535,6 +535,12 @@ impl ReadStorage for Scattered {
 
     fn staged_changed_at(&self) -> Timestamp {
         self.here.staged_changed_at()
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        if !self.is_remote() {
+            self.here.load_pages(reads);
+        }
     }
 
     fn is_remote(&self) -> bool {

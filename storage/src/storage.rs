@@ -19,7 +19,8 @@ use protocol::recent_writes::RecentWrites;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
 use protocol::storage::{
-    ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
+    ChangeWatch, Changed, ExpectedReads, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    SnapshotPin,
 };
 use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 
@@ -612,6 +613,10 @@ impl ReadStorage for Storage {
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
         self.slots.read(tau, |held| has_all(held, keys), || self.read_keys(keys, tau))
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        self.engine.load_pages(reads);
     }
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError> {

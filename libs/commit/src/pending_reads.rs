@@ -29,7 +29,8 @@ use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, OUTCOME_TABLE, SystemIndex, prefix_end};
 use protocol::pushdown::{Columns, RangeReads, RangeRows};
 use protocol::storage::{
-    ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin, SomeValues,
+    ChangeWatch, Changed, ExpectedReads, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    SnapshotPin, SomeValues,
 };
 
 use crate::revalidation::catch_up;
@@ -229,6 +230,10 @@ impl ReadStorage for PendingReads {
 
     fn locks_logged_at(&self) -> Timestamp {
         self.applied.locks_logged_at()
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        self.applied.load_pages(reads);
     }
 
     fn is_remote(&self) -> bool {

@@ -163,6 +163,30 @@ pub struct Changed {
     pub is_repeated: bool,
 }
 
+/// A read that a statement will probably make soon.
+pub struct ExpectedRead {
+    pub key: Bytes,
+    /// Whether a scan begins at `key`. It needs the page there even if the key does not exist.
+    pub is_scan: bool,
+}
+
+impl ExpectedRead {
+    pub fn of_key(key: Bytes) -> ExpectedRead {
+        ExpectedRead { key, is_scan: false }
+    }
+
+    pub fn of_range((start, end): (Bytes, Bytes), direction: Direction) -> ExpectedRead {
+        let key = match direction {
+            Direction::Ascending => start,
+            Direction::Descending => end,
+        };
+        ExpectedRead { key, is_scan: true }
+    }
+}
+
+/// Computes the reads for [`ReadStorage::load_pages`].
+pub type ExpectedReads<'a> = &'a mut dyn FnMut() -> Vec<ExpectedRead>;
+
 /// Some of the keys of a request, each as its position with its value.
 pub type SomeValues = Vec<(usize, Option<Bytes>)>;
 
@@ -258,6 +282,10 @@ pub trait ReadStorage: Send + Sync {
     ) -> Result<SomeValues, ReadError> {
         read_ahead_by_sample(self, keys, tau, bytes_max)
     }
+
+    /// Loads concurrently the pages that `reads` will need. This only fills the cache. `reads` is called
+    /// at most once, and only if the rows are local and recent reads have waited for the disk.
+    fn load_pages(&self, _reads: ExpectedReads<'_>) {}
 
     fn scan(&self, request: ScanRequest) -> Result<Box<dyn ScanCursor>, ReadError>;
 

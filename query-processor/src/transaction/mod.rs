@@ -62,7 +62,7 @@ use crate::transaction::guards::{GuardMark, Guards};
 use crate::transaction::held_locks::{HeldLocks, LockMark};
 use crate::transaction::lock_horizon::LockHorizon;
 use crate::transaction::overlap::Overlaps;
-use crate::transaction::prefetch::{AbsentKeys, Prefetched};
+use crate::transaction::prefetch::{CheckedKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::serializable_reads::SerializableReads;
@@ -119,7 +119,7 @@ struct Inner {
     bulk_commits: usize,
     reads: ReadSet,
     /// The result of the last [`Transaction::prefetch`].
-    absent: AbsentKeys,
+    checked: CheckedKeys,
     prefetched: Prefetched,
     /// Transaction-level advisory locks.
     locks: Vec<HeldLock>,
@@ -279,7 +279,7 @@ impl Transaction {
                 bulk_bytes: 0,
                 bulk_commits: 0,
                 reads: ReadSet::new(long),
-                absent: AbsentKeys::default(),
+                checked: CheckedKeys::default(),
                 prefetched: Prefetched::default(),
                 locks: Vec::new(),
                 refreshes: false,
@@ -553,6 +553,7 @@ impl Transaction {
         inner.flush_statement();
         if inner.frames.depth() == 0 {
             inner.prefetched.clear();
+            inner.checked = CheckedKeys::default();
         }
         let step = inner.step;
         inner.frames.end_statement(step);

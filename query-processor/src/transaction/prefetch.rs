@@ -211,45 +211,55 @@ pub(super) fn cursor(
     Box::new(PagedCursor::new(source, request))
 }
 
+/// What storage has for the unique keys of a batch of rows.
 #[derive(Default)]
-pub(super) struct AbsentKeys {
-    /// Keys that storage does not have, each with the timestamp at which it was looked up. Sorted.
-    keys: Vec<(Bytes, Timestamp)>,
+pub(super) struct CheckedKeys {
+    /// Sorted by key and timestamp.
+    keys: Vec<Value>,
     /// The position after the last match. Keys are often checked in ascending order.
     next: usize,
 }
 
-impl AbsentKeys {
-    /// Looks up `keys[i]` in storage at `timestamps[i]`, for each `i`, and returns the keys that
-    /// are absent. If storage is remote, also returns the rows that are present.
+impl CheckedKeys {
+    /// Looks up `keys[i]` in storage at `timestamps[i]`, for each `i`. The rows that are present in remote
+    /// storage are returned separately. Local ones are kept up to [`PREFETCHED_BYTES`].
     pub(super) fn look_up(
         storage: &dyn ReadStorage,
         keys: &[Bytes],
         timestamps: &[Timestamp],
-    ) -> SqlResult<(AbsentKeys, Vec<Value>)> {
-        let (mut present, is_remote) = (Vec::new(), storage.is_remote());
-        let (mut absent, mut rest) = (Vec::with_capacity(keys.len()), keys);
+    ) -> SqlResult<(CheckedKeys, Vec<Value>)> {
+        let (mut remote, is_remote) = (Vec::new(), storage.is_remote());
+        let (mut known, mut rest, mut bytes) = (Vec::with_capacity(keys.len()), keys, 0);
         for same in timestamps.chunk_by(|left, right| left == right) {
             let keys = rest.split_off(..same.len()).expect("one timestamp for each key");
             let values = storage.multi_get(keys, same[0]).map_err(errors::from_read)?;
             for (key, value) in keys.iter().zip(values) {
-                match value {
-                    None => absent.push((key.clone(), same[0])),
-                    Some(value) if is_remote => present.push((key.clone(), same[0], Some(value))),
-                    Some(_) => {}
+                bytes += value.as_ref().map_or(0, Bytes::len);
+                if value.is_some() && is_remote {
+                    remote.push((key.clone(), same[0], value));
+                } else if value.is_none() || bytes <= PREFETCHED_BYTES.get() {
+                    known.push((key.clone(), same[0], value));
                 }
             }
         }
-        absent.sort_unstable();
-        Ok((AbsentKeys { keys: absent, next: 0 }, present))
+        known.sort_unstable_by(|left, right| (&left.0, left.1).cmp(&(&right.0, right.1)));
+        Ok((CheckedKeys { keys: known, next: 0 }, remote))
     }
 
-    pub(super) fn contains(&mut self, key: &[u8], tau: Timestamp) -> bool {
-        let compare = |(known, at): &(Bytes, Timestamp)| (&known[..], *at).cmp(&(key, tau));
+    /// The value of `key` at `tau`, which may be that it has none, if it is known.
+    pub(super) fn value(&mut self, key: &[u8], tau: Timestamp) -> Option<Option<Bytes>> {
+        let compare = |(known, at, _): &Value| (&known[..], *at).cmp(&(key, tau));
         let position = match self.keys.get(self.next) {
-            Some(next) if compare(next).is_eq() => Ok(self.next),
-            _ => self.keys.binary_search_by(compare),
+            Some(next) if compare(next).is_eq() => self.next,
+            _ => self.keys.binary_search_by(compare).ok()?,
         };
-        position.inspect(|position| self.next = position + 1).is_ok()
+        self.next = position + 1;
+        Some(self.keys[position].2.clone())
+    }
+
+    /// The value of `key` at some timestamp.
+    pub(super) fn any_value(&self, key: &[u8]) -> Option<Bytes> {
+        let position = self.keys.binary_search_by(|(known, ..)| known[..].cmp(key)).ok()?;
+        self.keys[position].2.clone()
     }
 }

@@ -16,7 +16,7 @@ use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
 use types::SqlResult;
 
 use crate::errors;
-use crate::transaction::prefetch::{self, AbsentKeys, ExpectedLocks, PREFETCHED_BYTES};
+use crate::transaction::prefetch::{self, CheckedKeys, ExpectedLocks, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{Inner, Transaction, checked_reads};
 use crate::write_set::{Step, is_system_key};
@@ -100,8 +100,8 @@ impl Transaction {
         match self.begin_read(&mut inner, view, key, latest)? {
             Source::Written(value) => Ok(value),
             Source::Storage(tau) => {
-                if inner.absent.contains(key, tau) {
-                    return Ok(None);
+                if let Some(value) = inner.checked.value(key, tau) {
+                    return Ok(value);
                 }
                 if let Some(value) = inner.prefetched.value(key, tau) {
                     return Ok(value);
@@ -239,9 +239,8 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers which are
-    /// absent, replacing the result of the previous call. If storage is remote, it also remembers the
-    /// values of the others. The lookup is not recorded in the read set.
+    /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers their
+    /// values, replacing the result of the previous call. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
         if keys.len() < 2 {
             return Ok(());
@@ -249,15 +248,16 @@ impl Transaction {
         let timestamps = self.timestamps_of(None, keys);
         let mut inner = self.inner.lock();
         let is_new = |(key, tau): &(&Bytes, &Timestamp)| {
-            !inner.absent.contains(key, **tau) && inner.prefetched.value(key, **tau).is_none()
+            inner.checked.value(key, **tau).is_none()
+                && inner.prefetched.value(key, **tau).is_none()
         };
         if keys.iter().zip(&timestamps).filter(is_new).nth(1).is_none() {
             return Ok(());
         }
         drop(inner);
-        let (absent, present) = AbsentKeys::look_up(&*self.storage, keys, &timestamps)?;
+        let (checked, present) = CheckedKeys::look_up(&*self.storage, keys, &timestamps)?;
         let mut inner = self.inner.lock();
-        inner.absent = absent;
+        inner.checked = checked;
         inner.prefetched.add_values(present.into_iter(), PREFETCHED_BYTES.get());
         Ok(())
     }
@@ -291,7 +291,8 @@ impl Transaction {
 
     /// See [`executor::Environment::prefetched`].
     pub fn prefetched(&self, key: &[u8]) -> Option<Bytes> {
-        self.inner.lock().prefetched.any_value(key)
+        let inner = self.inner.lock();
+        inner.prefetched.any_value(key).or_else(|| inner.checked.any_value(key))
     }
 
     /// Reads short ranges in one batch, for the scans that follow, and returns the stored rows of

@@ -11,7 +11,7 @@ use functions::EvalContext;
 use planner::plan::{Scan, Target};
 use protocol::key::prefix;
 use protocol::pushdown::{Columns, RangeReads};
-use protocol::storage::{Direction, RowFilter, ScanCursor, StoredRow};
+use protocol::storage::{Direction, ExpectedReads, RowFilter, ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, Write};
 use types::{Row, SqlResult};
 
@@ -133,6 +133,9 @@ pub trait Environment: EvalContext {
     fn reads_remotely(&self) -> bool {
         false
     }
+
+    /// See [`protocol::storage::ReadStorage::load_pages`].
+    fn load_pages(&self, _reads: ExpectedReads<'_>) {}
 
     /// Hints that [`Environment::get_latest`] will soon be called for these keys, so that they can
     /// be read ahead. The keys probably do not exist.

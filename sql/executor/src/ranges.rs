@@ -9,7 +9,7 @@ use encoding::key;
 use limits::Checked;
 use planner::plan::{Bound, EqualTo, IndexRange, Scan};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
-use protocol::storage::Direction;
+use protocol::storage::{Direction, ExpectedRead};
 use protocol::threshold::Threshold;
 use smallvec::SmallVec;
 use types::{Array, Datum, SqlResult};
@@ -41,6 +41,13 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
+    pub(crate) fn first_read(&self, direction: Direction) -> ExpectedRead {
+        match self.clone() {
+            KeyRange::Point(key) => ExpectedRead::of_key(key),
+            KeyRange::Range { start, end } => ExpectedRead::of_range((start, end), direction),
+        }
+    }
+
     fn start(&self) -> &Bytes {
         match self {
             KeyRange::Point(key) | KeyRange::Range { start: key, .. } => key,

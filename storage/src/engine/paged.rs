@@ -54,6 +54,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use protocol::key::table_of;
+use protocol::storage::ExpectedReads;
 
 use self::areas::Areas;
 use self::cache::{Admission, Cache};
@@ -416,6 +417,10 @@ impl KvEngine for PagedEngine {
             })?;
         }
         Ok(true)
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        read_ahead::load_pages(self, reads);
     }
 
     fn view(&self) -> Box<dyn KvView> {

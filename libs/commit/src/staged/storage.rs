@@ -16,8 +16,8 @@ use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
 use protocol::pushdown::{Columns, RangeReads, RangeRows};
 use protocol::storage::{
-    ChangeWatch, Changed, Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin,
-    SomeValues, compare_values, read_ahead_by_sample,
+    ChangeWatch, Changed, Direction, ExpectedReads, ReadError, ReadStorage, ScanCursor,
+    ScanRequest, SnapshotPin, SomeValues, compare_values, read_ahead_by_sample,
 };
 use protocol::threshold::Threshold;
 use tokio::sync::Semaphore;
@@ -336,6 +336,10 @@ impl ReadStorage for StagedStorage {
         changed
             .retain(|one| !may_be_undone(one) || real.binary_search(&&keys[one.position]).is_ok());
         Ok(changed)
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        self.tables.load_pages(reads);
     }
 
     fn is_remote(&self) -> bool {

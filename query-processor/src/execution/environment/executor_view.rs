@@ -15,7 +15,7 @@ use executor::vector_lists::Lists;
 use planner::plan::{Scan, Target};
 use protocol::key::is_temporary;
 use protocol::pushdown::{Columns, RangeReads};
-use protocol::storage::{ScanCursor, StoredRow};
+use protocol::storage::{ExpectedReads, ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
 use protocol::{Feature, TableId};
 use types::{Oid, Row, SqlResult, sqlstate};
@@ -98,6 +98,10 @@ impl Environment for StatementEnvironment {
 
     fn reads_remotely(&self) -> bool {
         self.services.storage.is_remote()
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        self.services.storage.load_pages(reads);
     }
 
     fn prefetch_ranges(&self, reads: RangeReads) -> SqlResult<Vec<Vec<StoredRow>>> {

@@ -8,8 +8,8 @@ use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::pushdown::{Columns, RangeReads, RangeRows};
 use protocol::storage::{
-    ChangeWatch, Changed, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin, SomeValues,
-    read_ahead_by_sample,
+    ChangeWatch, Changed, ExpectedReads, ReadError, ReadStorage, ScanCursor, ScanRequest,
+    SnapshotPin, SomeValues, read_ahead_by_sample,
 };
 
 use crate::services::temporary_rows::TemporaryRows;
@@ -130,6 +130,10 @@ impl ReadStorage for WithTemporaryRows {
 
     fn locks_logged_at(&self) -> Timestamp {
         self.stored.locks_logged_at()
+    }
+
+    fn load_pages(&self, reads: ExpectedReads<'_>) {
+        self.stored.load_pages(reads);
     }
 
     fn is_remote(&self) -> bool {

@@ -189,7 +189,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
     let mut prefetched: usize = 0;
     loop {
         env.check_interrupts()?;
-        if prefetched == 0 && queue.borrow().changes.len() > 1 && env.reads_remotely() {
+        if prefetched == 0 && queue.borrow().changes.len() > 1 {
             let changes = &queue.borrow().changes;
             prefetched = changes.len().min(RANGES.get());
             let acts = |change: &&ParentChange| {
@@ -215,11 +215,8 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
             };
         }
         for batch in parents.chunks(KEYS.get()) {
-            if batch.len() > 1 && env.reads_remotely() {
-                let keys = batch.iter().filter_map(|check| {
-                    prefetch::parent_key(env, &check.child, &check.key, &check.values)
-                });
-                env.prefetch_rows(keys.collect(), true)?;
+            if batch.len() > 1 {
+                prefetch::parents(env, batch)?;
             }
             let require = |check: &ParentCheck| {
                 let rows = (check.rows, &check.row_key);
@@ -228,7 +225,7 @@ pub fn run_events(env: &dyn Environment, queue: &RefCell<EventQueue>) -> SqlResu
             locking::lock_together(env, || batch.iter().try_for_each(require))?;
         }
         for changes in last.chunks(RANGES.get()) {
-            if changes.len() > 1 && env.reads_remotely() {
+            if changes.len() > 1 {
                 prefetch::children(env, changes.iter())?;
             }
             changes.iter().try_for_each(|change| run_no_action(env, change))?;
@@ -424,7 +421,7 @@ pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlR
         locks.lock_keys(&groups.into_iter().cloned().collect::<Vec<_>>(), Mode::KeyWrite)?;
     }
     for checks in checks.chunks(KEYS.get()) {
-        if checks.len() > 1 && env.reads_remotely() {
+        if checks.len() > 1 {
             prefetch::deferred_parents(env, checks)?;
             deferred_exclusions(env, checks)?;
         }

@@ -1,5 +1,5 @@
 //! Reads or locks with one request what a batch of rows will need: their unique keys, or short
-//! ranges of an index.
+//! ranges of an index. With local storage, mostly [their pages](Environment::load_pages) are loaded.
 
 mod generators;
 mod probes;
@@ -10,6 +10,7 @@ use planner::expression::Expr;
 use planner::plan::{ConflictAction, Insert, Merge, MergeKind, MergeMatch, Target, Update};
 use protocol::key::{PRIMARY_INDEX, prefix, table_of};
 use protocol::pushdown::{Columns, RangeReads};
+use protocol::storage::ExpectedRead;
 use protocol::threshold::Threshold;
 use types::{Datum, Row, SqlResult};
 
@@ -92,21 +93,32 @@ fn assigned(
     new
 }
 
-/// Prefetches from remote storage what `update` will read for its input `rows`.
+/// Prefetches what `update` will read for its input `rows`.
 pub fn updated_rows(update: &Update, rows: &Batch, context: &Context) -> SqlResult<()> {
-    if rows.len() < 2 || !context.env().reads_remotely() {
+    let env = context.env();
+    if !env.reads_remotely() {
+        env.load_pages(&mut || {
+            new_keys(update, rows, context).map(Probes::into_reads).unwrap_or_default()
+        });
+        return Ok(());
+    }
+    if rows.len() < 2 {
         return Ok(());
     }
     lookahead::subqueries(update.assignments.iter().map(|one| &one.1), rows.iter(), context)?;
-    if !probes::may_change_keys(&update.target, &update.assignments)? {
-        return Ok(());
-    }
+    new_keys(update, rows, context)?.prefetch().map(drop)
+}
+
+/// The checks of the keys that `update` gives to `rows`.
+fn new_keys<'a>(update: &Update, rows: &Batch, context: &'a Context) -> SqlResult<Probes<'a>> {
     let (mut probes, width) = (Probes::new(context.env()), update.target.relation.columns.len());
-    for row in rows {
-        let new = assigned(&update.assignments, (row, width), context);
-        probes.add_update(&update.target, &row[..width], new);
+    if probes::may_change_keys(&update.target, &update.assignments)? {
+        for row in rows {
+            let new = assigned(&update.assignments, (row, width), context);
+            probes.add_update(&update.target, &row[..width], new);
+        }
     }
-    probes.prefetch().map(drop)
+    Ok(probes)
 }
 
 /// Prefetches what the checks of new rows will read, and with `locks` also [locks](lock_new_keys)
@@ -118,7 +130,13 @@ pub fn new_rows<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
     rows: impl Iterator<Item = &'a R> + Clone,
     locks: bool,
 ) -> SqlResult<Vec<Bytes>> {
+    let checks = || {
+        let mut probes = Probes::new(env);
+        rows.clone().for_each(|row| probes.add(target, row.as_ref().to_vec()));
+        probes
+    };
     if !env.reads_remotely() {
+        env.load_pages(&mut || checks().into_reads());
         if rows.clone().nth(LOCAL_ROWS_MIN.get() - 1).is_some() && target.partitions.is_none() {
             env.prefetch(keys_of(codec, rows.clone()))?;
         }
@@ -127,8 +145,7 @@ pub fn new_rows<'a, R: AsRef<[Datum]> + ?Sized + 'a>(
         }
         return Ok(Vec::new());
     }
-    let mut probes = Probes::new(env);
-    rows.clone().for_each(|row| probes.add(target, row.as_ref().to_vec()));
+    let probes = checks();
     let keys = probes.prefetch()?;
     if locks && lock_new_keys(env, codec, rows)? {
         return probes.prefetch();
@@ -143,11 +160,26 @@ pub fn inserted_rows<'a>(
     rows: impl Iterator<Item = &'a [Datum]> + Clone,
     env: &dyn Environment,
 ) -> SqlResult<()> {
-    let keys = new_rows(env, (&insert.target, codec), rows, insert.on_conflict.is_none())?;
+    let keys = new_rows(env, (&insert.target, codec), rows.clone(), insert.on_conflict.is_none())?;
     let action = insert.on_conflict.as_ref().map(|on_conflict| &on_conflict.action);
-    if keys.len() < 2 || !matches!(action, Some(ConflictAction::Update { .. })) {
+    if !matches!(action, Some(ConflictAction::Update { .. })) {
         return Ok(());
     }
+    if rows.clone().nth(1).is_some() && insert.target.partitions.is_none() {
+        env.load_pages(&mut || {
+            let keys = keys_of(codec, rows.clone());
+            let found = env.prefetch(keys.clone()).map(|()| conflicting_rows(env, keys));
+            found.into_iter().flatten().map(ExpectedRead::of_key).collect()
+        });
+    }
+    if keys.len() < 2 {
+        return Ok(());
+    }
+    whole_rows(env, conflicting_rows(env, keys))
+}
+
+/// The keys of the rows that have one of these prefetched unique `keys`.
+fn conflicting_rows(env: &dyn Environment, keys: Vec<Bytes>) -> Vec<Bytes> {
     let row_key = |key: Bytes| {
         let value = env.prefetched(&key)?;
         if is_row_key(&key) {
@@ -159,7 +191,7 @@ pub fn inserted_rows<'a>(
     let mut conflicting: Vec<Bytes> = keys.into_iter().filter_map(row_key).collect();
     conflicting.sort_unstable();
     conflicting.dedup();
-    whole_rows(env, conflicting)
+    conflicting
 }
 
 /// Prefetches from other nodes for the `expected` rows of an INSERT whose input comes one row at a time.

@@ -303,8 +303,8 @@ impl IndexJoinState {
         Ok(())
     }
 
-    /// If rows are on other nodes, reads the ranges of the current left row together with those of up
-    /// to `rows` further ones.
+    /// Reads the ranges of the current left row together with those of up to `rows` further ones, or
+    /// with local storage loads their first pages.
     fn prefetch(
         &mut self,
         join: &IndexJoin,
@@ -312,9 +312,34 @@ impl IndexJoinState {
         rows: usize,
         context: &Context,
     ) -> SqlResult<()> {
+        let direction = join.scan.direction;
         if !context.env().reads_remotely() {
+            context.env().load_pages(&mut || {
+                let ranges = self.next_ranges(join, current, rows, context).unwrap_or_default();
+                ranges.iter().take(RANGES.get()).map(|range| range.first_read(direction)).collect()
+            });
             return Ok(());
         }
+        let bounds = |range| match range {
+            KeyRange::Range { start, end } => Some((start, end)),
+            KeyRange::Point(_) => None,
+        };
+        let ranges = self.next_ranges(join, current, rows, context)?;
+        let ranges = ranges.into_iter().filter_map(bounds).take(RANGES.get()).collect();
+        let limit = is_any_enough(join).then_some(1);
+        let then_reads = fetched_columns(join, context)?;
+        let reads = RangeReads { ranges, direction, limit, then_reads };
+        prefetch::ranges(context.env(), reads, None).map(drop)
+    }
+
+    /// The `current` ranges and those of up to `rows` further left rows, which count as prefetched.
+    fn next_ranges(
+        &mut self,
+        join: &IndexJoin,
+        current: &[KeyRange],
+        rows: usize,
+        context: &Context,
+    ) -> SqlResult<Vec<KeyRange>> {
         // The ranges are computed again when their row is joined.
         let is_repeatable = |range: &IndexRange| {
             let is_pure = |value: &Expr| {
@@ -334,15 +359,7 @@ impl IndexJoinState {
                 .extend(scan_ranges(&join.scan, &codec, row, &context.scope()).unwrap_or_default());
             self.prefetched += 1;
         }
-        let bounds = |range| match range {
-            KeyRange::Range { start, end } => Some((start, end)),
-            KeyRange::Point(_) => None,
-        };
-        let ranges = ranges.into_iter().filter_map(bounds).take(RANGES.get()).collect();
-        let (direction, limit) = (join.scan.direction, is_any_enough(join).then_some(1));
-        let then_reads = fetched_columns(join, context)?;
-        let reads = RangeReads { ranges, direction, limit, then_reads };
-        prefetch::ranges(context.env(), reads, None).map(drop)
+        Ok(ranges)
     }
 }
 

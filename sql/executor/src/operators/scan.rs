@@ -34,6 +34,7 @@ use crate::context::{Context, internal, read_error};
 use crate::environment::ReadRequest;
 use crate::large_values::{ScanTests, Wanted};
 use crate::memory::Reservation;
+use crate::modify::prefetch::RANGES;
 use crate::node::BATCH_ROWS;
 use crate::operators::bitmap::bitmap_ranges;
 use crate::operators::key_filter::KeyFilter;
@@ -66,6 +67,8 @@ pub struct ScanState {
     row_keys: BytePool,
     prepared: Option<Prepared>,
     ranges: VecDeque<KeyRange>,
+    /// The number of the next `ranges` whose first pages have been loaded.
+    loaded_ranges: usize,
     started: bool,
     cursor: Option<Box<dyn ScanCursor>>,
     /// The rows that come before any further ones.
@@ -111,6 +114,7 @@ struct Prepared {
 impl ScanState {
     pub fn rescan(&mut self) {
         self.ranges.clear();
+        self.loaded_ranges = 0;
         self.started = false;
         self.cursor = None;
         self.backlog = None;
@@ -385,42 +389,56 @@ impl ScanState {
     }
 
     /// Reads up to `wanted` entries of a secondary index, and their rows unless the scan is
-    /// index-only. Returns whether the cursor may have more.
+    /// index-only. The entries may be of several ranges, so that their rows are fetched together.
     fn read_index(
         &mut self,
         (scan, codec): (&Scan, &RowCodec),
-        cursor: &mut dyn ScanCursor,
+        mut cursor: Box<dyn ScanCursor>,
         wanted: usize,
         context: &Context,
         batch: &mut Batch,
-    ) -> SqlResult<bool> {
+    ) -> SqlResult<()> {
         let mut decoder =
             scan.index_only.then(|| Decoder::new(scan, codec, scan.filter.as_ref(), context));
-        let (mut keys, pool, mut entries) = (Vec::new(), &mut self.row_keys, 0);
-        let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
-            entries += 1;
-            match &mut decoder {
-                Some(decoder) => {
-                    if entries == 1 {
-                        batch.reserve(wanted, scan.columns.len());
+        let joins_ranges = !scan.index_only && scan.limit.is_none() && self.remote.is_none();
+        let (mut keys, mut entries) = (Vec::new(), 0);
+        loop {
+            let (pool, room) = (&mut self.row_keys, wanted - keys.len());
+            let mut add = |key: &[u8], value: &[u8]| -> SqlResult<()> {
+                entries += 1;
+                match &mut decoder {
+                    Some(decoder) => {
+                        if entries == 1 {
+                            batch.reserve(wanted, scan.columns.len());
+                        }
+                        decoder.push_entry(key, value, batch)?;
                     }
-                    decoder.push_entry(key, value, batch)?;
+                    None => {
+                        keys.reserve_exact(wanted.saturating_sub(keys.len()));
+                        keys.push(pool.row_key(codec, value)?);
+                    }
                 }
-                None => {
-                    keys.reserve_exact(wanted.saturating_sub(keys.len()));
-                    keys.push(pool.row_key(codec, value)?);
-                }
+                Ok(())
+            };
+            let visited = cursor.visit(room, &mut |key, value| add(key, value).map_err(boxed));
+            if visited.map_err(read_error)?.more {
+                self.cursor = Some(cursor);
+                break;
             }
-            Ok(())
-        };
-        let visited = cursor.visit(wanted, &mut |key, value| add(key, value).map_err(boxed));
-        let more = visited.map_err(read_error)?.more;
+            let has_range = matches!(self.ranges.front(), Some(KeyRange::Range { .. }));
+            if !joins_ranges || !has_range || keys.len() >= wanted {
+                break;
+            }
+            context.check_interrupts()?;
+            self.open(scan, None, false, context)?;
+            cursor = self.cursor.take().ok_or_else(|| internal("a range was not opened"))?;
+        }
         self.unreported_rows += entries;
         if !keys.is_empty() {
             let bytes = read_rows(scan, codec, &keys, self.loading(), context, batch)?;
             self.note_fetched(keys.len(), bytes);
         }
-        Ok(more)
+        Ok(())
     }
 
     /// Reads a batch from the open cursor.
@@ -470,10 +488,7 @@ impl ScanState {
             return Ok(());
         }
         if !from_rows {
-            let more =
-                self.read_index((scan, &reader.codec), &mut *cursor, wanted, context, batch)?;
-            self.cursor = more.then_some(cursor);
-            return Ok(());
+            return self.read_index((scan, &reader.codec), cursor, wanted, context, batch);
         }
         let mut decoder = Decoder::new(scan, &reader.codec, filter, context);
         let visited = reader.visit(&mut *cursor, wanted, |key, _, view| {
@@ -535,7 +550,15 @@ impl ScanState {
     ) -> SqlResult<()> {
         if let (Some(remote), Some(prepared)) = (&mut self.remote, &self.prepared) {
             remote.prefetch(&self.ranges, scan, prepared, context)?;
+        } else if self.loaded_ranges == 0 && self.ranges.len() > 1 {
+            context.env().load_pages(&mut || {
+                // A scan that stops early has small batches.
+                self.loaded_ranges = self.batch_rows.min(RANGES.get());
+                let ranges = self.ranges.iter().take(self.loaded_ranges);
+                ranges.map(|range| range.first_read(scan.direction)).collect()
+            });
         }
+        self.loaded_ranges = self.loaded_ranges.saturating_sub(1);
         let Some(KeyRange::Range { start, end }) = self.ranges.pop_front() else {
             return Ok(());
         };

@@ -3,11 +3,14 @@
 //! Nothing happens until the operation misses the cache. It then finds the nodes that its next keys lack,
 //! and loads them together, one level of the tree at a time. These loads only fill the cache: the
 //! operation repeats one that has failed or was evicted.
+//!
+//! A statement that will read its keys one by one can [announce](load_pages) them.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::storage::{ExpectedRead, ExpectedReads};
 
 use super::node::{Child, Node, Place};
 use super::page::{Entry, entry_bytes};
@@ -53,6 +56,16 @@ impl Access for Entry<'_> {
     fn need_page(all: &[Self], leaf: &Node, options: &PageOptions) -> bool {
         leaf.delta.bytes().len() + all.iter().map(entry_bytes).sum::<usize>() > options.delta_bytes
             || 2 * (leaf.delta.len() + all.len()) >= leaf.page_entries()
+    }
+}
+
+impl Access for ExpectedRead {
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn need_page(all: &[Self], leaf: &Node, options: &PageOptions) -> bool {
+        all.iter().any(|read| read.is_scan || <&[u8]>::need_page(&[read.key()], leaf, options))
     }
 }
 
@@ -163,5 +176,21 @@ impl<'a, A: Access> ReadAhead<'a, A> {
                 break;
             }
         }
+    }
+}
+
+/// Loads the pages of `reads` in `Latest`, up to half of the cache.
+pub(super) fn load_pages(engine: &PagedEngine, reads: ExpectedReads<'_>) {
+    if !engine.shared.pool.expects_loads() {
+        return;
+    }
+    let mut reads = reads();
+    reads
+        .sort_unstable_by(|one, other| (&one.key, !one.is_scan).cmp(&(&other.key, !other.is_scan)));
+    reads.dedup_by(|one, earlier| one.key == earlier.key);
+    let ahead = ReadAhead::new(engine, Space::Latest, &reads);
+    for _ in 0..CACHE_DIVISOR / 2 {
+        let Some(next) = reads.get(ahead.covered.get()) else { break };
+        limits::uncharged(|| ahead.before_load(&next.key));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -19,6 +19,8 @@ const SLOW_LOAD_NANOS: u64 = 80_000;
 const LOAD_NANOS_MAX: u64 = 3 * SLOW_LOAD_NANOS;
 /// Each load has this fraction of the weight in the average.
 const LOADS_IN_AVERAGE: u64 = 8;
+/// After a slow load, this many operations [expect](ReadPool::expects_loads) to need loads too.
+const EXPECTING_OPERATIONS: u32 = 64;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The loads of one caller.
@@ -68,17 +70,32 @@ struct Shared {
 pub(super) struct ReadPool {
     threads_max: usize,
     load_nanos: AtomicU64,
+    expecting_operations: AtomicU32,
     shared: Arc<Shared>,
 }
 
 impl ReadPool {
     pub fn new(threads_max: usize) -> ReadPool {
-        ReadPool { threads_max, load_nanos: LOAD_NANOS_MAX.into(), shared: Arc::default() }
+        ReadPool {
+            threads_max,
+            load_nanos: LOAD_NANOS_MAX.into(),
+            expecting_operations: 0.into(),
+            shared: Arc::default(),
+        }
     }
 
     /// Whether recent loads were slow enough to be worth overlapping.
     pub fn is_useful(&self) -> bool {
         self.threads_max > 0 && self.load_nanos.load(Ordering::Relaxed) >= SLOW_LOAD_NANOS
+    }
+
+    /// Whether an operation that begins now will probably wait for the disk. Each call counts as one
+    /// operation, so the answer becomes `false` once the pages are cached.
+    pub fn expects_loads(&self) -> bool {
+        let count_down = |left: u32| left.checked_sub(1);
+        self.expecting_operations
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+            .is_ok()
     }
 
     /// Runs one load on this thread, and records its duration.
@@ -90,6 +107,9 @@ impl ReadPool {
         let nanos = (began.elapsed().as_nanos() as u64).min(LOAD_NANOS_MAX);
         let earlier = self.load_nanos.load(Ordering::Relaxed) * (LOADS_IN_AVERAGE - 1);
         self.load_nanos.store((earlier + nanos) / LOADS_IN_AVERAGE, Ordering::Relaxed);
+        if self.is_useful() {
+            self.expecting_operations.store(EXPECTING_OPERATIONS, Ordering::Relaxed);
+        }
         loaded
     }
 

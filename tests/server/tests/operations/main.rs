@@ -4,6 +4,7 @@ mod addresses;
 mod certificates;
 mod check;
 mod clocks;
+mod cold_reads;
 mod configuration;
 mod crash;
 mod damaged_files;

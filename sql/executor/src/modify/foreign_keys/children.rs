@@ -342,8 +342,8 @@ impl Search<'_> {
             env.check_interrupts()?;
             let (mut batch, mut unloaded): (Vec<StoredRow>, _) = (Vec::new(), Vec::new());
             more = cursor.next_batch(&mut batch, SEARCH_ROWS).map_err(read_error)?;
-            if through_index && !needs_one && batch.len() > 1 && env.reads_remotely() {
-                env.prefetch_rows(row_keys(self.codec, batch.iter())?, true)?;
+            if through_index && !needs_one && batch.len() > 1 {
+                super::prefetch::rows(env, || row_keys(self.codec, batch.iter()))?;
             }
             for stored in batch {
                 let (key, value) = if through_index {

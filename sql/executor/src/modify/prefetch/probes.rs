@@ -8,7 +8,7 @@ use planner::expression::Expr;
 use planner::plan::{Exclusion, Target, TargetIndex};
 use protocol::key::{PRIMARY_INDEX, prefix, table_of};
 use protocol::pushdown::{Columns, RangeReads};
-use protocol::storage::Direction;
+use protocol::storage::{Direction, ExpectedRead};
 use types::{Datum, Oid, Row, SqlResult};
 
 use super::{KEYS, RANGES, whole_rows};
@@ -158,6 +158,15 @@ impl<'a> Probes<'a> {
             self.partitions.insert(oid, Rc::new((target, layout)));
         }
         self.partitions.get(&oid).cloned()
+    }
+
+    pub fn into_reads(self) -> Vec<ExpectedRead> {
+        let of_search = |Search { range, last_decides, .. }| {
+            let direction = if last_decides { Direction::Descending } else { Direction::Ascending };
+            ExpectedRead::of_range(range, direction)
+        };
+        let keys = self.keys.into_iter().map(ExpectedRead::of_key);
+        keys.chain(self.searches.into_iter().map(of_search)).collect()
     }
 
     /// Reads everything, and returns the keys.
