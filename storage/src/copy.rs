@@ -36,6 +36,8 @@ use crate::storage::Storage;
 use crate::undo::key_of_undo;
 
 const PAIR_HEADER_BYTES: usize = 9;
+/// A larger chunk grows as it is filled.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// Identifies one transfer of a storage snapshot: the id of the sending node, and a number that is
 /// unique on that node.
@@ -219,7 +221,9 @@ impl CopyOut {
 
     /// The next chunk, of about `bytes`; `None` at the end.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
-        let (mut chunk, held) = (Vec::new(), self.slots.held());
+        // The last pair ends beyond `bytes`.
+        let capacity = bytes.min(RESERVED_BYTES_MAX) / 8 * 9;
+        let (mut chunk, held) = (Vec::with_capacity(capacity), self.slots.held());
         while chunk.len() < bytes && self.lost.is_none() {
             let Some((space, pairs)) = &mut self.pairs else {
                 let Some(space) = self.spaces.pop() else { break };
@@ -282,6 +286,7 @@ impl CopyOut {
 pub fn copy_in(engine: &dyn KvEngine, mut chunk: &[u8]) -> Result<(), EngineError> {
     let broken = || EngineError::Corrupt("invalid snapshot chunk".to_owned());
     let mut batch = WriteBatch::new();
+    batch.reserve(0, chunk.len());
     while !chunk.is_empty() {
         let (header, rest) = chunk.split_at_checked(PAIR_HEADER_BYTES).ok_or_else(broken)?;
         let space = Space::from_byte(header[0]);

@@ -194,6 +194,12 @@ impl WriteBatch {
         self.bytes.reserve(writes + bytes);
     }
 
+    /// Removes all writes, and keeps the capacity.
+    pub fn clear(&mut self) {
+        self.writes.clear();
+        self.bytes.clear();
+    }
+
     /// Adds a write of `key` to the batch. The value is the concatenation of `parts`.
     pub fn put(&mut self, space: Space, key: &[u8], parts: &[&[u8]]) {
         self.put_prefixed(space, &[], key, parts);

@@ -163,7 +163,8 @@ impl DiskEngine {
         source(&mut |part| {
             if pending.size_bytes() as u64 >= self.store.options.memtable_bytes {
                 keys += pending.len();
-                self.spill(&std::mem::take(&mut pending), &mut runs)?;
+                self.spill(&pending, &mut runs)?;
+                pending.clear();
             }
             pending.append(part);
             Ok(())

@@ -146,7 +146,8 @@ fn encode_nodes(
             Record::Delta(delta) => writer.put_plain(part, key, delta.bytes()),
         }
         if part.size_bytes() >= PART_BYTES.get() {
-            sink(&std::mem::take(part))?;
+            sink(part)?;
+            part.clear();
         }
     }
     let mut written: HashSet<&[u8]> = HashSet::new();
