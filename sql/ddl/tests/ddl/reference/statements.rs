@@ -179,7 +179,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("EXPLAIN", "EXPLAIN (ANALYZE) SELECT 1"),
             ("VACUUM, ANALYZE", "ANALYZE items"),
-            ("CHECKPOINT", "CHECKPOINT"),
+            ("CHECKPOINT, on the session's node", "CHECKPOINT"),
             ("ALTER SYSTEM", "ALTER SYSTEM SET work_mem = '1MB'"),
             ("AWS IAM GRANT, AWS IAM REVOKE", "AWS IAM GRANT reader TO 'arn:aws:iam::1:role/r'"),
         ],
