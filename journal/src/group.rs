@@ -8,6 +8,7 @@
 //! | `state_machine` | assigns positions to committed entries; builds snapshots |
 //! | `feed` | delivers committed entries to the sink, with back-pressure |
 //! | [`network`], [`wire`] | Raft RPCs, and their encoding between machines |
+//! | `pacing` | times the heartbeats of all groups together; stops openraft's timer |
 //! | `heartbeats` | tolerates round trips longer than the heartbeat interval |
 //! | `commit_updates` | avoids separate commit index messages to followers that have no readers |
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
@@ -25,6 +26,7 @@ pub mod forwarding;
 mod heartbeats;
 pub(crate) mod lost_voters;
 pub mod network;
+pub(crate) mod pacing;
 pub(crate) mod state_machine;
 pub(crate) mod storage;
 mod tasks;

@@ -28,6 +28,7 @@ use crate::group::feed::Feed;
 use crate::group::forwarding::Forwarding;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
+use crate::group::pacing::{self, Pace};
 use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
@@ -84,7 +85,7 @@ pub struct JournalConfig {
     pub appends_max: usize,
     /// The maximum bytes of appends in flight per journal.
     pub append_bytes_max: usize,
-    /// The Raft heartbeat interval. A group with one member sends no heartbeats.
+    /// The Raft heartbeat interval of a busy node. A group with one member sends no heartbeats.
     pub heartbeat_ms: u64,
     /// The Raft election timeout. An election starts after about twice this time without a message
     /// from the leader.
@@ -169,6 +170,7 @@ pub struct Node {
     /// Changes with the leader, term or effective configuration of any group.
     pub(crate) changes: watch::Sender<()>,
     receiver: Receiver,
+    pace: Arc<Pace>,
     closing: watch::Sender<bool>,
 }
 
@@ -215,6 +217,7 @@ impl Node {
             remote: OnceLock::new(),
             changes: watch::Sender::new(()),
             receiver,
+            pace: Arc::new(Pace::new(&config)),
             closing,
         };
         for (journal, persisted) in journals {
@@ -250,6 +253,7 @@ impl Node {
             journal,
             lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
+            pace: self.pace.clone(),
             forwarding: Arc::new(Forwarding::new(config.node, regions, shared.clone())),
         };
         let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
@@ -265,6 +269,8 @@ impl Node {
             self.closing.subscribe(),
             self.changes.clone(),
         ));
+        let pace = self.pace.clone();
+        runtime::inline::spawn(pacing::run(raft.clone(), journal, self.log.clone(), pace));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
         runtime::spawn(fast_failover::watch(
             raft.clone(),
@@ -465,23 +471,18 @@ fn raft_config(config: &JournalConfig) -> Config {
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),
-        // A leader that gets no responses from a quorum stops sending for this long. If the leader
-        // can send but not receive, this pause lets the followers elect a new leader.
-        quorum_loss_probe_interval: Some(config.election_ms * 3),
         // A restarted leader must begin a new term. To resume its old term, it would need the
         // journal's state at the start of that term (its `Leadership`), and that state is not
         // persisted.
         enable_leader_restore: Some(false),
-        // openraft's timer ticks drive heartbeats and elections. A single node needs neither, and
-        // should sleep when idle.
+        // `group::pacing` starts openraft's timer when an election may be due.
         enable_tick: false,
         ..Config::default()
     }
 }
 
-/// Reacts to changes of the group's membership: enables openraft's timer ticks while the group has
-/// other members, and starts an election if this node is the only member. If the group stops
-/// unexpectedly, this also marks the WAL as failed.
+/// Reacts to changes of the group's membership, and starts an election if this node is the only
+/// member. If the group stops unexpectedly, this also marks the WAL as failed.
 async fn follow_membership(
     raft: RaftGroup,
     journal: JournalId,
@@ -501,7 +502,6 @@ async fn follow_membership(
             let alone = members == 1 && voters.next() == Some(node);
             (members, alone, metrics.current_leader.is_none())
         };
-        raft.runtime_config().tick(members > 1);
         log.shared.has_peers.fetch_or(members > 1, Ordering::Relaxed);
         changes.send_replace(());
         if alone && leaderless && !asked && may_lead(&log, journal) {

@@ -180,7 +180,7 @@ impl BackupService {
         let ticking = service.clone();
         runtime::spawn(async move {
             loop {
-                tokio::time::sleep(REPORT_INTERVAL).await;
+                runtime::ticks::next(REPORT_INTERVAL).await;
                 ticking.tick();
             }
         });

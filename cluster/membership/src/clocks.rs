@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use protocol::{JournalId, ServiceId, Timestamp};
 use runtime::clock::{counter_nanos, machine_time};
 use runtime::{Clock, SystemClock, kernel_clock_error};
-use tokio::sync::Notify;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, oneshot};
 use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Transport};
 
 use self::chrony::NoBound;
@@ -29,7 +30,7 @@ use self::peer::{Bounds, SECOND, Source};
 use crate::heartbeat::Heartbeat;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
-const INTERVAL: Duration = Duration::from_millis(900);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between rounds of clock probes while the estimate of cluster time is not yet stable
 /// on this node or on a peer.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
@@ -252,18 +253,23 @@ impl ClockSync {
     async fn round(self: &Arc<Self>, timeout: Duration) {
         let is_urgent = !self.with_estimator(|estimator| estimator.is_settled());
         let probes = self.membership.peers().into_iter().map(|node| {
-            let sync = self.clone();
-            runtime::spawn(async move {
+            let (sync, (running, ended)) = (self.clone(), oneshot::channel::<()>());
+            let probing = async move {
+                let Ok(id) = u32::try_from(node) else { return };
                 for _ in 0..PROBES {
-                    let (report, round_trip) = sync.probe(node, is_urgent).await?;
-                    let node = u32::try_from(node).ok()?;
-                    sync.with_estimator(|estimator| estimator.record(node, report, round_trip));
+                    let Some((report, round_trip)) = sync.probe(node, is_urgent).await else {
+                        break;
+                    };
+                    sync.with_estimator(|estimator| estimator.record(id, report, round_trip));
                 }
-                Some(())
-            })
+                drop(running);
+            };
+            runtime::inline::start(&Handle::current(), Box::pin(probing));
+            ended
         });
         // This timeout ends only the wait. Unfinished probes continue in the background.
         let _ = tokio::time::timeout(timeout, join_all(probes)).await;
+        runtime::inline::hand_off().await;
         self.update().await;
     }
 
@@ -296,7 +302,7 @@ impl ClockSync {
 
     /// Probes the peers' clocks periodically, and sleeps while the node has no peers. Returns only
     /// if the peers' clocks show that this node's clock is off by more than `--max-clock-offset`
-    /// allows.
+    /// allows. As an inline task, it shares its writes with the other messages of a tick.
     pub async fn run(self: Arc<Self>) -> NodeError {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
@@ -313,7 +319,11 @@ impl ClockSync {
             }
             tokio::time::sleep(SHORT_INTERVAL).await;
             if self.with_estimator(|estimator| estimator.is_settled()) {
-                let _ = tokio::time::timeout(INTERVAL, self.wake.notified()).await;
+                tokio::select! {
+                    biased;
+                    () = self.wake.notified() => {}
+                    () = runtime::ticks::next(INTERVAL) => {}
+                }
             }
         }
     }
@@ -441,6 +451,10 @@ fn wall_warning(node: u32, offset: i64) -> Option<String> {
 }
 
 impl Service for ClockSync {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let answer = wire::decode(&body).map(|is_urgent: bool| {
             if is_urgent {

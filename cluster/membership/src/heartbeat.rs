@@ -340,6 +340,7 @@ impl Heartbeats {
         let applied = self.changed_at.swap(self.storage.changed_at().0, Ordering::Relaxed);
         let responses =
             join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
+        runtime::inline::hand_off().await;
         let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
         self.pin_snapshots(&responses);
         self.follow_own_state(&responses);
@@ -381,22 +382,29 @@ impl Heartbeats {
         pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());
     }
 
-    /// Sends heartbeats until the process ends. Sleeps while the cluster has only this node.
+    /// Sends heartbeats until the process ends. Sleeps while the cluster has only this node. As an
+    /// inline task, it shares its writes with the other messages of a tick.
     pub async fn run(self: Arc<Self>) {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
         loop {
             let begun = Instant::now();
             self.round().await;
-            let pause = PERIOD_MAX.saturating_sub(begun.elapsed()).min(INTERVAL);
-            // Pause until the next round is due, or until an early round is requested. A timeout is
-            // the normal case.
-            let _ = tokio::time::timeout(pause, self.poll_soon.notified()).await;
+            tokio::select! {
+                biased;
+                () = self.poll_soon.notified() => {}
+                () = runtime::ticks::next(INTERVAL) => {}
+                () = tokio::time::sleep_until(begun + PERIOD_MAX) => {}
+            }
         }
     }
 }
 
 impl Service for Heartbeats {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (space, load) = (*self.space.lock(), self.meter.load());
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);

@@ -40,7 +40,7 @@ impl QuorumMonitor {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            runtime::ticks::next(CHECK_INTERVAL).await;
             if !self.check() {
                 if self.failed_checks.fetch_add(1, Ordering::Relaxed) + 1 == FAILED_CHECKS_MAX {
                     tracing::warn!("this node has lost its quorum; see quorate node ls");

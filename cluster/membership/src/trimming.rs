@@ -161,11 +161,15 @@ impl Trimmer {
         self.context.journal_ids().filter_map(needed).collect()
     }
 
-    fn send(&self, report: &Report) {
+    fn send(&self, report: &Report, has_news: bool) {
         let body = report.encode();
         for node in self.context.membership.peers() {
             let route = Route { node, class: Class::Control, service: ServiceId::Trim };
-            if let Err(error) = self.network.notify(route, body.clone()) {
+            let sent = match has_news {
+                true => self.network.notify(route, body.clone()),
+                false => self.network.notify_deferred(route, body.clone()),
+            };
+            if let Err(error) = sent {
                 // A failure is harmless, because the report is repeated.
                 tracing::debug!(node, %error, "could not report durable positions");
             }
@@ -179,12 +183,13 @@ impl Trimmer {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         for round in (0..ROUNDS_PER_REPEAT).cycle() {
-            tokio::time::sleep(RETENTION_INTERVAL).await;
+            runtime::ticks::next(RETENTION_INTERVAL).await;
             let (mut sent, retained) = (self.sent.lock(), self.retained());
             let Some(report) = sent.as_mut() else { continue };
-            if report.retained != retained || round == 0 {
+            let has_news = report.retained != retained;
+            if has_news || round == 0 {
                 report.retained = retained;
-                self.send(report);
+                self.send(report, has_news);
             }
             // A node with a full disk does not flush, and must still give up its peers' entries.
             if self.is_low_on_space() {
@@ -240,7 +245,7 @@ impl MaintenanceEvents for StorageEvents {
         let _entered = trimmer.runtime.enter();
         let mut sent = trimmer.sent.lock();
         let report = Report { durable: applied.positions.clone(), retained: trimmer.retained() };
-        trimmer.send(&report);
+        trimmer.send(&report, true);
         *sent = Some(report.clone());
         drop(sent);
         trimmer.record(trimmer.context.membership.node_id().into(), report, &trimmer.limits());

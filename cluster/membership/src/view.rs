@@ -307,9 +307,7 @@ impl Membership {
 
     /// Starts connecting to the node that `route` names, in the background.
     pub fn connect(&self, route: Route) {
-        // Sending an empty message starts the connection attempt. The send fails until the
-        // connection is established, which does not matter.
-        let _ = self.network.notify(route, Bytes::new());
+        self.network.connect(route.node, route.class);
     }
 
     /// Sends an RPC to another node.

@@ -357,7 +357,7 @@ impl Replication {
 
     async fn tick(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(TICK).await;
+            runtime::ticks::next(TICK).await;
             if let Err(error) = self.refresh() {
                 self.set_error(Some(error));
             }

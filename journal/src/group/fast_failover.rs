@@ -47,8 +47,7 @@ fn following(raft: &RaftGroup, candidacy: Candidacy) -> Option<(Vote, u32)> {
     Some((metrics.vote, u32::try_from(before).ok()?))
 }
 
-/// Monitors the connection to the leader until the group stops. Sleeps while this node follows no
-/// leader.
+/// Monitors the connection to the leader until the group stops.
 pub(crate) async fn watch(
     raft: RaftGroup,
     transport: Arc<dyn Transport>,
@@ -59,19 +58,22 @@ pub(crate) async fn watch(
     let mut changes = raft.server_metrics();
     loop {
         let followed = following(&raft, candidacy);
-        tokio::select! {
+        let leader_is_down = async {
+            let Some((vote, before)) = followed else { return std::future::pending().await };
+            // A leader that has just started gets time to accept this node's connection.
+            tokio::time::sleep(heartbeat / 2).await;
+            transport.until_down(vote.leader_id.voted_for).await;
+            (vote, before)
+        };
+        let (vote, before) = tokio::select! {
             biased;
             changed = changes.changed() => match changed {
                 Ok(()) => continue,
                 Err(_) => return,
             },
-            () = tokio::time::sleep(heartbeat / 2), if followed.is_some() => {}
-        }
-        let Some((vote, before)) = followed else { continue };
+            followed = leader_is_down => followed,
+        };
         let leader = vote.leader_id.voted_for;
-        if !transport.is_down(leader) {
-            continue;
-        }
         // End the leader's lease on this node, so that this node can grant votes. openraft ends a
         // lease early only when it receives a request to transfer leadership, so pass it such a
         // request. If the leader is alive, its next message renews the lease. The result is

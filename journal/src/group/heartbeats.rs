@@ -15,9 +15,12 @@ use std::time::Duration;
 
 use openraft::raft::AppendEntriesResponse;
 use protocol::journal::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::network::{GroupResponse, TransportError};
+use super::pacing::Pace;
 
 /// A heartbeat response that takes longer than this is ignored. The timeout also bounds the number
 /// of heartbeats in flight.
@@ -34,16 +37,19 @@ pub(crate) struct Heartbeats {
 impl Heartbeats {
     /// Waits for the response to the heartbeat `sent`. If an acknowledgement of an earlier
     /// heartbeat arrives first, returns that acknowledgement instead.
-    pub async fn response(&self, sent: BoxFuture<RpcResult>) -> RpcResult {
+    pub async fn response(&self, sent: BoxFuture<RpcResult>, pace: Arc<Pace>) -> RpcResult {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let late_ack = self.late_ack.clone();
-        tokio::spawn(async move {
+        let (late_ack, sent_at) = (self.late_ack.clone(), Instant::now());
+        let receiving = async move {
+            let response = sent.await;
+            pace.note_response(sent_at.elapsed());
             if let Err(Ok(GroupResponse::Append(AppendEntriesResponse::Success))) =
-                sender.send(sent.await)
+                sender.send(response)
             {
                 late_ack.notify_one();
             }
-        });
+        };
+        runtime::inline::start(&Handle::current(), Box::pin(receiving));
         tokio::select! {
             biased;
             Ok(response) = receiver => response,

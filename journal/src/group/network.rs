@@ -32,6 +32,7 @@ use super::elections::{may_lead, may_vote_for};
 use super::forwarding::{Forwarding, Omitted, Outgoing};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
+use super::pacing::Pace;
 use super::state_machine::StateMachine;
 use super::types::{Entry, JournalTypes, SnapshotMeta, Vote};
 use crate::error::Mismatch;
@@ -102,11 +103,11 @@ pub trait Transport: Send + Sync {
         None
     }
 
-    /// Whether attempts to connect to `node` are failing. The answer is only a hint, which is used
-    /// to speed up elections.
-    fn is_down(&self, node: u64) -> bool {
+    /// Waits until attempts to connect to `node` are failing. That is only a hint, which is used to
+    /// speed up elections.
+    fn until_down(&self, node: u64) -> BoxFuture<()> {
         let _ = node;
-        false
+        Box::pin(std::future::pending())
     }
 
     /// Tells another member how far this node has synced its log. A leader also names the
@@ -307,6 +308,7 @@ pub(crate) struct GroupNetwork {
     pub lost_voters: LostVoters,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     pub forwarding: Arc<Forwarding>,
+    pub pace: Arc<Pace>,
 }
 
 /// openraft's client for one target node.
@@ -335,15 +337,14 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<GroupResponse, Unreachable<JournalTypes>> {
-        let GroupNetwork { transport, journal, lost_voters, .. } = &self.network;
+        let GroupNetwork { transport, journal, lost_voters, pace, .. } = &self.network;
         let response = match &self.heartbeats {
             _ if lost_voters.includes(self.target) => {
                 lost_voters.response(self.target, &request).await
             }
             Some(heartbeats) => {
-                heartbeats
-                    .response(transport.send(self.target, *journal, request, HEARTBEAT_TIMEOUT))
-                    .await
+                let sent = transport.send(self.target, *journal, request, HEARTBEAT_TIMEOUT);
+                heartbeats.response(sent, pace.clone()).await
             }
             None => transport.send(self.target, *journal, request, option.hard_ttl()).await,
         };
@@ -435,7 +436,7 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal, lost_voters, reading_nodes, forwarding } =
+        let GroupNetwork { transport, journal, lost_voters, reading_nodes, forwarding, .. } =
             &self.network;
         if self.heartbeats.is_some() || lost_voters.includes(self.target) {
             return stream_append_sequential(self, input, option);

@@ -55,6 +55,21 @@ impl GroupLog {
         self.durable(|done| self.log.save_snapshot(self.group, payload, done)).await
     }
 
+    /// Moves an inline task to its host if it is about to read the entry at `index` from the disk. The
+    /// cache evicts the oldest entries first, so it has the later ones if it has this one.
+    async fn prepare_read(&self, index: u64) {
+        if runtime::inline::is_in_scope() && self.is_evicted(index) {
+            runtime::inline::hand_off().await;
+        }
+    }
+
+    fn is_evicted(&self, index: u64) -> bool {
+        let mut state = self.log.shared.state.lock();
+        let group = state.groups.get_mut(&self.group);
+        let slot = group.and_then(|group| group.slot_mut(index.max(group.first)));
+        slot.is_some_and(|slot| slot.cached.is_none())
+    }
+
     fn entries(&self, start: u64, end: u64, bytes_max: u64) -> Result<Vec<Entry>, io::Error> {
         let found = self.log.read(self.group, start, end, bytes_max)?;
         let decoded = found.into_iter().map(from_log_entry);
@@ -84,6 +99,7 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         let (start, end) = bounds(range);
+        self.prepare_read(start).await;
         self.entries(start, end, u64::MAX)
     }
 
@@ -96,6 +112,7 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
+        self.prepare_read(start).await;
         self.entries(start, end, READ_BYTES_MAX)
     }
 
@@ -107,6 +124,7 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(range);
+        self.prepare_read(start).await;
         let reader = self.clone();
         // Read in chunks, because a long range may not fit in memory.
         let pieces = futures::stream::unfold(start, move |start| {

@@ -20,15 +20,17 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::{Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::{EntryPayload, OptionalSend};
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, ServiceId};
+use runtime::inline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use transport::config::INLINE_BYTES_MAX;
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
 use super::commit_updates::CoalescedAppends;
@@ -38,7 +40,7 @@ use super::network::{
     AppendStream, GroupRequest, GroupResponse, Receiver, Transport, TransportError,
     UNREACHABLE_PAUSE,
 };
-use super::types::JournalTypes;
+use super::types::{Entry, JournalTypes};
 
 const WIRE_VERSION: u8 = 1;
 /// The maximum number of append responses handled in one batch. The bytes of the appends in flight
@@ -137,8 +139,8 @@ impl Transport for WireTransport {
         }))
     }
 
-    fn is_down(&self, node: u64) -> bool {
-        self.wire.is_down(node)
+    fn until_down(&self, node: u64) -> BoxFuture<()> {
+        self.wire.until_down(node)
     }
 
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
@@ -163,6 +165,13 @@ impl Drop for SendTask {
     }
 }
 
+fn size_of_entry(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.encoded.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
 /// Sends appends without waiting for responses, and returns the stream of responses.
 pub(crate) fn pipeline<S>(
     appends: AppendStream,
@@ -173,9 +182,14 @@ where
     S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
 {
     let AppendStream { mut sender, receiver } = appends;
-    let sending = SendTask(tokio::spawn(async move {
+    let sending = SendTask(inline::spawn(async move {
         while let Some(mut append) = input.next().await {
             let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
+            let is_large =
+                append.entries.iter().map(size_of_entry).sum::<usize>() > INLINE_BYTES_MAX;
+            if is_large {
+                inline::hand_off().await;
+            }
             let message = match outgoing.omit(&mut append).await {
                 Some(omitted) => encode(&(append, omitted)),
                 None => encode(&append),
@@ -223,6 +237,10 @@ impl JournalService {
 }
 
 impl Service for JournalService {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
     fn request(
         &self,
         _caller: Caller,
@@ -272,6 +290,9 @@ async fn whole_append(
     journal: JournalId,
     message: Bytes,
 ) -> Option<AppendEntriesRequest<JournalTypes>> {
+    if message.len() > INLINE_BYTES_MAX {
+        inline::hand_off().await;
+    }
     let (mut append, omitted) =
         decode_extended::<AppendEntriesRequest<JournalTypes>, Omitted>(&message)?;
     if let Some(omitted) = omitted {

@@ -35,6 +35,8 @@ thread_local! {
     static IS_IN_SCOPE: Cell<bool> = const { Cell::new(false) };
     /// The tasks that this thread's scope has yet to poll.
     static READY: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
+    /// The tasks that it polls only when `READY` is empty.
+    static LAST: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
     /// The placement that the task being polled has asked for.
     static REQUESTED: Cell<Placement> = const { Cell::new(Placement::Anywhere) };
 }
@@ -87,6 +89,14 @@ pub async fn yield_now() {
     if is_in_scope() { reschedule().await } else { tokio::task::yield_now().await }
 }
 
+/// Lets the scope's other tasks run first, and also those that they wake. Does nothing outside a scope.
+pub async fn after_others() {
+    if is_in_scope() && !READY.with_borrow(VecDeque::is_empty) {
+        REQUESTED.set(REQUESTED.get().max(Placement::Last));
+        reschedule().await;
+    }
+}
+
 /// Moves the calling task to its host if a scope is polling it. A later scope may poll it again.
 pub async fn hand_off() {
     while is_in_scope() {
@@ -114,7 +124,7 @@ async fn reschedule() {
 }
 
 fn next_ready() -> Option<Arc<Task>> {
-    READY.with_borrow_mut(VecDeque::pop_front)
+    READY.with_borrow_mut(VecDeque::pop_front).or_else(|| LAST.with_borrow_mut(VecDeque::pop_front))
 }
 
 /// Ends this thread's scope when dropped, and passes its remaining tasks to their hosts.
@@ -131,6 +141,8 @@ impl Drop for Scope {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Placement {
     Anywhere,
+    /// At the end of the current scope.
+    Last,
     HostOnce,
     HostAlways,
 }
@@ -209,9 +221,9 @@ impl Task {
             Phase::Polling { is_woken: false } => state.phase = Phase::Idle(future),
             Phase::Polling { is_woken: true } => {
                 state.phase = Phase::Ready(future);
-                let needs_host = state.is_host_only || requested == Placement::HostOnce;
+                let placement = if state.is_host_only { Placement::HostAlways } else { requested };
                 drop(state);
-                self.clone().schedule(needs_host);
+                self.clone().schedule(placement);
             }
             // The host was dropped during the poll.
             Phase::Ended(_) => {
@@ -234,10 +246,11 @@ impl Task {
         }
     }
 
-    fn schedule(self: Arc<Task>, needs_host: bool) {
-        match is_in_scope() && !needs_host {
-            true => READY.with_borrow_mut(|ready| ready.push_back(self)),
-            false => self.wake_host(),
+    fn schedule(self: Arc<Task>, placement: Placement) {
+        match (is_in_scope(), placement) {
+            (true, Placement::Anywhere) => READY.with_borrow_mut(|ready| ready.push_back(self)),
+            (true, Placement::Last) => LAST.with_borrow_mut(|last| last.push_back(self)),
+            (true, Placement::HostOnce | Placement::HostAlways) | (false, _) => self.wake_host(),
         }
     }
 
@@ -259,9 +272,10 @@ impl Wake for Task {
         match std::mem::replace(&mut state.phase, Phase::Polling { is_woken: true }) {
             Phase::Idle(future) => {
                 state.phase = Phase::Ready(future);
-                let needs_host = state.is_host_only;
+                let placement =
+                    if state.is_host_only { Placement::HostAlways } else { Placement::Anywhere };
                 drop(state);
-                self.schedule(needs_host);
+                self.schedule(placement);
             }
             Phase::Polling { .. } => {}
             unchanged @ (Phase::Ready(_) | Phase::Ended(_)) => state.phase = unchanged,

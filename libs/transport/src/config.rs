@@ -84,6 +84,9 @@ pub const OUTBOX_SLACK_BYTES: usize = 1 << 20;
 /// Limits the total size of the requests that are served concurrently for one connection. One
 /// request may exceed this limit.
 pub const WORK_BYTES_MAX: usize = 32 << 20;
+/// An [inline task](runtime::inline) moves to a worker thread before it encodes, decodes or writes more
+/// bytes than this.
+pub const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of concurrent handshakes. Further connections wait in the listen backlog.
 pub const HANDSHAKES_MAX: usize = 64;
 /// The maximum number of accepted connections.
@@ -110,12 +113,12 @@ pub struct TransportConfig {
     pub security: Security,
     /// The time allowed for the TCP connect, the TLS handshake and the hello together.
     pub handshake_timeout: Duration,
-    /// An idle connection is pinged after this time, and closed after three such periods without
-    /// input.
+    /// A silent connection is pinged after this time, and closed after three such periods without
+    /// input. An unused one outside the control class is first pinged after five periods.
     pub keep_alive: Duration,
     /// If connections may be relayed through other nodes, the connecting side pings a connection
-    /// that has been silent for this long. After three such intervals of silence, it tries another
-    /// path to the peer.
+    /// that is in use and has been silent for this long. After three such intervals of silence, it
+    /// tries another path to the peer.
     pub probe_interval: Duration,
     /// A connection is closed if a write makes no progress for this long.
     pub write_timeout: Duration,

@@ -1,7 +1,8 @@
 //! Measures a connection's round trip, which tells whether it leaves the region.
 //!
 //! Each side sends a ping with a new id at most once a second, when its read loop wakes. A queue or a
-//! pause only lengthens a round trip, so the shortest of the last few counts.
+//! pause only lengthens a round trip, so the shortest of the last few counts. Only large transfers need
+//! the result, so a connection without them is measured rarely.
 //!
 //! If that took 5 ms or more, the peer counts as being in another region. This needs no
 //! configuration, and also covers standbys and relayed connections.
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 /// The zones of one region are closer than this, and regions are further apart.
 const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const UNUSED_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const SAMPLES: usize = 3;
 /// The pings that only keep a connection alive have lower ids.
 const FIRST_PROBE_ID: u64 = 1 << 32;
@@ -25,14 +27,19 @@ pub(crate) struct Distance {
     /// When the last ping was sent.
     sent_at: Option<Instant>,
     is_awaited: bool,
+    /// Whether the result has been asked for since the last ping.
+    is_used: bool,
 }
 
 impl Distance {
     /// The id of a ping that must be sent now, if one is due.
     pub fn next_probe(&mut self, now: Instant) -> Option<u64> {
-        if self.is_awaited || self.sent_at.is_some_and(|sent| now < sent + PROBE_INTERVAL) {
+        let is_needed = self.is_used || self.samples.contains(&None);
+        let interval = if is_needed { PROBE_INTERVAL } else { UNUSED_PROBE_INTERVAL };
+        if self.is_awaited || self.sent_at.is_some_and(|sent| now < sent + interval) {
             return None;
         }
+        self.is_used = false;
         (self.probes, self.sent_at, self.is_awaited) = (self.probes + 1, Some(now), true);
         Some(FIRST_PROBE_ID + self.probes)
     }
@@ -45,7 +52,8 @@ impl Distance {
     }
 
     /// The round trip, if the peer is in another region.
-    pub fn if_distant(&self) -> Option<Duration> {
+    pub fn if_distant(&mut self) -> Option<Duration> {
+        self.is_used = true;
         let shortest = self.samples.iter().flatten().min().copied();
         shortest.filter(|round_trip| *round_trip >= DISTANT_ROUND_TRIP)
     }

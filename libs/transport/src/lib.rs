@@ -16,6 +16,8 @@
 //! - [`sockets`] lets a simulated network replace TCP.
 //! - `link` runs one connection, [`frame`] and [`hello`] define its wire format, and
 //!   [`certificates`] authenticates peers.
+//! - `outbox` collects the frames of one turn into one write, and `probing` decides when a silent
+//!   connection is pinged.
 //! - `distance` measures a connection's round trip. If that is long, `window` enlarges the windows of
 //!   its streams, and `compression` shortens its large writes.
 //! - [`config`] has all limits.
@@ -48,6 +50,7 @@ pub mod in_process;
 mod link;
 pub mod network;
 mod outbox;
+mod probing;
 mod remote;
 mod revocation;
 pub mod service;

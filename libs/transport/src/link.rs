@@ -13,19 +13,23 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use runtime::fault_injection::{Mark, Site, fires, reached};
+use runtime::inline;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::compression::{self, COMPRESSED_WRITE_BYTES_MIN, SEGMENT_BYTES_MAX};
 use crate::config::{
-    Class, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, TransportConfig, VERSION_FOR_DISTANCE,
-    WORK_BYTES_MAX,
+    Class, INLINE_BYTES_MAX, OUTBOX_BYTES_MAX, REQUESTS_MAX, STREAMS_MAX, TransportConfig,
+    VERSION_FOR_DISTANCE, WORK_BYTES_MAX,
 };
 use crate::distance::Distance;
 use crate::error::{CallError, Refusal};
 use crate::frame::{FailureCode, Frame, HEADER_BYTES};
 use crate::outbox::{Outbox, PushError};
+use crate::probing::Sample;
 use crate::service::{Caller, Services};
 use crate::stream::{Shared, Stream};
 use crate::window::Growth;
@@ -36,6 +40,9 @@ const READ_BYTES: usize = 32 << 10;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 /// The number of keep-alive periods without input after which the connection is closed.
 const SILENCES_MAX: u32 = 3;
+/// An unused connection outside the control class is silent for this many more keep-alive periods before
+/// it is pinged.
+const UNUSED_PERIODS_MAX: u32 = 4;
 /// The upper bound on the timeout that a peer may request.
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
@@ -67,6 +74,10 @@ pub(crate) struct Link {
     timeouts: Timeouts,
     next_id: AtomicU64,
     activity: AtomicU64,
+    /// Counts the received frames other than pings and pongs, and the calls of [`Link::watch`].
+    uses: AtomicU64,
+    /// The outbox's count of messages at the last input.
+    sent_before_input: AtomicU64,
     pending: Mutex<HashMap<u64, oneshot::Sender<CallResult>>>,
     streams: Mutex<HashMap<u64, Arc<Shared>>>,
     work: Arc<InFlight>,
@@ -98,6 +109,15 @@ impl Drop for RequestPermit {
     fn drop(&mut self) {
         self.work.requests.fetch_sub(1, Ordering::AcqRel);
         self.work.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+/// Ends the task of a connection's write loop when dropped.
+struct Writer(JoinHandle<String>);
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.0.abort();
     }
 }
 
@@ -143,6 +163,8 @@ impl Link {
             timeouts,
             next_id: AtomicU64::new(1),
             activity: AtomicU64::new(0),
+            uses: AtomicU64::new(0),
+            sent_before_input: AtomicU64::new(0),
             pending: Mutex::default(),
             streams: Mutex::default(),
             work: Arc::default(),
@@ -210,6 +232,31 @@ impl Link {
         self.activity.load(Ordering::Relaxed)
     }
 
+    /// Whether a request or a stream waits for the peer. The streams of the journal class do not count,
+    /// because they stay open while the cluster is idle.
+    fn has_waiters(&self) -> bool {
+        let has_streams = || self.class != Class::Journal && !self.streams.lock().is_empty();
+        let has_pending = !self.pending.lock().is_empty();
+        has_pending || has_streams()
+    }
+
+    /// The input for [`crate::probing`].
+    pub fn sample(&self) -> Sample {
+        let (activity, sent) = (self.activity(), self.outbox.messages());
+        let (uses, is_unanswered) = match self.class {
+            Class::Control => (0, sent != self.sent_before_input.load(Ordering::Relaxed)),
+            Class::Journal | Class::Reads | Class::Bulk => {
+                (sent + self.uses.load(Ordering::Relaxed), false)
+            }
+        };
+        Sample { activity, uses, awaits_input: is_unanswered || self.has_waiters() }
+    }
+
+    /// Has the connection probed as if it had just been used.
+    pub fn watch(&self) {
+        self.uses.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Sends a ping. If the queue of outgoing frames is full, the ping is skipped, because the
     /// queued frames test the connection just as well.
     pub fn ping(&self) {
@@ -260,9 +307,11 @@ impl Link {
         }
     }
 
-    pub fn notify(&self, service: u16, body: Bytes) -> Result<(), Refusal> {
+    pub fn notify(&self, service: u16, body: Bytes, is_deferred: bool) -> Result<(), Refusal> {
         self.check_size(&body)?;
-        match self.outbox.push(&Frame::Notice { service, body }) {
+        let frame = Frame::Notice { service, body };
+        let queued = if is_deferred { self.outbox.defer(&frame) } else { self.outbox.push(&frame) };
+        match queued {
             Ok(()) => Ok(()),
             Err(PushError::Full) => Err(Refusal::Overloaded),
             Err(PushError::Closed) => Err(self.not_connected()),
@@ -317,9 +366,11 @@ impl Link {
     {
         let (reader, writer) = tokio::io::split(io);
         let mut closed = self.closed.subscribe();
+        let link = self.clone();
+        let mut writer = Writer(inline::spawn(async move { link.write(writer).await }));
         let reason = tokio::select! {
             reason = self.read(reader, early) => reason,
-            reason = self.write(writer) => reason,
+            reason = &mut writer.0 => reason.unwrap_or_else(|error| error.to_string()),
             _ = closed.wait_for(Option::is_some) => return,
         };
         self.close(&reason);
@@ -330,6 +381,9 @@ impl Link {
         while let Some(mut waiting) = self.outbox.take(std::mem::take(&mut spare)).await {
             if fires(Site::LinkBreaks) {
                 return "injected fault: connection broken".to_owned();
+            }
+            if waiting.len() > INLINE_BYTES_MAX {
+                inline::hand_off().await;
             }
             let compresses =
                 waiting.len() >= COMPRESSED_WRITE_BYTES_MIN && self.distant_round_trip().is_some();
@@ -361,13 +415,20 @@ impl Link {
 
     async fn read(self: &Arc<Link>, mut reader: impl AsyncRead + Unpin, early: BytesMut) -> String {
         let (mut buffer, mut expanded) = (early, BytesMut::new());
-        let mut silences = 0;
+        let (mut silences, mut unused_periods) = (0, 0);
         let mut progress_reported = Instant::now();
         loop {
-            if let Err(problem) = self.handle_input(&mut buffer, &mut expanded) {
+            let mut handled = Ok(());
+            // This thread polls the inline tasks that the input wakes, and then the write loop.
+            inline::run(|| {
+                handled = self.handle_input(&mut buffer, &mut expanded);
+                if unused_periods == 0 {
+                    self.probe_distance();
+                }
+            });
+            if let Err(problem) = handled {
                 return format!("protocol violation by node {}: {problem}", self.caller.node);
             }
-            self.probe_distance();
             if !(buffer.is_empty() && expanded.is_empty()) && silences == 0 {
                 // Part of a long frame has arrived, and the peer's pings and pongs are queued
                 // behind it. So count the partial frame as activity, and send a pong to show the
@@ -380,13 +441,24 @@ impl Link {
             }
             // The buffer grows with the bytes received, not with the length that a frame declares.
             buffer.reserve(READ_BYTES);
-            let read = reader.read_buf(&mut buffer);
+            let (read, sent) = (reader.read_buf(&mut buffer), self.outbox.messages());
             match tokio::time::timeout(self.timeouts.keep_alive, read).await {
                 Ok(Ok(0)) => return "the peer closed the connection".to_owned(),
-                Ok(Ok(_)) => silences = 0,
+                Ok(Ok(_)) => (silences, unused_periods) = (0, 0),
                 Ok(Err(error)) => {
                     reached(Mark::LinkBroken);
                     return format!("reading failed: {error}");
+                }
+                Err(_)
+                    if self.class != Class::Control
+                        && silences == 0
+                        && unused_periods < UNUSED_PERIODS_MAX
+                        && buffer.is_empty()
+                        && expanded.is_empty()
+                        && self.outbox.messages() == sent
+                        && !self.has_waiters() =>
+                {
+                    unused_periods += 1;
                 }
                 Err(_) => {
                     silences += 1;
@@ -431,6 +503,10 @@ impl Link {
     fn handle_frame(self: &Arc<Link>, frame: Frame) -> Result<(), &'static str> {
         if !matches!(frame, Frame::Ping { .. }) {
             self.activity.fetch_add(1, Ordering::Relaxed);
+            self.sent_before_input.store(self.outbox.messages(), Ordering::Relaxed);
+        }
+        if !matches!(frame, Frame::Ping { .. } | Frame::Pong { .. }) {
+            self.watch();
         }
         match frame {
             Frame::Request { .. } | Frame::Notice { .. } | Frame::Open { .. } if self.is_dialer => {
@@ -507,8 +583,10 @@ impl Link {
             return refuse(FailureCode::Overloaded, String::new());
         };
         let timeout = Duration::from_millis(timeout_ms.into()).min(REQUEST_TIMEOUT_MAX);
+        let is_inline =
+            service.is_inline() && self.class == Class::Control && body.len() <= INLINE_BYTES_MAX;
         let link = self.clone();
-        tokio::spawn(async move {
+        let serving = async move {
             let failure = |code, reason| Frame::Failure { id, code, reason };
             let work = service.request(link.caller, body);
             let answer = match tokio::time::timeout(timeout, work).await {
@@ -523,7 +601,11 @@ impl Link {
             };
             link.outbox.push_waiting(&answer, OUTBOX_BYTES_MAX).await;
             drop(permit);
-        });
+        };
+        match is_inline {
+            true => inline::start(&Handle::current(), Box::pin(serving)),
+            false => drop(tokio::spawn(serving)),
+        }
     }
 
     fn accept_stream(self: &Arc<Link>, id: u64, number: u16, body: Bytes) {
@@ -535,6 +617,7 @@ impl Link {
             let reason = "too many streams".to_owned();
             return self.send_urgent(&Frame::Reset { id, reason });
         };
-        tokio::spawn(service.stream(self.caller, body, stream));
+        let serving = service.stream(self.caller, body, stream);
+        drop(if service.is_inline() { inline::spawn(serving) } else { tokio::spawn(serving) });
     }
 }

@@ -67,6 +67,8 @@ struct Inner {
     accepted: Mutex<HashMap<(u64, Class), Vec<Arc<Link>>>>,
     connections: Arc<Semaphore>,
     closing: watch::Sender<bool>,
+    /// Changes whenever a failed attempt to connect leaves a peer without a connection.
+    dial_failures: watch::Sender<()>,
     may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
@@ -190,6 +192,7 @@ impl Network {
             accepted: Mutex::default(),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             closing: watch::Sender::new(false),
+            dial_failures: watch::Sender::new(()),
             may_relay: OnceLock::new(),
         });
         inner.services.register(ServiceId::Relay, Arc::new(RelayService(Arc::downgrade(&inner))));
@@ -209,6 +212,28 @@ impl Network {
         let reached = self.inner.config.address_overrides.get(&address).cloned().unwrap_or(address);
         self.inner.addresses.write().insert(node, reached);
         self.inner.retry_now(node);
+    }
+
+    /// Starts connecting to a node, unless that has been done. The connection is then kept up.
+    pub fn connect(&self, node: u64, class: Class) {
+        if self.inner.check(node).is_ok() {
+            self.inner.peer(node, class);
+        }
+    }
+
+    /// Like [`Transport::notify`], but the message waits for up to a second, to share a write with the
+    /// next one. It suits a periodic report that has no news.
+    pub fn notify_deferred(&self, route: Route, body: Bytes) -> Result<(), CallError> {
+        self.send_notice(route, body, true)
+    }
+
+    fn send_notice(&self, route: Route, body: Bytes, is_deferred: bool) -> Result<(), CallError> {
+        self.inner.check(route.node)?;
+        let peer = self.inner.peer(route.node, route.class);
+        match peer.try_send(|link, _| link.notify(route.service.number(), body, is_deferred)) {
+            Some(sent) => Ok(sent?),
+            None => Err(Refusal::NotConnected { reason: "connecting".to_owned() }.into()),
+        }
     }
 
     /// The round-trip time to a node. Each connection to the node (one per traffic class) measures
@@ -407,8 +432,14 @@ impl Inner {
 }
 
 impl Transport for Network {
-    fn is_down(&self, node: u64) -> bool {
-        self.connection_error(node, Class::Control).is_some()
+    fn until_down(&self, node: u64) -> BoxFuture<'static, ()> {
+        let (network, mut failures) = (self.clone(), self.inner.dial_failures.subscribe());
+        Box::pin(async move {
+            while network.connection_error(node, Class::Control).is_none() {
+                // This cannot fail, because `network` owns the sender.
+                let _ = failures.changed().await;
+            }
+        })
     }
 
     fn request(
@@ -450,12 +481,7 @@ impl Transport for Network {
     }
 
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError> {
-        self.inner.check(route.node)?;
-        let peer = self.inner.peer(route.node, route.class);
-        match peer.try_send(|link, _| link.notify(route.service.number(), body)) {
-            Some(sent) => Ok(sent?),
-            None => Err(Refusal::NotConnected { reason: "connecting".to_owned() }.into()),
-        }
+        self.send_notice(route, body, false)
     }
 
     fn open(

@@ -45,11 +45,11 @@ pub trait Transport: Send + Sync {
     /// arrive.
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError>;
 
-    /// Whether the last attempt to connect to the node failed. This is only a hint: other nodes may
-    /// still reach it.
-    fn is_down(&self, node: u64) -> bool {
+    /// Waits until the last attempt to connect to the node has failed. This is only a hint: other
+    /// nodes may still reach it.
+    fn until_down(&self, node: u64) -> BoxFuture<'static, ()> {
         let _ = node;
-        false
+        Box::pin(std::future::pending())
     }
 
     /// Opens a stream of messages in both directions; `timeout` bounds the opening only.
@@ -63,6 +63,13 @@ pub trait Transport: Send + Sync {
 
 /// Handles incoming messages. The default methods reject requests and ignore notices and streams.
 pub trait Service: Send + Sync {
+    /// Whether streams, and small requests of the control class, are served by
+    /// [inline tasks](runtime::inline). The responses to one read then leave in one write. The
+    /// connection's task polls them, so they must neither block nor work for long.
+    fn is_inline(&self) -> bool {
+        false
+    }
+
     /// Handles a request. The future is dropped at the request's deadline, and an `Err` reaches the
     /// caller as [`CallError::Failed`].
     fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {

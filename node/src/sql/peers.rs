@@ -46,7 +46,7 @@ async fn follow_round_trip(client: Arc<Client>, services: Arc<Services>) {
             .filter_map(|one| Some(client.heartbeats.last_response(one.node)?.round_trip))
             .min();
         services.diagnosis.set_region_round_trip(nearest.unwrap_or_default());
-        tokio::time::sleep(ROUND_TRIP_INTERVAL).await;
+        runtime::ticks::next(ROUND_TRIP_INTERVAL).await;
     }
 }
 

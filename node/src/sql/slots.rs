@@ -102,7 +102,7 @@ impl SlotKeeper {
                     }
                     Err(_) => return,
                 }
-                tokio::time::sleep(TICK).await;
+                runtime::ticks::next(TICK).await;
             }
         });
         keeper

@@ -110,7 +110,7 @@ impl GarbageCollector {
                     self.waiting.lock().pop_front();
                 }
                 self.trigger_version_collection(&services).await;
-                tokio::time::sleep(POLL).await;
+                runtime::ticks::next(POLL).await;
             }
         }
     }

@@ -17,7 +17,7 @@ pub fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn(async move {
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            runtime::ticks::next(INTERVAL).await;
             let Some(services) = weak.upgrade() else { return };
             if let Err(error) = round(&services).await {
                 tracing::debug!(%error, "could not maintain the replication slots");

@@ -73,7 +73,7 @@ pub fn start(services: &Arc<Services>) {
                 tracing::debug!(%error, "cannot read the subscriptions");
             }
             drop(services);
-            tokio::time::sleep(DISCOVERY_INTERVAL).await;
+            runtime::ticks::next(DISCOVERY_INTERVAL).await;
         }
     });
 }

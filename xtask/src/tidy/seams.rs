@@ -38,6 +38,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "cluster/membership/",
             "journal/src/group/early_commit.rs",
             "journal/src/group/forwarding.rs",
+            "journal/src/group/heartbeats.rs",
+            "journal/src/group/pacing.rs",
             "journal/src/group/wire.rs",
             "libs/commit/",
             "cluster/replication/src/service",

@@ -129,7 +129,7 @@ impl Monitor<'_> {
     async fn until_released(&self) -> Exit {
         let mut last_logged = String::new();
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            runtime::ticks::next(CHECK_INTERVAL).await;
             let Some(damage) = recorded_corruption(self.directory) else { continue };
             let candidate = self.candidate();
             let refusal = match obstacle(self.options, self.directory, &candidate.nodes) {
@@ -191,7 +191,7 @@ impl Monitor<'_> {
     async fn claim_addresses(&self) -> std::convert::Infallible {
         let membership = self.member.membership();
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            runtime::ticks::next(CHECK_INTERVAL).await;
             let nodes = membership.nodes();
             let mut claims = Vec::new();
             // Send no claims if this node runs on a copied data directory. A copy has a new cluster

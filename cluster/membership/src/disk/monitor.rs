@@ -114,7 +114,7 @@ impl DiskMonitor {
         let (mut round, mut has_asked) = (heartbeats.rounds(), false);
         let (mut logged, mut retried_at) = (DiskHealth::Healthy, Instant::now());
         loop {
-            tokio::time::sleep(TICK).await;
+            runtime::ticks::next(TICK).await;
             let sample = self.sample(LONGEST_TICK);
             if std::mem::replace(&mut round, heartbeats.rounds()) != round {
                 self.compare();

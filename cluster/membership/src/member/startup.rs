@@ -448,7 +448,7 @@ impl Startup {
 
     fn spawn_tasks(&self, member: &Member) {
         runtime::spawn(member.versions.clone().run());
-        runtime::spawn(self.heartbeats.clone().run());
+        runtime::inline::spawn(self.heartbeats.clone().run());
         runtime::spawn(streams::regions::publish(self.membership.clone(), self.regions.clone()));
         runtime::spawn(member.placer.clone().run());
         runtime::spawn(member.disk.clone().run());
@@ -456,7 +456,7 @@ impl Startup {
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();
-            runtime::spawn(async move { failure.raise(sync.run().await) });
+            runtime::inline::spawn(async move { failure.raise(sync.run().await) });
         }
         let (changes, homes) = (member.changes.clone(), self.config.identity.home_regions.clone());
         let (context, repair_after) = (member.context.clone(), self.config.repair_after);

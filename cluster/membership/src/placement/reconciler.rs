@@ -98,7 +98,7 @@ impl Reconciler {
             {
                 tracing::info!(node, %reason, "could not decommission an ephemeral node; retrying");
             }
-            tokio::time::sleep(INTERVAL).await;
+            runtime::ticks::next(INTERVAL).await;
         }
     }
 

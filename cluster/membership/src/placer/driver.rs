@@ -325,7 +325,7 @@ impl Placer {
             {
                 self.commit_plan().await;
             }
-            tokio::time::sleep(INTERVAL).await;
+            runtime::ticks::next(INTERVAL).await;
         }
     }
 }

@@ -143,7 +143,7 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
         return;
     }
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        runtime::ticks::next(INTERVAL).await;
         if !context.membership.version().has(Feature::AutomaticPlacement) {
             continue;
         }

@@ -191,7 +191,7 @@ impl Follower {
                     }
                 }
             }
-            sleep(CLEANUP_INTERVAL).await;
+            runtime::ticks::next(CLEANUP_INTERVAL).await;
         }
     }
 }

@@ -381,7 +381,7 @@ impl Replication {
                     tracing::warn!(%error, "could not update the replication state");
                 }
             }
-            tokio::time::sleep(TICK).await;
+            runtime::ticks::next(TICK).await;
         }
     }
 

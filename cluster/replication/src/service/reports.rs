@@ -59,6 +59,8 @@ struct Report {
 pub(super) struct LocalPeers {
     reports: BTreeMap<u32, (Presence, Duration)>,
     reported_at: Duration,
+    /// The last report that was sent to the nodes that store rows.
+    last_sent: Bytes,
 }
 
 impl LocalPeers {
@@ -140,18 +142,21 @@ impl Replication {
             applier: is_coordinator.then(|| (progress, memory.error.clone())),
             record: None,
         };
-        drop(memory);
         let body = wire::to_json(&report);
+        let has_news = std::mem::replace(&mut memory.local_peers.last_sent, body.clone()) != body;
+        drop(memory);
         report.record = record.filter(|_| is_coordinator).as_deref().cloned();
         for node in nodes {
             let known = u32::try_from(node).ok().and_then(|node| member.membership().get(node));
             let is_witness = known.is_some_and(|known| known.role == Role::Witness);
             let body = if is_witness { wire::to_json(&report) } else { body.clone() };
+            let route =
+                Route { node, class: Class::Control, service: ServiceId::ReplicationReport };
             // A failed send is ignored, because the next report replaces a lost one.
-            let _ = member.network().notify(
-                Route { node, class: Class::Control, service: ServiceId::ReplicationReport },
-                body,
-            );
+            let _ = match has_news || is_witness {
+                true => member.network().notify(route, body),
+                false => member.network().notify_deferred(route, body),
+            };
         }
     }
 

@@ -45,7 +45,7 @@ pub async fn run(committer: Arc<Committer>, orphans: HashSet<TransactionId>, on_
                 on_change();
             }
         }
-        tokio::time::sleep(POLL).await;
+        runtime::ticks::next(POLL).await;
     }
 }
 

@@ -52,6 +52,26 @@ async fn hand_off_lasts_for_one_poll_and_opt_out_is_permanent() {
 }
 
 #[tokio::test]
+async fn task_that_asks_to_run_last_follows_the_tasks_that_others_wake() {
+    let (order, runtime) = (Arc::new(Mutex::new(Vec::new())), Handle::current());
+    let (last, other) = (order.clone(), order.clone());
+    let waiting = async move {
+        after_others().await;
+        last.lock().push("last");
+    };
+    let yielding = async move {
+        yield_now().await;
+        yield_now().await;
+        other.lock().push("other");
+    };
+    run(|| {
+        start(&runtime, Box::pin(waiting));
+        start(&runtime, Box::pin(yielding));
+    });
+    assert_eq!(*order.lock(), ["other", "last"]);
+}
+
+#[tokio::test]
 async fn scope_passes_a_task_that_stays_ready_to_its_host() {
     let (reply, answer) = oneshot::channel();
     let busy = async move {

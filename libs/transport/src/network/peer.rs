@@ -7,7 +7,7 @@
 //! | event | successor | old connection |
 //! | --- | --- | --- |
 //! | closed, or first use | direct; relayed if that takes longer than a probe interval | |
-//! | pings go unanswered | relayed, else direct | closed: the outcome of its requests is unknown |
+//! | [pings](crate::probing) go unanswered | relayed, else direct | closed: the outcome of its requests is unknown |
 //! | relayed for [`RELAYED_PROBES_MIN`] probe intervals | direct, as soon as that works | drained |
 //! | certificates changed | as for first use | drained |
 //!
@@ -28,6 +28,7 @@ use crate::config::{Class, Security};
 use crate::error::Refusal;
 use crate::handshake::{self, Established};
 use crate::link::Link;
+use crate::probing::Probing;
 use crate::service::Caller;
 
 /// How long a replaced connection stays open, so that its requests and streams can finish.
@@ -37,9 +38,6 @@ const DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// themselves, and commits are slower until the streams are reopened on the direct connection.
 const RELAYED_JOURNAL_DRAIN_LIMIT: Duration = Duration::from_secs(2);
 const DRAIN_STEP: Duration = Duration::from_millis(20);
-/// Another path to the peer is tried once the connection has been silent for this many consecutive
-/// `probe_interval` periods.
-const SILENT_PROBES: u32 = 3;
 /// The minimum time for which a relayed connection is used, as a multiple of `probe_interval`. The
 /// direct path is not tried again sooner, because it may be flapping.
 const RELAYED_PROBES_MIN: u32 = 10;
@@ -176,6 +174,7 @@ impl Dialer {
             let (node, class) = (self.peer.node, self.peer.class.name());
             tracing::debug!(node, class, reason, "node connection closed");
             self.peer.state.send_replace(State::Connecting);
+            self.watch_other_classes();
             let was_stable = connected.elapsed() >= self.network.config.backoff_max;
             recent_ends = if was_stable { 1 } else { recent_ends.saturating_add(1) };
             if recent_ends > 1 {
@@ -262,21 +261,43 @@ impl Dialer {
         }
     }
 
-    /// Waits until the connection has been silent for `SILENT_PROBES` probe intervals in a row.
-    /// Sends a ping after each silent interval. An interval counts as silent only if relaying is
-    /// allowed. Returns the [`Link::activity`] counter at the end of the wait.
+    /// Pings the connection while it is silent, until [`Probing`] finds that it has failed. An interval
+    /// counts only if relaying is allowed. Returns the [`Link::activity`] counter at the end of the wait.
     async fn until_silent(&self, link: &Link) -> u64 {
-        let (mut activity, mut silent) = (link.activity(), 0);
-        while silent < SILENT_PROBES {
-            self.pause(1).await;
-            if link.activity() == activity && self.network.may_relay() {
-                silent += 1;
+        let mut probing = Probing::default();
+        probing.observe(link.sample());
+        loop {
+            runtime::ticks::next(self.network.config.probe_interval).await;
+            if !self.network.may_relay() {
+                probing = Probing::default();
+            }
+            let sample = link.sample();
+            let silent = probing.observe(sample);
+            if silent > 0 {
                 link.ping();
-            } else {
-                (activity, silent) = (link.activity(), 0);
+            }
+            if silent > 1 {
+                self.watch_other_classes();
+            }
+            if probing.has_failed() {
+                return sample.activity;
             }
         }
-        activity
+    }
+
+    /// If this is the control connection, has the unused connections to the same node probed, because
+    /// they take the same path.
+    fn watch_other_classes(&self) {
+        if self.peer.class != Class::Control {
+            return;
+        }
+        for class in Class::ALL {
+            let peer = self.network.peers.lock().get(&(self.peer.node, class)).cloned();
+            let Some(peer) = peer else { continue };
+            if let State::Up(link, _) = &*peer.state.borrow() {
+                link.watch();
+            }
+        }
     }
 
     async fn prefer_direct(&self) -> Dialed {
@@ -298,7 +319,10 @@ impl Dialer {
                 // The dial failed, but the connection that is being replaced is still up, so do not
                 // mark the peer as down.
                 Err(_) if self.peer.path().is_some() => {}
-                Err(reason) => drop(self.peer.state.send_replace(State::Down(reason))),
+                Err(reason) => {
+                    self.peer.state.send_replace(State::Down(reason));
+                    self.network.dial_failures.send_replace(());
+                }
             }
             failures = failures.saturating_add(1);
             self.back_off(failures).await;

@@ -3,6 +3,7 @@
 mod cut_links;
 mod disk_faults;
 mod frozen_replicas;
+mod idle;
 mod long_pauses;
 mod proxy;
 mod quorum;

@@ -1,6 +1,8 @@
 //! A link between two nodes that a test can cut.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tests::Options;
 use tests::server::free_address;
@@ -22,17 +24,25 @@ pub enum Fault {
 
 /// Sets up proxies for the traffic between two nodes, which must not have started yet. The returned
 /// sender selects the fault that the proxies inject.
-pub async fn link(mut ends: [&mut Options; 2]) -> watch::Sender<Fault> {
+pub async fn link(ends: [&mut Options; 2]) -> watch::Sender<Fault> {
+    counted_link(ends, Arc::default()).await
+}
+
+/// Like [`link`], and adds the number of forwarded writes to `writes`.
+pub async fn counted_link(
+    mut ends: [&mut Options; 2],
+    writes: Arc<AtomicUsize>,
+) -> watch::Sender<Fault> {
     let fault = watch::Sender::new(Fault::None);
     let addresses = ends.each_mut().map(|end| *end.node.get_or_insert_with(free_address));
     for (dialer, end) in ends.into_iter().enumerate() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (proxy, target) = (listener.local_addr().expect("bound"), addresses[1 - dialer]);
         end.more.extend(["--reach".to_owned(), format!("{target}={proxy}")]);
-        let fault = fault.subscribe();
+        let (fault, writes) = (fault.subscribe(), writes.clone());
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(proxy_connection(near, target, dialer, fault.clone()));
+                tokio::spawn(proxy_connection(near, target, dialer, fault.clone(), writes.clone()));
             }
         });
     }
@@ -44,13 +54,14 @@ async fn proxy_connection(
     target: SocketAddr,
     dialer: usize,
     fault: watch::Receiver<Fault>,
+    writes: Arc<AtomicUsize>,
 ) -> std::io::Result<()> {
     let mut far = TcpStream::connect(target).await?;
     near.set_nodelay(true).and(far.set_nodelay(true))?;
     let (near, far) = (near.split(), far.split());
     tokio::select! {
-        ended = forward(near.0, far.1, dialer, fault.clone()) => ended,
-        ended = forward(far.0, near.1, 1 - dialer, fault) => ended,
+        ended = forward(near.0, far.1, dialer, fault.clone(), &writes) => ended,
+        ended = forward(far.0, near.1, 1 - dialer, fault, &writes) => ended,
     }
 }
 
@@ -59,6 +70,7 @@ async fn forward(
     mut to: impl AsyncWrite + Unpin,
     sender: usize,
     mut fault: watch::Receiver<Fault>,
+    writes: &AtomicUsize,
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; 16 << 10];
     loop {
@@ -67,6 +79,7 @@ async fn forward(
         if !open.await.is_ok_and(|now| *now != Fault::Reset) || count == 0 {
             return Ok(());
         }
+        writes.fetch_add(1, Ordering::Relaxed);
         to.write_all(&buffer[..count]).await?;
     }
 }

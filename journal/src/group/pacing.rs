@@ -1,0 +1,170 @@
+//! Times a group's heartbeats, and stops openraft's timer while no election can be due.
+//!
+//! openraft's own timer wakes each group five times per heartbeat interval, at a random phase.
+//!
+//! | this node | openraft's timer | this module |
+//! | --- | --- | --- |
+//! | is the only member | off | sleeps |
+//! | leads | off | triggers a heartbeat at each [tick](runtime::ticks), together with the node's other groups |
+//! | has heard from a leader, or voted, within the election timeout | off | checks again when that time has passed |
+//! | otherwise | on | the same |
+//!
+//! openraft starts no election within the election timeout, so none is delayed.
+//!
+//! A node whose journals are idle, and whose followers answer promptly, sends heartbeats only every
+//! [`QUIET_INTERVAL`]. The first append does not wait, because the leader's lease is longer.
+//!
+//! A leader whose heartbeats no quorum answers stops sending them for a while. If it can send but not
+//! receive, the followers then elect another leader. openraft's `quorum_loss_probe_interval` does the
+//! same, but counts from the last response, so it would depose an idle leader that had paused briefly.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
+use protocol::JournalId;
+use runtime::ticks;
+use tokio::time::{Instant, sleep_until};
+
+use crate::log::Log;
+use crate::node::{JournalConfig, RaftGroup};
+
+/// Half of the shortest leader lease that any node can have.
+const QUIET_INTERVAL: Duration = Duration::from_millis(200);
+/// The configured heartbeat interval applies for this long after an append or a slow response.
+const BUSY_TIME: Duration = Duration::from_secs(1);
+
+/// The heartbeat interval, which all groups of a node share.
+pub(crate) struct Pace {
+    heartbeat: Duration,
+    election: Duration,
+    busy_until: Mutex<Instant>,
+}
+
+impl Pace {
+    pub fn new(config: &JournalConfig) -> Pace {
+        Pace {
+            heartbeat: Duration::from_millis(config.heartbeat_ms),
+            election: Duration::from_millis(config.election_ms),
+            busy_until: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Notes that a heartbeat was answered, or has failed, after `elapsed`. A distant follower or an
+    /// overloaded machine leaves too little of the lease for the long interval.
+    pub fn note_response(&self, elapsed: Duration) {
+        if elapsed > self.heartbeat / 2 {
+            self.note_busy();
+        }
+    }
+
+    fn note_busy(&self) {
+        *self.busy_until.lock() = Instant::now() + BUSY_TIME;
+    }
+
+    /// Whether to send a heartbeat, if the oldest one that no quorum has answered is `unanswered` old.
+    /// After the lease, phases without heartbeats and with them alternate. Each outlasts an election
+    /// timeout that follows the lease.
+    fn may_send(&self, unanswered: Duration) -> bool {
+        let patience = (self.election * 4 / 3).saturating_sub(self.heartbeat);
+        let phase = (self.election * 3).as_nanos().max(1);
+        unanswered.checked_sub(patience).is_none_or(|over| over.as_nanos() / phase % 2 == 1)
+    }
+
+    fn interval(&self) -> Duration {
+        match Instant::now() < *self.busy_until.lock() {
+            true => self.heartbeat,
+            false => QUIET_INTERVAL.min(self.election * 2 / 3).max(self.heartbeat),
+        }
+    }
+}
+
+/// Runs until the group stops. Must be an inline task, so that the groups' heartbeats share a write.
+pub(crate) async fn run(raft: RaftGroup, journal: JournalId, log: Log, pace: Arc<Pace>) {
+    let mut changes = raft.server_metrics();
+    loop {
+        let (has_peers, leads, votes_alone) = {
+            let metrics = changes.borrow_and_update();
+            let members = metrics.membership_config.membership();
+            let votes_alone = members.voter_ids().eq([metrics.id]);
+            (members.nodes().count() > 1, metrics.state == ServerState::Leader, votes_alone)
+        };
+        // openraft elects the only voter at its next tick, without a timeout.
+        raft.runtime_config().tick(has_peers && !leads);
+        let is_running = tokio::select! {
+            biased;
+            changed = changes.changed() => changed.is_ok(),
+            () = lead(&raft, journal, &log, &pace, votes_alone), if has_peers && leads => false,
+            () = follow(&raft, pace.election), if has_peers && !leads && !votes_alone => false,
+        };
+        if !is_running {
+            return;
+        }
+    }
+}
+
+/// Sends heartbeats until the group stops.
+async fn lead(raft: &RaftGroup, journal: JournalId, log: &Log, pace: &Pace, votes_alone: bool) {
+    let metrics = raft.data_metrics();
+    let (mut known, mut acknowledged, mut unanswered_since) = (None, None, Instant::now());
+    loop {
+        let last = log.bounds(journal.0).1;
+        if std::mem::replace(&mut known, last) != last {
+            pace.note_busy();
+        }
+        ticks::next(pace.interval()).await;
+        let latest = metrics.borrow_watched().last_quorum_acked;
+        if std::mem::replace(&mut acknowledged, latest) != latest || votes_alone {
+            unanswered_since = Instant::now();
+        } else {
+            pace.note_busy();
+        }
+        if pace.may_send(unanswered_since.elapsed()) && raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Runs openraft's timer only while the leader has been silent for `election`, until the group stops.
+async fn follow(raft: &RaftGroup, election: Duration) {
+    while let Ok(heard_at) = raft.with_raft_state(|state| state.vote_last_modified()).await {
+        let now = Instant::now();
+        let silence = heard_at.map_or(election, |at| openraft::Instant::elapsed(&at));
+        let left = election.saturating_sub(silence);
+        raft.runtime_config().tick(left.is_zero());
+        sleep_until(now + if left.is_zero() { election } else { left }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn unanswered_leader_alternates_between_silence_and_heartbeats() {
+        let config = JournalConfig::single("/log");
+        let pace = Pace::new(&JournalConfig { heartbeat_ms: 60, election_ms: 300, ..config });
+        let sends = [0, 339, 340, 1_239, 1_240, 2_139, 2_140]
+            .map(|unanswered| pace.may_send(Duration::from_millis(unanswered)));
+        assert_eq!(sends, [true, true, false, false, true, true, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn heartbeats_are_rare_only_while_responses_are_prompt() {
+        let pace_of = |heartbeat_ms, election_ms| {
+            Pace::new(&JournalConfig { heartbeat_ms, election_ms, ..JournalConfig::single("/log") })
+        };
+        let quiet = [(60, 300), (60, 60_000), (50, 150), (400, 2_000)]
+            .map(|(heartbeat, election)| pace_of(heartbeat, election).interval().as_millis());
+        assert_eq!(quiet, [200, 200, 100, 400]);
+        let pace = pace_of(60, 300);
+        pace.note_response(Duration::from_millis(2));
+        assert_eq!(pace.interval(), QUIET_INTERVAL);
+        pace.note_response(Duration::from_millis(70));
+        assert_eq!(pace.interval(), pace.heartbeat);
+        tokio::time::advance(BUSY_TIME).await;
+        assert_eq!(pace.interval(), QUIET_INTERVAL);
+    }
+}
