@@ -194,10 +194,13 @@ impl WriteBatch {
         self.bytes.reserve(writes + bytes);
     }
 
-    /// Removes all writes, and keeps the capacity.
-    pub fn clear(&mut self) {
+    /// Removes all writes. The batch keeps its memory, unless that is far more than `usual_bytes`.
+    pub fn clear(&mut self, usual_bytes: usize) {
         self.writes.clear();
         self.bytes.clear();
+        if self.bytes.capacity() / 4 > usual_bytes {
+            self.bytes = Vec::new();
+        }
     }
 
     /// Adds a write of `key` to the batch. The value is the concatenation of `parts`.

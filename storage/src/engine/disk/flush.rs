@@ -164,7 +164,7 @@ impl DiskEngine {
             if pending.size_bytes() as u64 >= self.store.options.memtable_bytes {
                 keys += pending.len();
                 self.spill(&pending, &mut runs)?;
-                pending.clear();
+                pending.clear(self.store.options.memtable_bytes as usize);
             }
             pending.append(part);
             Ok(())

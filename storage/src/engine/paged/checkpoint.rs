@@ -147,7 +147,7 @@ fn encode_nodes(
         }
         if part.size_bytes() >= PART_BYTES.get() {
             sink(part)?;
-            part.clear();
+            part.clear(PART_BYTES.get());
         }
     }
     let mut written: HashSet<&[u8]> = HashSet::new();
