@@ -118,8 +118,8 @@ impl BufferedView {
         }
     }
 
-    /// Merges the buffered versions in `start..end` over the engine's `pairs`. The rows that were deleted
-    /// at or before `live_at` are left out.
+    /// Merges the buffered versions in `start..end` over the engine's `pairs`. Most rows that were
+    /// deleted at or before `live_at` are left out.
     fn over(
         &self,
         mut pairs: Pairs,
@@ -139,9 +139,9 @@ impl BufferedView {
                 chunk: Chunk::default(),
                 passes: 0,
             };
-            let (held, sum, failure) = Default::default();
-            let view = self.clone();
-            pairs = Box::new(Merged { view, newer, older: pairs, live_at, held, sum, failure });
+            let (held, is_behind, sum, failure) = Default::default();
+            let (view, older) = (self.clone(), pairs);
+            pairs = Box::new(Merged { view, newer, older, live_at, held, is_behind, sum, failure });
         }
         pairs
     }
@@ -326,6 +326,9 @@ struct Merged {
     older: Pairs,
     live_at: Option<Timestamp>,
     held: Held,
+    /// Whether the last pair was an older one. The next older pairs are then returned without a copy, and
+    /// the buffered pair that follows them is returned even if it is a deletion.
+    is_behind: bool,
     /// The value of the last pair that was the result of a delta.
     sum: Bytes,
     failure: Option<Failure>,
@@ -363,15 +366,21 @@ impl Merged {
 
 impl PairStream for Merged {
     fn next(&mut self) -> Result<Option<Pair<'_>>, EngineError> {
-        if self.failure.is_some() {
-            return Ok(None);
-        }
-        if self.pass_deletions()? {
-            return Ok(Some(self.held.take()));
+        if !std::mem::take(&mut self.is_behind) {
+            if self.failure.is_some() {
+                return Ok(None);
+            }
+            if self.pass_deletions()? {
+                self.is_behind = true;
+                return Ok(Some(self.held.take()));
+            }
         }
         if self.held.is_wanted() {
             match self.older.next().inspect_err(|_| self.failure = Some(Failure::Older))? {
-                Some(pair) if self.newer.order_of(pair.0).is_lt() => return Ok(Some(pair)),
+                Some(pair) if self.newer.order_of(pair.0).is_lt() => {
+                    self.is_behind = true;
+                    return Ok(Some(pair));
+                }
                 later => self.held.set(later),
             }
         }
