@@ -265,6 +265,11 @@ impl Buffer {
         self.segments.read().sealed.clone()
     }
 
+    /// Whether `segment` is still the sealed one.
+    pub fn is_sealed(&self, segment: &SharedSegment) -> bool {
+        self.segments.read().sealed.as_ref().is_some_and(|one| Arc::ptr_eq(&one.segment, segment))
+    }
+
     /// Records that the engine has all commits up to `merged`. `left_bytes` is the rest of the sealed
     /// segment; `None` removes that segment.
     pub fn advance(&self, merged: Timestamp, left_bytes: Option<usize>) {

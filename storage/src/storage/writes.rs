@@ -243,36 +243,53 @@ impl Storage {
         result.inspect_err(|error| self.note(error))
     }
 
+    /// Merges the segment that is sealed now. Garbage collection and other merging threads get the writer
+    /// lock between its slices.
     fn merge_sealed(&self) -> Result<(), EngineError> {
-        let mut writer = self.writer.lock();
         let Some(sealed) = self.buffer.sealed() else { return Ok(()) };
-        let segment = sealed.segment.read();
-        let commits = segment.commits();
-        let mut start = commits.partition_point(|commit| commit.tau <= writer.applied.watermark);
-        while let Some(first) = commits.get(start) {
-            // A repair of this slice's pages needs a recent timestamp, also after a long idle time.
-            writer.applied.watermark = writer.applied.watermark.max(first.tau.previous());
-            let left = (commits.len() - start + segment.versions_in(start..commits.len())) as u64;
-            let all = (commits.len() + segment.version_count()) as u64;
-            let left_bytes = (segment.memory_bytes() as u64 * left / all) as usize;
-            self.buffer.advance(writer.applied.watermark, Some(left_bytes));
+        let (segment, mut writer) = (sealed.segment.read(), self.writer.lock());
+        while self.buffer.is_sealed(&sealed.segment)
+            && let Some(start) = self.advance_merged(&mut writer, (&sealed, &segment))
+        {
             let slice = next_slice(&segment, start, self.buffer.slice_versions());
-            if self.merge_slice(&mut writer, (&sealed, &segment), slice.clone())? {
-                start = slice.end;
-            }
+            self.merge_slice(&mut writer, (&sealed, &segment), slice)?;
+            self.advance_merged(&mut writer, (&sealed, &segment));
+            MutexGuard::bump(&mut writer);
         }
-        writer.applied = Applied::clone(&sealed.applied);
-        self.buffer.advance(writer.applied.watermark, None);
         Ok(())
     }
 
-    /// Writes the commits `slice` in one batch. Returns `false` if they must be divided further.
+    /// Advances the merged timestamp up to the first unmerged commit of the sealed segment, and returns its
+    /// index. If there is none, the segment is removed.
+    fn advance_merged(
+        &self,
+        writer: &mut Writer,
+        (sealed, segment): (&Sealed, &Segment),
+    ) -> Option<usize> {
+        let commits = segment.commits();
+        let start = commits.partition_point(|commit| commit.tau <= writer.applied.watermark);
+        let Some(first) = commits.get(start) else {
+            writer.applied = Applied::clone(&sealed.applied);
+            self.buffer.advance(writer.applied.watermark, None);
+            return None;
+        };
+        // A repair of the next slice's pages needs a recent timestamp, also after a long idle time.
+        writer.applied.watermark = writer.applied.watermark.max(first.tau.previous());
+        let left = (commits.len() - start + segment.versions_in(start..commits.len())) as u64;
+        let all = (commits.len() + segment.version_count()) as u64;
+        let left_bytes = (segment.memory_bytes() as u64 * left / all) as usize;
+        self.buffer.advance(writer.applied.watermark, Some(left_bytes));
+        Some(start)
+    }
+
+    /// Writes the commits `slice` in one batch. If they are too large for one, it only makes the next
+    /// slice smaller.
     fn merge_slice(
         &self,
         writer: &mut Writer,
         (sealed, segment): (&Sealed, &Segment),
         slice: Range<usize>,
-    ) -> Result<bool, EngineError> {
+    ) -> Result<(), EngineError> {
         self.revert_interrupted(writer)?;
         self.upgrade(writer)?;
         let (engine, deletions) = (self.engine.as_ref(), self.deletions.current());
@@ -286,7 +303,7 @@ impl Storage {
         else {
             writer.may_be_interrupted = false;
             self.buffer.adapt_slices(versions, 200);
-            return Ok(false);
+            return Ok(());
         };
         let (mut applied, mut heads) = (writer.applied.clone(), writer.heads.clone());
         heads = heads.or_else(|| sealed.has_heads.then(Heads::new));
@@ -315,7 +332,7 @@ impl Storage {
         let of_pages = engine.dirtied_percent() * 100 / SLICE_CACHE_PERCENT;
         let of_undo = merged.superseded_bytes * 100 / BATCH_BYTES.get().div_ceil(2);
         self.buffer.adapt_slices(versions, of_pages.max(of_undo));
-        Ok(true)
+        Ok(())
     }
 
     fn revert_interrupted(&self, writer: &mut Writer) -> Result<(), EngineError> {

@@ -1,7 +1,8 @@
 //! Commits that supersede more than fits in one batch, also with a failure after each part. Checks: I2.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::delivery::{ApplyError, DeliverySink};
@@ -24,6 +25,7 @@ struct Limited {
     memory: MemoryEngine,
     batches_left: AtomicUsize,
     largest_batch: AtomicUsize,
+    write_millis: AtomicU64,
 }
 
 impl KvEngine for Limited {
@@ -39,6 +41,7 @@ impl KvEngine for Limited {
         }
         self.batches_left.fetch_sub(1, Ordering::Relaxed);
         self.largest_batch.fetch_max(batch.size_bytes(), Ordering::Relaxed);
+        std::thread::sleep(Duration::from_millis(self.write_millis.load(Ordering::Relaxed)));
         self.memory.write(batch)
     }
     fn persist(&self) -> Result<(), EngineError> {
@@ -137,17 +140,39 @@ fn deltas_to_many_large_rows_are_written_in_parts_and_added_once() {
     assert!(largest < 17 << 20, "{largest}");
 }
 
+/// Adds 1 to one row after another, in `count` commits from timestamp 20 on.
+fn single_additions(count: u32) -> Vec<DecidedTransaction> {
+    let commit = |number: u32| DecidedTransaction {
+        row_deltas: additions(number % ROWS..number % ROWS + 1).row_deltas,
+        ..transaction(20 + u64::from(number), Vec::new())
+    };
+    (0..count).map(commit).collect()
+}
+
+#[test]
+fn maintenance_gets_the_writer_lock_between_the_slices_of_a_merge() {
+    let (engine, storage) = loaded();
+    let batches_left = || engine.batches_left.load(Ordering::Relaxed);
+    let (commits, before) = (delivery(single_additions(3 * ROWS), 2_000, 20), batches_left());
+    engine.write_millis.store(300, Ordering::Relaxed);
+    let meanwhile = std::thread::scope(|scope| {
+        scope.spawn(|| storage.apply(&commits).expect("applies"));
+        while batches_left() == before {
+            std::thread::yield_now();
+        }
+        storage.compact().expect("has no work");
+        let meanwhile = batches_left();
+        engine.write_millis.store(0, Ordering::Relaxed);
+        meanwhile
+    });
+    assert!(batches_left() < meanwhile, "the merge had further slices");
+    assert_eq!(counters(&storage, 2_000), [3; ROWS as usize]);
+}
+
 #[test]
 fn small_commits_that_supersede_many_large_rows_are_merged_in_slices() {
     let (engine, storage) = loaded();
-    let commit = |number: u32| {
-        let tau = 20 + u64::from(number);
-        DecidedTransaction {
-            row_deltas: additions(number..number + 1).row_deltas,
-            ..transaction(tau, Vec::new())
-        }
-    };
-    storage.apply(&delivery((0..ROWS).map(commit).collect(), 1_000, 20)).expect("applies");
+    storage.apply(&delivery(single_additions(ROWS), 1_000, 20)).expect("applies");
     assert_eq!(counters(&storage, 29), [vec![1; 10], vec![0; ROWS as usize - 10]].concat());
     assert_eq!(counters(&storage, 1_000), [1; ROWS as usize]);
     assert!(engine.largest_batch.load(Ordering::Relaxed) < 17 << 20);
