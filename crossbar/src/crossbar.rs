@@ -51,6 +51,7 @@ impl Crossbar {
             is_urgent: AtomicBool::new(false),
             thread: Mutex::new(None),
             task: Mutex::new(None),
+            lent_driver: Mutex::new(None),
         });
         let merge = Merge::new(journals, watermark);
         let driver = Driver::new(shared.clone(), merge, adjudicators, subscribers);
@@ -81,7 +82,7 @@ impl JournalSink for Crossbar {
         inbox.backlog.add(journal, bytes);
         inbox.inputs.push(Input::Entries(journal, entries));
         drop(inbox);
-        self.shared.signal();
+        self.shared.run_or_signal();
     }
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {

@@ -3,6 +3,10 @@
 //!
 //! When idle, the loop sleeps until it is woken. It sets a timeout only if it must retry a failed
 //! step.
+//!
+//! Waking the loop's thread costs more than delivering a small commit. So the sleeping thread may lend
+//! its [`Driver`] to the threads that run commits [inline](runtime::inline). They wake it for whatever
+//! could block or take long, and for every error.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +49,14 @@ impl Wake for DriverWaker {
 
 type CloseResult = Result<ClosedTimestamp, CloseTimestampError>;
 
+/// Decides which work the crossbar may do on the thread that delivers a journal entry.
+pub trait InlinePolicy: Send {
+    fn is_enabled(&self) -> bool;
+
+    /// Whether all subscribers would apply `delivery` quickly and without waiting.
+    fn applies_at_once(&self, delivery: &Delivery) -> bool;
+}
+
 /// The result of one iteration of the crossbar's main loop.
 enum Turn {
     Progress,
@@ -73,6 +85,9 @@ pub struct Driver {
     /// Whether the last pause for batching work ran to its end, without being interrupted by a
     /// reader.
     has_delayed: bool,
+    inline_policy: Option<Box<dyn InlinePolicy>>,
+    /// The fatal error of an inline iteration.
+    failure: Option<String>,
     waker: Waker,
     metrics: Metrics,
 }
@@ -96,9 +111,16 @@ impl Driver {
             backing_off: BTreeSet::new(),
             cap: None,
             has_delayed: false,
+            inline_policy: None,
+            failure: None,
             waker,
             metrics: Metrics::new(),
         }
+    }
+
+    /// Lets inline commits deliver their own entries while [`Driver::run`] sleeps.
+    pub fn with_inline_policy(self, policy: impl InlinePolicy + 'static) -> Driver {
+        Driver { inline_policy: Some(Box::new(policy)), ..self }
     }
 
     /// Runs until [`crate::Crossbar::stop`], or until a fatal error, which it returns.
@@ -115,7 +137,7 @@ impl Driver {
                 Turn::Progress if read.elapsed() < NO_READERS_AFTER => {}
                 Turn::Progress if self.has_readers() => read = Instant::now(),
                 Turn::Progress => self.delay_for_batching(),
-                Turn::Idle if self.backing_off.is_empty() => self.sleep(),
+                Turn::Idle if self.backing_off.is_empty() => self = self.sleep(),
                 Turn::Idle => {
                     let now = Instant::now();
                     let at = *retry_at.get_or_insert(now + self.backoff.unwrap_or(MIN_BACKOFF));
@@ -194,16 +216,45 @@ impl Driver {
     }
 
     fn turn(&mut self) -> Turn {
+        if let Some(reason) = self.failure.take() {
+            return Turn::End(Err(reason));
+        }
         if self.shared.stop.load(Ordering::Acquire) {
             return Turn::End(Ok(()));
         }
         self.shared.signalled.store(false, Ordering::SeqCst);
-        match catch_unwind(AssertUnwindSafe(|| self.advance())) {
-            Ok(Ok(true)) => Turn::Progress,
-            Ok(Ok(false)) => Turn::Idle,
-            Ok(Err(reason)) => Turn::End(Err(reason)),
-            Err(panic) => Turn::End(Err(format!("panic: {}", panic_text(panic.as_ref())))),
+        match fail_on_panic(|| self.advance()) {
+            Ok(true) => Turn::Progress,
+            Ok(false) => Turn::Idle,
+            Err(reason) => Turn::End(Err(reason)),
         }
+    }
+
+    /// Runs one iteration on the caller's thread. Returns `false` if the crossbar's thread must go on.
+    pub(crate) fn turn_inline(&mut self) -> bool {
+        if self.failure.is_some() || self.undelivered.is_some() || self.is_retrying() {
+            return false;
+        }
+        let result = fail_on_panic(|| {
+            let wanted = self.take_inbox().map_err(|error| error.to_string())?;
+            self.release(wanted).map_err(|error| error.to_string())?;
+            if let Some(((delivery, _), policy)) =
+                self.undelivered.as_ref().zip(self.inline_policy.as_ref())
+                && !policy.applies_at_once(delivery)
+            {
+                return Ok(false);
+            }
+            self.apply_delivery()?;
+            Ok(self.shared.watermark() >= wanted && !self.is_retrying())
+        });
+        result.unwrap_or_else(|reason| {
+            self.failure = Some(reason);
+            false
+        })
+    }
+
+    fn is_retrying(&self) -> bool {
+        self.backoff.is_some() || self.cap.is_some() || !self.backing_off.is_empty()
     }
 
     /// Marks the crossbar as stopped, which fails all current and future waits for the watermark.
@@ -217,11 +268,17 @@ impl Driver {
         result
     }
 
-    fn sleep(&mut self) {
+    fn sleep(mut self) -> Driver {
         if self.shared.signalled.load(Ordering::SeqCst) {
-            return;
+            return self;
         }
         match self.backoff.or(self.cap.map(|_| MIN_BACKOFF)) {
+            None if self.inline_policy.as_ref().is_some_and(|policy| policy.is_enabled()) => {
+                let shared = Arc::clone(&self.shared);
+                *shared.lent_driver.lock() = Some(self);
+                std::thread::park();
+                self = shared.lent_driver.lock().take().expect("only this thread takes the driver");
+            }
             None => std::thread::park(),
             Some(backoff) => {
                 std::thread::park_timeout(backoff);
@@ -230,6 +287,7 @@ impl Driver {
                 }
             }
         }
+        self
     }
 
     /// Runs one iteration, ignoring any backoff. Returns whether it made progress.
@@ -248,12 +306,17 @@ impl Driver {
             self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
         }
         if self.undelivered.is_none() {
-            progress |=
-                self.request_closed_timestamps(wanted).map_err(|error| error.to_string())?;
-            self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
+            progress |= self.release(wanted).map_err(|error| error.to_string())?;
         }
         progress |= self.apply_delivery()?;
         Ok(progress)
+    }
+
+    /// Makes the next delivery, if possible up to `wanted`. Returns whether a journal has closed that.
+    fn release(&mut self, wanted: Timestamp) -> Result<bool, MergeError> {
+        let has_closed = self.request_closed_timestamps(wanted)?;
+        self.undelivered = self.merge.release().map(|delivery| (delivery, 0));
+        Ok(has_closed)
     }
 
     /// Passes all queued journal entries and closed timestamps to the merge. Returns the timestamp
@@ -415,6 +478,11 @@ impl Driver {
         drop(inbox);
         wakers.into_iter().for_each(Waker::wake);
     }
+}
+
+fn fail_on_panic(work: impl FnOnce() -> Result<bool, String>) -> Result<bool, String> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|panic| Err(format!("panic: {}", panic_text(panic.as_ref()))))
 }
 
 /// The message of a panic.

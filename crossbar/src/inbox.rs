@@ -12,6 +12,7 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
 
 use crate::backlog::Backlog;
+use crate::driver::Driver;
 use crate::waiters::Waiters;
 
 /// An event for the crossbar's main loop: committed journal entries, or a closed timestamp that an
@@ -43,9 +44,23 @@ pub(crate) struct Shared {
     /// Wakes the crossbar's main loop if it runs as an async task. If it runs as a thread, `thread`
     /// is used instead.
     pub task: Mutex<Option<Waker>>,
+    /// The driver, while its thread sleeps and inline commits may use it.
+    pub lent_driver: Mutex<Option<Driver>>,
 }
 
 impl Shared {
+    /// Handles the inbox on the caller's thread if that is possible, and wakes the driver otherwise.
+    pub fn run_or_signal(&self) {
+        let is_done = runtime::inline::is_in_scope()
+            && self
+                .lent_driver
+                .try_lock()
+                .is_some_and(|mut lent| lent.as_mut().is_some_and(Driver::turn_inline));
+        if !is_done {
+            self.signal();
+        }
+    }
+
     /// Wakes the crossbar's driver (its main loop), unless it has already been signalled.
     pub fn signal(&self) {
         if self.signalled.swap(true, Ordering::AcqRel) {

@@ -47,6 +47,6 @@ mod waiters;
 
 pub use crate::backlog::MAX_BACKLOG_BYTES;
 pub use crate::crossbar::Crossbar;
-pub use crate::driver::Driver;
+pub use crate::driver::{Driver, InlinePolicy};
 pub use crate::merge::{Merge, MergeError};
 pub use crate::waiters::MAX_WAITERS;

@@ -244,6 +244,11 @@ impl Buffer {
         self.unmerged_bytes() > self.capacity / 2
     }
 
+    /// Whether the buffer is certainly not full after `bytes` more, even if that doubles its memory.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        self.unmerged_bytes() + 8 * bytes <= self.capacity / 4
+    }
+
     /// Seals the open segment, unless a sealed one is left. Returns whether it did. The caller must hold
     /// storage's applier lock, under which it has read `applied`.
     pub fn seal(&self, applied: &Applied, has_heads: bool) -> bool {

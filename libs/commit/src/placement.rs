@@ -22,6 +22,10 @@ use protocol::transaction::CommitRequest;
 const INLINE_KEYS: Threshold = Threshold::new(128, 2..=16);
 const INLINE_BYTES: Threshold = Threshold::new(64 << 10, 128..=4_096);
 
+static INLINE_COMMITS: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
+    std::env::var("QUORATE_INLINE_COMMITS").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
+});
+
 pub fn is_small(request: &CommitRequest) -> bool {
     let CommitRequest { writes, row_deltas, checks, ranges, .. } = request;
     let sizes = writes.iter().map(|one| one.key.len() + one.value.as_ref().map_or(0, |v| v.len()));
@@ -47,7 +51,7 @@ pub struct Undecided {
 
 impl UndecidedCommits {
     pub fn begin(self: &Arc<Self>) -> Undecided {
-        let overlaps = self.count.fetch_add(1, Ordering::Relaxed) > 0;
+        let overlaps = self.count.fetch_add(1, Ordering::Relaxed) >= *INLINE_COMMITS;
         let last_overlapped = self.last_overlapped.swap(overlaps, Ordering::Relaxed);
         Undecided { commits: Arc::clone(self), is_alone: !overlaps && !last_overlapped }
     }

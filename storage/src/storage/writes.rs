@@ -37,6 +37,20 @@ const INSERTIONS_PER_TURN: usize = 256;
 const SLICE_CACHE_PERCENT: usize = 10;
 
 impl Storage {
+    /// Whether `delivery` is small, changes no system table but the locks, and would be applied now without
+    /// a wait for a merge or for the removal of a deleted range.
+    pub fn applies_at_once(&self, delivery: &Delivery) -> bool {
+        let all = || delivery.transactions.iter();
+        let changes: usize = all().map(|one| 1 + one.writes.len() + one.row_deltas.len()).sum();
+        let mut system_writes = all().flat_map(|one| one.writes.system_writes());
+        changes <= INSERTIONS_PER_TURN
+            && system_writes.all(|write| table_of(write.key) == Some(LOCK_TABLE))
+            && self.buffer.has_room_for(all().map(|one| one.size_bytes()).sum())
+            && !self.buffer.signal.has_failed()
+            && self.deletions.current().is_none()
+            && self.applier.try_lock().is_some_and(|applier| applier.has_begun)
+    }
+
     pub(super) fn apply_all(&self, delivery: &Delivery) -> Result<(), EngineError> {
         // A delivery that is repeated after a failed merge must not add another part each time.
         self.make_room()?;

@@ -1,5 +1,5 @@
-//! Adapters that let the crossbar find the adjudicators, and the adjudicators find each shard's
-//! leader.
+//! Adapters that let the crossbar find the adjudicators and run inline, and the adjudicators find each
+//! shard's leader.
 
 use std::sync::{Arc, OnceLock};
 
@@ -63,5 +63,24 @@ impl LeaderLookup for ShardLeaders {
             Some(node) => ShardLeader::Remote(node),
             None => ShardLeader::Unknown,
         }
+    }
+}
+
+/// On a single node, a small commit's thread applies it to storage itself. In a cluster, the crossbar's
+/// thread batches the deliveries and asks other nodes for closed timestamps.
+pub struct SingleNodeInline {
+    pub storage: Arc<storage::Storage>,
+    pub membership: Arc<Membership>,
+}
+
+impl crossbar::InlinePolicy for SingleNodeInline {
+    fn is_enabled(&self) -> bool {
+        static OFF: std::sync::LazyLock<bool> =
+            std::sync::LazyLock::new(|| std::env::var_os("QUORATE_NO_INLINE_DELIVERY").is_some());
+        !self.membership.is_multi_node() && !*OFF
+    }
+
+    fn applies_at_once(&self, delivery: &Delivery) -> bool {
+        self.storage.applies_at_once(delivery)
     }
 }

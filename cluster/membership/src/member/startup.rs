@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
-use super::routing::{DeferredAdjudicators, ShardLeaders};
+use super::routing::{DeferredAdjudicators, ShardLeaders, SingleNodeInline};
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::changes::MembershipChanges;
 use crate::clocks::{self, ClockSync};
@@ -270,6 +270,9 @@ impl Startup {
         let (crossbar, driver) =
             Crossbar::new(&self.positions, watermark, closed_timestamps, subscribers);
         self.storage.connect(crossbar.clone());
+        let policy =
+            SingleNodeInline { storage: self.storage.clone(), membership: self.membership.clone() };
+        let driver = driver.with_inline_policy(policy);
         config.platform.start_crossbar(driver, self.failure.clone())?;
         Ok(crossbar)
     }
