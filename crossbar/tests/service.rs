@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{JoinHandle, Thread};
+use std::thread::{JoinHandle, Thread, ThreadId};
 use std::time::{Duration, Instant};
 
-use crossbar::Crossbar;
+use crossbar::{Crossbar, InlinePolicy};
 use parking_lot::Mutex;
 use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkError, WatermarkWait};
@@ -63,6 +63,8 @@ struct Sink {
     taus: Mutex<Vec<u64>>,
     watermark: AtomicU64,
     failures: Mutex<Vec<ApplyError>>,
+    /// The thread that applied the last delivery.
+    thread: Mutex<Option<ThreadId>>,
 }
 
 impl DeliverySink for Sink {
@@ -70,9 +72,23 @@ impl DeliverySink for Sink {
         if let Some(error) = self.failures.lock().pop() {
             return Err(error);
         }
+        *self.thread.lock() = Some(std::thread::current().id());
         self.taus.lock().extend(delivery.transactions.iter().map(|one| one.tau_commit.0));
         self.watermark.store(delivery.watermark.0, Ordering::SeqCst);
         Ok(())
+    }
+}
+
+/// Lets the deliveries with an even watermark be applied inline.
+struct EvenInline;
+
+impl InlinePolicy for EvenInline {
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
+    fn applies_at_once(&self, delivery: &Delivery) -> bool {
+        delivery.watermark.0.is_multiple_of(2)
     }
 }
 
@@ -111,7 +127,7 @@ fn world(journals: u32) -> World {
         adjudicators.clone(),
         vec![sink.clone() as Arc<dyn DeliverySink>],
     );
-    let thread = std::thread::spawn(move || driver.run());
+    let thread = std::thread::spawn(move || driver.with_inline_policy(EvenInline).run());
     World { crossbar, adjudicators, sink, thread }
 }
 
@@ -127,6 +143,31 @@ impl World {
         let entry = Arc::new(JournalEntry::Transactions(vec![transaction]));
         self.adjudicators.delivered.lock().insert(JournalId(journal), Position(position));
         self.crossbar.deliver(JournalId(journal), vec![(Position(position), entry)]);
+    }
+
+    /// Commits to journal 0 in an inline scope. Returns the result of the wait for that commit.
+    fn commit_inline(&self, tau: u64) -> Result<(), WatermarkError> {
+        let last = self.adjudicators.delivered.lock().get(&JournalId(0)).copied();
+        runtime::inline::run(|| self.commit(0, last.unwrap_or_default().0 + 1, tau));
+        self.wait_for(tau)
+    }
+
+    fn was_applied_inline(&self) -> bool {
+        *self.sink.thread.lock() == Some(std::thread::current().id())
+    }
+
+    /// Commits until the driver is found asleep. Returns an even timestamp above the watermark.
+    fn commit_until_inline(&self) -> u64 {
+        let begun = Instant::now();
+        let next = || (self.crossbar.watermark().0 + 1).next_multiple_of(2);
+        loop {
+            self.commit_inline(next()).expect("reached");
+            if self.was_applied_inline() {
+                return next();
+            }
+            assert!(begun.elapsed() < Duration::from_secs(30), "no commit is applied inline");
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     fn wait_for(&self, tau: u64) -> Result<(), WatermarkError> {
@@ -153,6 +194,35 @@ fn crossbar_asks_each_idle_journal_once_to_close_a_commit_timestamp() {
     assert_eq!(*world.adjudicators.asked.lock(), expected);
     assert_eq!(world.crossbar.backlog_bytes(), 0);
     world.stop().expect("the driver stops without an error");
+}
+
+#[test]
+fn inline_commit_is_applied_on_its_own_thread_unless_that_could_wait() {
+    let world = world(2);
+    let odd = world.commit_until_inline() + 1;
+    world.commit_inline(odd).expect("reached");
+    assert!(!world.was_applied_inline());
+    for failures in [(1, 0), (0, 1)] {
+        let tau = world.commit_until_inline();
+        world.adjudicators.failures.store(failures.0, Ordering::SeqCst);
+        *world.sink.failures.lock() =
+            vec![ApplyError::Retry { reason: "full".to_owned() }; failures.1];
+        world.commit_inline(tau).expect("reached");
+        assert!(!world.was_applied_inline());
+    }
+    let taus = world.sink.taus.lock().clone();
+    assert!(taus.is_sorted_by(|one, next| one < next));
+    assert_eq!(taus.len() as u64, world.adjudicators.delivered.lock()[&JournalId(0)].0);
+    world.stop().expect("the driver stops without an error");
+}
+
+#[test]
+fn fatal_error_of_an_inline_commit_ends_the_driver() {
+    let (world, reason) = (world(2), "broken".to_owned());
+    let tau = world.commit_until_inline();
+    *world.sink.failures.lock() = vec![ApplyError::Fatal { reason: reason.clone() }];
+    assert_eq!(world.commit_inline(tau), Err(WatermarkError::Stopped { reason: reason.clone() }));
+    assert_eq!(world.stop(), Err(reason));
 }
 
 #[test]

@@ -244,7 +244,7 @@ impl Buffer {
         self.unmerged_bytes() > self.capacity / 2
     }
 
-    /// Whether the buffer is certainly not full after `bytes` more, even if that doubles its memory.
+    /// Whether the buffer is far from full after commits of `bytes`, whatever their overhead in memory.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         self.unmerged_bytes() + 8 * bytes <= self.capacity / 4
     }

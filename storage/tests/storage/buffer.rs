@@ -179,6 +179,23 @@ fn commits_are_applied_and_read_while_a_merge_waits_for_the_disk() {
 }
 
 #[test]
+fn only_small_commits_of_rows_apply_at_once_and_only_while_the_buffer_has_room() {
+    let (_, storage) = cold(64 << 10);
+    let at_once =
+        |writes| storage.applies_at_once(&delivery(vec![transaction(900, writes)], 900, 900));
+    let rows = |count| (0..count).map(|number| write(&key(number), None)).collect::<Vec<_>>();
+    let table = prefix(TableId(20_000), PRIMARY_INDEX);
+    let deletion = || write(&range_deletion_key(&table), Some(b""));
+    assert!(at_once(rows(1)) && !at_once(rows(1_000)) && !at_once(vec![deletion()]));
+    commit(&storage, transaction(20, vec![write(&key(0), Some(&[0; 20 << 10]))]));
+    assert!(!at_once(rows(1)));
+    storage.merge().expect("merges");
+    assert!(at_once(rows(1)));
+    commit(&storage, transaction(21, vec![deletion()]));
+    assert!(!at_once(rows(1)));
+}
+
+#[test]
 fn applying_thread_reads_no_cold_page_even_if_the_buffer_is_full() {
     let (disk, storage) = cold(8 << 10);
     let _maintenance = Maintenance::start(storage.clone(), NoEvents).expect("starts");
