@@ -28,7 +28,7 @@ use crate::group::feed::Feed;
 use crate::group::forwarding::Forwarding;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
-use crate::group::pacing::{self, Pace};
+use crate::group::pacing::{self, Pace, Responses};
 use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
@@ -253,7 +253,7 @@ impl Node {
             journal,
             lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
-            pace: self.pace.clone(),
+            responses: Arc::new(Responses::new(self.pace.clone())),
             forwarding: Arc::new(Forwarding::new(config.node, regions, shared.clone())),
         };
         let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
@@ -269,8 +269,8 @@ impl Node {
             self.closing.subscribe(),
             self.changes.clone(),
         ));
-        let pace = self.pace.clone();
-        runtime::inline::spawn(pacing::run(raft.clone(), journal, self.log.clone(), pace));
+        let responses = network.responses.clone();
+        runtime::inline::spawn(pacing::run(raft.clone(), journal, self.log.clone(), responses));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
         runtime::spawn(fast_failover::watch(
             raft.clone(),

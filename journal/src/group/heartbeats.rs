@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::network::{GroupResponse, TransportError};
-use super::pacing::Pace;
+use super::pacing::Responses;
 
 /// A heartbeat response that takes longer than this is ignored. The timeout also bounds the number
 /// of heartbeats in flight.
@@ -37,16 +37,22 @@ pub(crate) struct Heartbeats {
 impl Heartbeats {
     /// Waits for the response to the heartbeat `sent`. If an acknowledgement of an earlier
     /// heartbeat arrives first, returns that acknowledgement instead.
-    pub async fn response(&self, sent: BoxFuture<RpcResult>, pace: Arc<Pace>) -> RpcResult {
+    pub async fn response(
+        &self,
+        sent: BoxFuture<RpcResult>,
+        follower: u64,
+        responses: Arc<Responses>,
+    ) -> RpcResult {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let (late_ack, sent_at) = (self.late_ack.clone(), Instant::now());
         let receiving = async move {
             let response = sent.await;
-            pace.note_response(sent_at.elapsed());
+            responses.note(sent_at.elapsed());
             if let Err(Ok(GroupResponse::Append(AppendEntriesResponse::Success))) =
                 sender.send(response)
             {
                 late_ack.notify_one();
+                responses.note_late_ack(follower);
             }
         };
         runtime::inline::start(&Handle::current(), Box::pin(receiving));

@@ -32,7 +32,7 @@ use super::elections::{may_lead, may_vote_for};
 use super::forwarding::{Forwarding, Omitted, Outgoing};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
-use super::pacing::Pace;
+use super::pacing::Responses;
 use super::state_machine::StateMachine;
 use super::types::{Entry, JournalTypes, SnapshotMeta, Vote};
 use crate::error::Mismatch;
@@ -308,7 +308,7 @@ pub(crate) struct GroupNetwork {
     pub lost_voters: LostVoters,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     pub forwarding: Arc<Forwarding>,
-    pub pace: Arc<Pace>,
+    pub responses: Arc<Responses>,
 }
 
 /// openraft's client for one target node.
@@ -337,14 +337,14 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<GroupResponse, Unreachable<JournalTypes>> {
-        let GroupNetwork { transport, journal, lost_voters, pace, .. } = &self.network;
+        let GroupNetwork { transport, journal, lost_voters, responses, .. } = &self.network;
         let response = match &self.heartbeats {
             _ if lost_voters.includes(self.target) => {
                 lost_voters.response(self.target, &request).await
             }
             Some(heartbeats) => {
                 let sent = transport.send(self.target, *journal, request, HEARTBEAT_TIMEOUT);
-                heartbeats.response(sent, pace.clone()).await
+                heartbeats.response(sent, self.target, responses.clone()).await
             }
             None => transport.send(self.target, *journal, request, option.hard_ttl()).await,
         };

@@ -18,6 +18,7 @@
 //! receive, the followers then elect another leader. openraft's `quorum_loss_probe_interval` does the
 //! same, but counts from the last response, so it would depose an idle leader that had paused briefly.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,9 +53,8 @@ impl Pace {
         }
     }
 
-    /// Notes that a heartbeat was answered, or has failed, after `elapsed`. A distant follower or an
-    /// overloaded machine leaves too little of the lease for the long interval.
-    pub fn note_response(&self, elapsed: Duration) {
+    /// A distant follower or an overloaded machine leaves too little of the lease for the long interval.
+    fn note_response(&self, elapsed: Duration) {
         if elapsed > self.heartbeat / 2 {
             self.note_busy();
         }
@@ -81,23 +81,66 @@ impl Pace {
     }
 }
 
+/// One group's view of the responses to its heartbeats.
+pub(crate) struct Responses {
+    pace: Arc<Pace>,
+    /// The followers whose acknowledgements came after openraft had stopped waiting. openraft learns of
+    /// those only with the [next heartbeat](super::heartbeats).
+    late: Mutex<BTreeSet<u64>>,
+}
+
+impl Responses {
+    pub fn new(pace: Arc<Pace>) -> Responses {
+        Responses { pace, late: Mutex::default() }
+    }
+
+    /// Notes that a heartbeat was answered, or has failed, after `elapsed`.
+    pub fn note(&self, elapsed: Duration) {
+        self.pace.note_response(elapsed);
+    }
+
+    pub fn note_late_ack(&self, follower: u64) {
+        self.late.lock().insert(follower);
+    }
+
+    /// Whether a quorum has answered since this last returned true. `is_acknowledged` says whether
+    /// openraft has seen that.
+    fn take_quorum(
+        &self,
+        is_acknowledged: bool,
+        leader: u64,
+        voter_sets: &[BTreeSet<u64>],
+    ) -> bool {
+        let mut late = self.late.lock();
+        let has_majority = |voters: &BTreeSet<u64>| {
+            let answered = voters.iter().filter(|voter| **voter == leader || late.contains(voter));
+            answered.count() > voters.len() / 2
+        };
+        let has_quorum = is_acknowledged || voter_sets.iter().all(has_majority);
+        if has_quorum {
+            late.clear();
+        }
+        has_quorum
+    }
+}
+
 /// Runs until the group stops. Must be an inline task, so that the groups' heartbeats share a write.
-pub(crate) async fn run(raft: RaftGroup, journal: JournalId, log: Log, pace: Arc<Pace>) {
+pub(crate) async fn run(raft: RaftGroup, journal: JournalId, log: Log, responses: Arc<Responses>) {
     let mut changes = raft.server_metrics();
     loop {
-        let (has_peers, leads, votes_alone) = {
+        let (own, leads, members) = {
             let metrics = changes.borrow_and_update();
-            let members = metrics.membership_config.membership();
-            let votes_alone = members.voter_ids().eq([metrics.id]);
-            (members.nodes().count() > 1, metrics.state == ServerState::Leader, votes_alone)
+            (metrics.id, metrics.state == ServerState::Leader, metrics.membership_config.clone())
         };
+        let (has_peers, voter_sets) = (members.nodes().count() > 1, members.get_joint_config());
         // openraft elects the only voter at its next tick, without a timeout.
+        let follows = has_peers && !leads && !members.voter_ids().eq([own]);
         raft.runtime_config().tick(has_peers && !leads);
         let is_running = tokio::select! {
             biased;
             changed = changes.changed() => changed.is_ok(),
-            () = lead(&raft, journal, &log, &pace, votes_alone), if has_peers && leads => false,
-            () = follow(&raft, pace.election), if has_peers && !leads && !votes_alone => false,
+            () = lead(&raft, journal, &log, &responses, own, voter_sets), if has_peers && leads => false,
+            () = follow(&raft, responses.pace.election), if follows => false,
         };
         if !is_running {
             return;
@@ -106,8 +149,15 @@ pub(crate) async fn run(raft: RaftGroup, journal: JournalId, log: Log, pace: Arc
 }
 
 /// Sends heartbeats until the group stops.
-async fn lead(raft: &RaftGroup, journal: JournalId, log: &Log, pace: &Pace, votes_alone: bool) {
-    let metrics = raft.data_metrics();
+async fn lead(
+    raft: &RaftGroup,
+    journal: JournalId,
+    log: &Log,
+    responses: &Responses,
+    own: u64,
+    voter_sets: &[BTreeSet<u64>],
+) {
+    let (metrics, pace) = (raft.data_metrics(), &responses.pace);
     let (mut known, mut acknowledged, mut unanswered_since) = (None, None, Instant::now());
     loop {
         let last = log.bounds(journal.0).1;
@@ -116,10 +166,10 @@ async fn lead(raft: &RaftGroup, journal: JournalId, log: &Log, pace: &Pace, vote
         }
         ticks::next(pace.interval()).await;
         let latest = metrics.borrow_watched().last_quorum_acked;
-        if std::mem::replace(&mut acknowledged, latest) != latest || votes_alone {
-            unanswered_since = Instant::now();
-        } else {
-            pace.note_busy();
+        let is_acknowledged = std::mem::replace(&mut acknowledged, latest) != latest;
+        match responses.take_quorum(is_acknowledged, own, voter_sets) {
+            true => unanswered_since = Instant::now(),
+            false => pace.note_busy(),
         }
         if pace.may_send(unanswered_since.elapsed()) && raft.trigger().heartbeat().await.is_err() {
             return;
@@ -141,6 +191,18 @@ async fn follow(raft: &RaftGroup, election: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn late_acknowledgements_count_once_and_only_from_a_quorum() {
+        let responses = Responses::new(Arc::new(Pace::new(&JournalConfig::single("/log"))));
+        let joint = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 4, 5])];
+        let has_quorum = [9, 2, 4, 4].map(|follower| {
+            responses.note_late_ack(follower);
+            responses.take_quorum(false, 1, &joint)
+        });
+        assert_eq!(has_quorum, [false, false, true, false]);
+        assert!(responses.take_quorum(false, 1, &[BTreeSet::from([1])]), "the only voter");
+    }
 
     #[tokio::test]
     async fn unanswered_leader_alternates_between_silence_and_heartbeats() {
