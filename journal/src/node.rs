@@ -260,6 +260,7 @@ impl Node {
             .await
             .map_err(|error| consensus(error.to_string()))?;
         self.receiver.groups.lock().insert(journal, raft.clone());
+        let responses = network.responses.clone();
         let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
         runtime::spawn(follow_membership(
             raft.clone(),
@@ -269,7 +270,6 @@ impl Node {
             self.closing.subscribe(),
             self.changes.clone(),
         ));
-        let responses = network.responses.clone();
         runtime::inline::spawn(pacing::run(raft.clone(), journal, self.log.clone(), responses));
         let heartbeat = Duration::from_millis(config.heartbeat_ms);
         runtime::spawn(fast_failover::watch(
