@@ -12,7 +12,8 @@ use protocol::transaction::CommitRequest;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     pub deciding_shard: ShardId,
-    pub parts: BTreeMap<ShardId, Part>,
+    /// May be empty if the only participant is the deciding shard, which gets the whole request.
+    parts: BTreeMap<ShardId, Part>,
 }
 
 impl Route {
@@ -20,6 +21,9 @@ impl Route {
     /// empty transaction.
     pub fn new(request: &CommitRequest, map: &ShardMap, nearest: Option<ShardId>) -> Option<Route> {
         let mut parts: BTreeMap<ShardId, Part> = BTreeMap::new();
+        if let Some(deciding_shard) = only_shard(request, map) {
+            return Some(Route { deciding_shard, parts });
+        }
         for (shard, keys) in keys_by_shard(request, map) {
             parts.insert(
                 shard,
@@ -61,7 +65,7 @@ impl Route {
     /// The messages that submit the transaction, one for each participating shard. The deciding
     /// shard's message comes first, so that it usually arrives before the other shards' votes.
     pub fn messages(&self, request: &CommitRequest) -> Vec<(ShardId, ShardMessage)> {
-        if self.parts.len() == 1 {
+        if self.parts.len() <= 1 {
             return vec![(self.deciding_shard, ShardMessage::Commit(request.clone()))];
         }
         let participants: Vec<ShardId> =
@@ -84,6 +88,16 @@ impl Route {
             })
             .collect()
     }
+}
+
+/// The shard of all checked keys, if there is one and no range or schema change involves another.
+fn only_shard(request: &CommitRequest, map: &ShardMap) -> Option<ShardId> {
+    let mut shards = request.checked_keys().map(|(key, _)| map.shard_of(key));
+    shards.next().filter(|first| {
+        request.ranges.is_empty()
+            && !request.schema.iter().any(|used| used.concerns_all_shards())
+            && shards.all(|shard| shard == *first)
+    })
 }
 
 /// The keys that each shard validates. They are measured first, so that no buffer has to grow.
@@ -166,6 +180,15 @@ mod tests {
         assert_eq!(near.deciding_shard, ShardId(1));
         let far = Route::new(&uneven, &map, Some(ShardId(0))).expect("a route");
         assert_eq!(far.deciding_shard, ShardId(2));
+    }
+
+    #[test]
+    fn request_for_one_shard_is_sent_whole_without_a_copy_of_its_keys() {
+        let map = ShardMap::new(3);
+        let request = request(&[key(&map, 2, 0), key(&map, 2, 1)]);
+        let route = Route::new(&request, &map, Some(ShardId(0))).expect("a route");
+        assert!(route.parts.is_empty());
+        assert_eq!(route.messages(&request), [(ShardId(2), ShardMessage::Commit(request))]);
     }
 
     /// Each shard also receives only its own keys to check for conflicts.
