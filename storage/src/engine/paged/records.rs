@@ -44,6 +44,9 @@ const HAS_COLUMNS: Epoch = 1 << 62;
 const COMPRESSED_PAGE_BYTES_MAX: usize = 4 << 20;
 /// A page is stored compressed if that saves at least one byte in this many.
 const BYTES_PER_SAVED_BYTE: usize = 8;
+/// After this many pages in a row that did not compress, only one in `PAGES_PER_ATTEMPT` is tried.
+const FAILED_ATTEMPTS: usize = 32;
+const PAGES_PER_ATTEMPT: usize = 8;
 
 pub(super) fn page_key(area: Area, place: Place<'_>) -> Vec<u8> {
     let kind = match area {
@@ -71,11 +74,13 @@ pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item 
 pub(super) struct RecordWriter {
     epoch: Epoch,
     compressed: Vec<u8>,
+    /// The number of pages since the last compressed one.
+    plain_pages: usize,
 }
 
 impl RecordWriter {
     pub fn new(epoch: Epoch) -> RecordWriter {
-        RecordWriter { epoch, compressed: Vec::new() }
+        RecordWriter { epoch, compressed: Vec::new(), plain_pages: 0 }
     }
 
     /// Stores `page` as it is. That suits a delta, which is small and soon replaced.
@@ -97,12 +102,16 @@ impl RecordWriter {
     }
 
     fn put_with(&mut self, batch: &mut WriteBatch, key: &[u8], page: &[u8], epoch: Epoch) {
-        if page.len() <= COMPRESSED_PAGE_BYTES_MAX {
+        self.plain_pages += 1;
+        let is_tried = self.plain_pages <= FAILED_ATTEMPTS
+            || self.plain_pages.is_multiple_of(PAGES_PER_ATTEMPT);
+        if is_tried && page.len() <= COMPRESSED_PAGE_BYTES_MAX {
             let room = lz4::block::compress_bound(page.len()).expect("the page is small enough");
             self.compressed.resize(room.max(self.compressed.len()), 0);
             let size = lz4::block::compress_to_buffer(page, None, false, &mut self.compressed)
                 .expect("there is room");
             if size <= page.len() - page.len() / BYTES_PER_SAVED_BYTE {
+                self.plain_pages = 0;
                 let (length, epoch) = (page.len() as u32, epoch | IS_COMPRESSED);
                 let (length, epoch) = (length.to_le_bytes(), epoch.to_le_bytes());
                 return batch.put(Space::Pages, key, &[&length, &self.compressed[..size], &epoch]);

@@ -511,9 +511,13 @@ fn pages_are_stored_compressed_unless_that_saves_little() {
     let mut noise = vec![0; 1 << 20];
     StdRng::seed_from_u64(1).fill(&mut noise[..]);
     let (text, huge) = (b"some text ".repeat(noise.len() / 10), vec![7; 5 << 20]);
-    for (values, size, stored_share) in
-        [(&text, 500, 0.0..0.2), (&noise, 500, 1.0..1.1), (&huge, huge.len(), 1.0..1.1)]
-    {
+    let noise_then_text = [&noise[..], &text[..]].concat();
+    for (values, size, stored_share) in [
+        (&text, 500, 0.0..0.2),
+        (&noise, 500, 1.0..1.1),
+        (&noise_then_text, 500, 0.5..0.7),
+        (&huge, huge.len(), 1.0..1.1),
+    ] {
         let ((base, engine), mut batch) = (paged(&PageOptions::default()), WriteBatch::new());
         for (number, value) in (0_u32..).zip(values.chunks(size)) {
             batch.put(Space::Latest, &number.to_be_bytes(), &[value]);
