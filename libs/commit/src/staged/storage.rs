@@ -31,7 +31,7 @@ use crate::staged::state::{Phase, State, decided_by};
 /// The maximum number of entries in `StagedStorage::cache`. Each entry lists the large transactions
 /// that were prepared or published at one timestamp.
 const CACHED: Threshold = Threshold::new(64, 1..=4);
-/// The most keys that [`watched_keys`] returns if a large transaction has changed them.
+/// The most keys that [`visit_watched_keys`] reports if a large transaction has changed them.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
 /// The most commits of a node that read staged blocks at one time.
 const GUARD_READS_MAX: usize = 64;
@@ -367,7 +367,7 @@ impl ReadStorage for StagedStorage {
         self.tables.pin_snapshot(tau)
     }
 
-    /// Reports the writes to the tables. [`watched_keys`] adds those of large transactions.
+    /// Reports the writes to the tables. [`visit_watched_keys`] adds those of large transactions.
     fn watch(&self, start: Bytes, end: Bytes) -> Option<Arc<dyn ChangeWatch>> {
         self.tables.watch(start, end)
     }
@@ -377,16 +377,35 @@ impl ReadStorage for StagedStorage {
     }
 }
 
-/// The keys of `start..end` that may have changed between two snapshots, which must both be pinned.
-/// `None` if they are too many. A `watch` on that range does not report them all, because the commit
-/// point of a large transaction changes rows without writing them.
+/// The keys that [`visit_watched_keys`] reports, in order. `None` if they are too many.
 pub fn watched_keys(
+    storage: &Arc<dyn ReadStorage>,
+    watch: &dyn ChangeWatch,
+    range: (Bytes, Bytes),
+    interval: (Timestamp, Timestamp),
+) -> Result<Option<Vec<Bytes>>, ReadError> {
+    let mut keys = Vec::new();
+    if !visit_watched_keys(storage, watch, range, interval, |key| keys.push(key))? {
+        return Ok(None);
+    }
+    keys.sort_unstable();
+    keys.dedup();
+    Ok(Some(keys))
+}
+
+/// Visits the keys of `start..end` that may have changed between two snapshots, which must both be pinned.
+/// A key may repeat. Returns `false` if they are too many. A `watch` on that range does not report them
+/// all, because the commit point of a large transaction changes rows without writing them.
+pub fn visit_watched_keys(
     storage: &Arc<dyn ReadStorage>,
     watch: &dyn ChangeWatch,
     (start, end): (Bytes, Bytes),
     (before, after): (Timestamp, Timestamp),
-) -> Result<Option<Vec<Bytes>>, ReadError> {
-    let Some(mut keys) = watch.take(after) else { return Ok(None) };
+    mut visit: impl FnMut(Bytes),
+) -> Result<bool, ReadError> {
+    let Some(written) = watch.take(after) else { return Ok(false) };
+    let mut count = written.len();
+    written.into_iter().for_each(&mut visit);
     let (earlier, later) =
         (State::read_all(&**storage, before)?, State::read_all(&**storage, after)?);
     let has_overlay = |states: &[State], id, kind| {
@@ -401,13 +420,12 @@ pub fn watched_keys(
     for (state, tau) in revealed.zip(repeat(before)).chain(published.zip(repeat(after))) {
         let reader = BlockReader::new(storage, state, tau);
         for change in changes(overlay_of(&reader, &start, &end, Direction::Ascending)) {
-            keys.push(Bytes::copy_from_slice(&change?.0));
-            if keys.len() > WATCHED_KEYS_MAX {
-                return Ok(None);
+            visit(Bytes::copy_from_slice(&change?.0));
+            count += 1;
+            if count > WATCHED_KEYS_MAX {
+                return Ok(false);
             }
         }
     }
-    keys.sort_unstable();
-    keys.dedup();
-    Ok(Some(keys))
+    Ok(true)
 }

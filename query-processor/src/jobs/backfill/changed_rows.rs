@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use commit::staged::storage::watched_keys;
+use commit::staged::storage::visit_watched_keys;
 use protocol::storage::{ChangeWatch, SnapshotPin};
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
@@ -55,9 +55,11 @@ impl ChangedRows {
     pub fn advance(&mut self, services: &Services, tau: Timestamp) -> SqlResult<bool> {
         let (storage, interval) = (&services.storage, (self.known_until, tau));
         let pin = storage.pin_snapshot(tau);
-        let keys = watched_keys(storage, &*self.watch, self.rows.clone(), interval);
-        let Some(keys) = keys.map_err(errors::from_read)? else { return Ok(false) };
-        keys.iter().for_each(|key| self.insert(key));
+        let (watch, rows) = (Arc::clone(&self.watch), self.rows.clone());
+        let visited = visit_watched_keys(storage, &*watch, rows, interval, |key| self.insert(&key));
+        if !visited.map_err(errors::from_read)? {
+            return Ok(false);
+        }
         (self.known_until, self._pin) = (tau, pin);
         Ok(true)
     }

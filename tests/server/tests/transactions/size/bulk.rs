@@ -115,6 +115,12 @@ async fn index_build_beside_writers_reads_only_the_changed_rows_again() {
         assert_intact(&server);
         run(&client, "drop index i").await;
     }
+    // A large transaction changes its rows before storage has them.
+    let (build, writes) =
+        ("create index async i on t (held(n))", "update t set n = n + 10000 where id % 2 = 1");
+    run(&client, &write_during_scan(&client, build, writes).await).await;
+    assert_intact(&server);
+    run(&client, "drop index i").await;
     // The writer finds no entry of the row that has this value, so the build must find the writer's.
     let build = "create unique index async i on t (held(n))";
     let wait = write_during_scan(&client, build, "insert into t values (0, 100, 0)").await;
