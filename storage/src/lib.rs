@@ -70,6 +70,7 @@ pub mod digest;
 pub mod engine;
 mod heads;
 mod horizon;
+mod key_order;
 mod layout;
 pub mod load;
 mod maintenance;

@@ -17,6 +17,7 @@ use super::segment::{Change, Entry, Segment};
 use super::{Buffer, SharedSegment};
 use crate::cursor::as_of;
 use crate::engine::{EngineError, KeyRange, KvView, Pair, PairStream, Pairs, Space, half_open};
+use crate::key_order::compare;
 use crate::layout::{deleted_at, latest_header};
 
 /// A scan copies this many entries from a segment at first, and then twice as many each time.
@@ -268,8 +269,8 @@ impl SegmentScan {
     fn order_of(&self, key: &[u8]) -> Ordering {
         match (self.current(), self.direction) {
             (None, _) => Ordering::Less,
-            (Some((current, _)), Direction::Ascending) => key.cmp(current),
-            (Some((current, _)), Direction::Descending) => current.cmp(key),
+            (Some((current, _)), Direction::Ascending) => compare(key, current),
+            (Some((current, _)), Direction::Descending) => compare(current, key),
         }
     }
 }

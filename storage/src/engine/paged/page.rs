@@ -13,6 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::engine::EngineError;
+use crate::key_order::compare;
 
 /// A key with its value, or with `None` if the entry removes the key.
 pub(super) type Entry<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -35,21 +36,6 @@ pub(super) struct Page {
 /// The bytes that `entry` takes in a page.
 pub(super) fn entry_bytes((key, value): &Entry<'_>) -> usize {
     key.len() + value.map_or(0, <[u8]>::len) + ENDS_BYTES
-}
-
-/// Compares keys by their bytes. Most differ within 24 bytes, which need no call of `memcmp`.
-#[inline(always)]
-fn compare(mut left: &[u8], mut right: &[u8]) -> Ordering {
-    for _ in 0..3 {
-        let Some((ours, theirs)) = left.split_first_chunk().zip(right.split_first_chunk()) else {
-            break;
-        };
-        match u64::from_be_bytes(*ours.0).cmp(&u64::from_be_bytes(*theirs.0)) {
-            Ordering::Equal => (left, right) = (ours.1, theirs.1),
-            unequal => return unequal,
-        }
-    }
-    left.cmp(right)
 }
 
 /// Appends the two ends of an entry that begins at the offset `start`. Returns where it ends.
@@ -281,19 +267,6 @@ mod tests {
                 assert_eq!(merged.entries().collect::<Vec<_>>(), all);
                 assert!(size == 0 || older.merged(&newer, size - 1).is_none());
             }
-        }
-    }
-
-    #[test]
-    fn keys_compare_by_bytes_wherever_they_differ_or_end() {
-        let key =
-            |length, at, byte| (0..length).map(move |index| if index == at { byte } else { 1 });
-        let keys = (0..28).flat_map(|length| (0..=length).map(move |at| (length, at)));
-        let keys: Vec<Vec<u8>> = keys
-            .flat_map(|(length, at)| [0, 255].map(|byte| key(length, at, byte).collect()))
-            .collect();
-        for left in &keys {
-            assert!(keys.iter().all(|right| compare(left, right) == left.cmp(right)), "{left:?}");
         }
     }
 

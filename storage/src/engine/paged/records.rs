@@ -30,6 +30,7 @@ use super::node::{Child, Epoch, Leaf, Node, Place, Tree};
 use super::page::Page;
 use super::{Roots, Shared, Stage, columns};
 use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Space, ValueSink, WriteBatch};
+use crate::key_order::compare;
 use crate::layout::APPLIED_KEY;
 
 const FORMAT: u8 = 2;
@@ -251,7 +252,8 @@ impl Loader<'_> {
             while let [first, others @ ..] = keys {
                 let index = node.child_at(first);
                 let end = (index + 1 < node.page.len()).then(|| node.page.key(index + 1));
-                let count = others.iter().take_while(|key| end.is_none_or(|end| **key < end));
+                let count =
+                    others.iter().take_while(|key| end.is_none_or(|end| compare(key, end).is_lt()));
                 let (below, rest) = keys.split_at(1 + count.count());
                 let place = place.child(node.page.key(index));
                 self.get_ascending(&node.children[index], place, below, found)?;

@@ -12,6 +12,7 @@ use super::node::{Child, Leaf, Node, Place};
 use super::read_counts::counted;
 use super::view::Snapshot;
 use crate::engine::{EngineError, KeyRange, Pair, PairStream, Space};
+use crate::key_order::compare;
 use crate::layout::deleted_at;
 
 /// A scan is long once it has passed this many leaves.
@@ -190,7 +191,7 @@ impl TreeScan {
                 None => At::Page(take(&mut self.page, direction)?),
                 Some(changed) => {
                     let order = take(&mut self.page.clone(), direction).map(|index| {
-                        let order = leaf.page.key(index).cmp(leaf.delta.key(changed));
+                        let order = compare(leaf.page.key(index), leaf.delta.key(changed));
                         if direction == Direction::Ascending { order } else { order.reverse() }
                     });
                     match order {
