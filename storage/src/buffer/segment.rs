@@ -15,6 +15,7 @@ use protocol::transaction::Delta;
 use protocol::{JournalId, Timestamp, TransactionId};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::key_order::compare;
 use crate::range_deletions::RangeDeletion;
 
 /// A leaf of the sorted array is halved when it has this many entries.
@@ -237,7 +238,8 @@ impl Segment {
     #[inline]
     fn search(&self, key: &[u8]) -> (usize, Result<usize, usize>) {
         let head = head_of(key);
-        let order = |entry: &Entry| entry.head.cmp(&head).then_with(|| self.key(entry).cmp(key));
+        let order =
+            |entry: &Entry| entry.head.cmp(&head).then_with(|| compare(self.key(entry), key));
         let leaf = self.separators.partition_point(|first| order(first) != Ordering::Greater);
         (leaf, self.leaves.get(leaf).map_or(Err(0), |entries| entries.binary_search_by(order)))
     }
