@@ -193,7 +193,7 @@ fn round(
         has_waited,
         is_requested: signals.is_requested.swap(false, Ordering::Relaxed)
             || engine.should_persist(),
-        has_collected: collected != Ok(0),
+        collected: *collected.as_ref().unwrap_or(&1),
         journal_bytes: signals.journal_bytes.load(Ordering::Relaxed),
         dirty_bytes: engine.dirty_bytes(),
         free_bytes: engine.free_bytes(),

@@ -8,7 +8,7 @@
 //! | the engine asks for one | bounds the memory of dirty pages, and the replay after a crash |
 //! | the applied journal entries reach [`StorageOptions::journal_bytes`] | bounds the WAL, also that which other nodes keep for this one |
 //! | writes have nearly stopped | an idle node has nothing to replay, and trims its WAL |
-//! | five minutes have passed, or 30 seconds with collected garbage | the space of removed rows returns |
+//! | five minutes have passed, or 30 seconds with enough collected garbage | the space of removed rows returns |
 //! | the disk has little room | the checkpoint must fit, and only it frees the WAL |
 //!
 //! Time is counted in *ticks* of [`StorageOptions::persist_every`], which is normally a second.
@@ -25,6 +25,10 @@ const QUIET_BYTES: u64 = 64 << 10;
 const DIRTY_BYTES_PER_QUIET_TICK: u64 = 16 << 20;
 const TICKS_MAX: u64 = 300;
 const TICKS_WITH_GARBAGE_MAX: u64 = 30;
+/// Collected garbage is worth a checkpoint of this size, plus a page for each item. So a few old versions
+/// do not cause one in a long load.
+const GARBAGE_CHECKPOINT_BYTES: u64 = 16 << 20;
+const BYTES_PER_COLLECTED_ITEM: u64 = 16 << 10;
 /// The disk has little room if less than `LOW_SPACE_BYTES` plus this multiple of the dirty bytes is free.
 const FREE_BYTES_PER_DIRTY_BYTE: u64 = 4;
 const LOW_SPACE_BYTES: u64 = 1 << 30;
@@ -47,7 +51,8 @@ pub(super) struct Round {
     pub has_waited: bool,
     /// Whether the engine or a caller has asked for a checkpoint.
     pub is_requested: bool,
-    pub has_collected: bool,
+    /// The number of items that garbage collection has removed in this round.
+    pub collected: u64,
     /// The size of all journal entries that were applied since storage was opened.
     pub journal_bytes: u64,
     pub dirty_bytes: u64,
@@ -63,7 +68,7 @@ pub(super) struct Schedule {
     last_tick: (u64, u64),
     ticks: u64,
     quiet_ticks: u64,
-    has_garbage: bool,
+    collected: u64,
 }
 
 impl Schedule {
@@ -76,7 +81,7 @@ impl Schedule {
     /// Notes `round`, and returns whether it should run a checkpoint.
     pub fn is_due(&mut self, round: Round, journal_bytes_max: u64) -> bool {
         let Round { journal_bytes, dirty_bytes, .. } = round;
-        self.has_garbage |= round.has_collected;
+        self.collected += round.collected;
         if round.has_waited {
             let before = std::mem::replace(&mut self.last_tick, (journal_bytes, dirty_bytes));
             let written_bytes = journal_bytes - before.0 + dirty_bytes.saturating_sub(before.1);
@@ -84,10 +89,12 @@ impl Schedule {
             self.ticks += 1;
         }
         let ample_bytes = LOW_SPACE_BYTES + FREE_BYTES_PER_DIRTY_BYTE * dirty_bytes;
+        let has_garbage = self.collected > 0
+            && dirty_bytes <= GARBAGE_CHECKPOINT_BYTES + self.collected * BYTES_PER_COLLECTED_ITEM;
         round.is_requested
             || journal_bytes - self.stored_journal_bytes >= journal_bytes_max
             || self.quiet_ticks > dirty_bytes / DIRTY_BYTES_PER_QUIET_TICK
-            || self.ticks >= if self.has_garbage { TICKS_WITH_GARBAGE_MAX } else { TICKS_MAX }
+            || self.ticks >= if has_garbage { TICKS_WITH_GARBAGE_MAX } else { TICKS_MAX }
             || round.free_bytes.is_some_and(|free_bytes| free_bytes < ample_bytes)
     }
 }
@@ -124,10 +131,12 @@ mod tests {
 
     #[test]
     fn slow_load_has_a_checkpoint_every_five_minutes_or_sooner_to_free_space() {
-        let (slow, collecting) =
-            (|_| (1 << 10, MIB), Round { has_collected: true, ..Round::default() });
+        let slow = |_| (1 << 10, MIB);
+        let collecting = |collected| Round { collected, ..Round::default() };
         assert_eq!(checkpoints(700, Round::default(), slow), [300, 600]);
-        assert_eq!(checkpoints(70, collecting, slow), [30, 60]);
+        assert_eq!(checkpoints(70, collecting(100), slow), [30, 60]);
+        assert_eq!(checkpoints(70, collecting(1), |_| (1 << 10, MIB / 4)), [30, 60]);
+        assert_eq!(checkpoints(700, collecting(1), slow), [300, 600]);
     }
 
     #[test]
