@@ -3,7 +3,7 @@
 //! | merge | when | cost |
 //! | --- | --- | --- |
 //! | of adjacent runs | none has more than a quarter of their bytes | a byte is rewritten once for each fourfold growth of its run |
-//! | of the key span with the most garbage, in all runs | the [garbage](super::garbage) exceeds a fifth of the live bytes | at most about five bytes for each byte freed |
+//! | of the key span with the most garbage, in the runs that have it | the [garbage](super::garbage) exceeds a fifth of the live bytes | at most about five bytes for each byte freed |
 //!
 //! Merges of different runs take turns step by step, so a long one does not let new runs pile up.
 
@@ -232,7 +232,7 @@ impl Shared {
         let tree = store.tree();
         let estimate =
             || garbage::estimate(&tree.runs, store.span_bytes(), round).map_err(translate);
-        let Garbage { bytes: garbage, fullest } = match guarded(estimate) {
+        let Garbage { bytes: garbage, fullest, kept_runs } = match guarded(estimate) {
             Ok(garbage) => garbage,
             Err(error) => {
                 tracing::warn!(%error, "could not measure the garbage in storage");
@@ -251,13 +251,9 @@ impl Shared {
         if garbage <= tolerated + GARBAGE_BYTES_MIN {
             return false;
         }
-        let Some(span) = fullest else {
-            self.begin_full_merge(&mut merges);
-            return false;
-        };
         // Spans are merged often, so giving up the running merges each time would let few of them end.
         if merges.running.is_empty() || garbage > 2 * tolerated {
-            merges.running = [Merge::of_span(store, span)].into();
+            merges.running = [Merge::of_span(store, &tree.runs[kept_runs..], fullest)].into();
         }
         true
     }

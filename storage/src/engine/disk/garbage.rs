@@ -3,7 +3,8 @@
 //! It picks evenly spread bytes of the files, and looks up whether a newer run has the key that is
 //! stored there. So it finds garbage of any origin, and has no count that a restart could lose.
 //!
-//! It also divides the keys into spans of about equal size, and finds the one with the most garbage.
+//! It also divides the keys into spans of about equal size, and finds the one with the most garbage, and the
+//! runs that have it.
 
 use std::fs::File;
 use std::ops::Range;
@@ -20,6 +21,8 @@ const SAMPLES_MAX: u64 = 256;
 const BYTES_PER_SAMPLE: u64 = 32 << 10;
 /// A generous size of a tombstone.
 const TOMBSTONE_BYTES: u64 = 64;
+/// A merge leaves out the newest runs while they have at most the span's garbage divided by this number.
+const KEPT_GARBAGE_DIVISOR: u64 = 8;
 
 /// The keys from `start` up to `end`, exclusive. `None` is no bound.
 #[derive(Clone, Debug)]
@@ -42,8 +45,10 @@ impl KeySpan {
 pub(super) struct Garbage {
     /// The bytes that a merge of all runs would free.
     pub bytes: u64,
-    /// The span with the most of them; `None` if the tree is too small for two spans.
-    pub fullest: Option<KeySpan>,
+    /// The span with the most of them. A small tree has one span.
+    pub fullest: KeySpan,
+    /// How many of the newest runs have too little of that span's garbage to be rewritten.
+    pub kept_runs: usize,
 }
 
 /// The keys that divide `runs` into spans of at least about `span_bytes`. A file counts at its first key.
@@ -68,31 +73,36 @@ pub(super) fn estimate(runs: &[Run], span_bytes: u64, round: u64) -> lsm_tree::R
     let stride = (total / SAMPLES_MAX).max(BYTES_PER_SAMPLE);
     let starts = span_starts(runs, span_bytes);
     let span_of = |key: &[u8]| starts.partition_point(|start| start[..] <= *key);
-    let mut garbage = vec![0; starts.len() + 1];
+    let mut garbage = vec![vec![0; runs.len()]; starts.len() + 1];
     // The multiples of the golden ratio are spread evenly between 0 and 1.
     let fraction = u128::from(round.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let mut offset = ((fraction * u128::from(stride)) >> 64) as u64;
     for (depth, run) in runs.iter().enumerate() {
         for file in run.files.iter() {
             let bytes = file_bytes(file);
-            garbage[span_of(first_key(file))] += tombstone_bytes(file);
+            garbage[span_of(first_key(file))][depth] += tombstone_bytes(file);
             while offset < bytes {
                 if depth > 0 {
                     let key = key_at(file, offset).map_err(|error| in_file(file, error))?;
-                    garbage[span_of(&key)] += find(&runs[..depth], &key)?.map_or(0, |_| stride);
+                    garbage[span_of(&key)][depth] +=
+                        find(&runs[..depth], &key)?.map_or(0, |_| stride);
                 }
                 offset += stride;
             }
             offset -= bytes;
         }
     }
-    let fullest =
-        (0..garbage.len()).max_by_key(|span| garbage[*span]).filter(|_| !starts.is_empty());
-    let fullest = fullest.map(|span| KeySpan {
-        start: span.checked_sub(1).map(|before| starts[before].clone()),
-        end: starts.get(span).cloned(),
-    });
-    Ok(Garbage { bytes: garbage.iter().sum::<u64>().min(total), fullest })
+    let bytes_of = |span: &usize| garbage[*span].iter().sum::<u64>();
+    let span = (0..garbage.len()).max_by_key(bytes_of).expect("there is a span");
+    let (mut kept_bytes, most) = (0, bytes_of(&span) / KEPT_GARBAGE_DIVISOR);
+    let is_kept = |bytes: &&u64| {
+        kept_bytes += **bytes;
+        kept_bytes <= most
+    };
+    let kept_runs = garbage[span].iter().take_while(is_kept).count();
+    let start = span.checked_sub(1).map(|before| starts[before].clone());
+    let fullest = KeySpan { start, end: starts.get(span).cloned() };
+    Ok(Garbage { bytes: garbage.iter().flatten().sum::<u64>().min(total), fullest, kept_runs })
 }
 
 /// About how many bytes of `file` are tombstones.

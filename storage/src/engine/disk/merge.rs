@@ -8,8 +8,10 @@
 //! read. A tombstone that hides an entry is therefore copied, even into the oldest run. The next
 //! merge finds that it hides nothing, and drops it.
 //!
-//! A merge may also take one [`KeySpan`] of all runs. Its first steps [split](super::split) the files at
-//! the span's ends. After its last step no input has a key of the span, so the output joins the oldest run.
+//! A merge for garbage takes one [`KeySpan`] of the older runs. Its first steps [split](super::split) the files
+//! at the span's ends. After its last step no input has a key of the span, so the output joins the oldest run.
+//! It also drops the entries that the newer runs hide, without rewriting those runs. That is safe because
+//! they are durable, and keep each of their keys until they are merged with the oldest run.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -22,7 +24,7 @@ use super::salvage::in_file;
 use super::split::split_one;
 use super::store::Store;
 use super::translate;
-use super::tree::{Run, file_bytes, first_key, last_key};
+use super::tree::{Run, file_bytes, find, first_key, last_key};
 use crate::engine::EngineError;
 
 /// A step also ends when it has read this many times the size of a file.
@@ -116,9 +118,9 @@ impl Merge {
         }
     }
 
-    /// A merge of the keys in `span` of all runs.
-    pub fn of_span(store: &Store, span: KeySpan) -> Merge {
-        let input_ids = store.tree().runs.iter().map(|run| run.id).collect();
+    /// A merge of the keys in `span` of `runs`, which must be the last ones of the tree.
+    pub fn of_span(store: &Store, runs: &[Run], span: KeySpan) -> Merge {
+        let input_ids = runs.iter().map(|run| run.id).collect();
         Merge { input_ids, is_partial: true, unsplit: Some(span), ..Merge::new(store, &[], true) }
     }
 
@@ -168,11 +170,15 @@ impl Merge {
         let most = self.layout.file_bytes.min(room);
         let mut output = Output::new(store, self.layout);
         let (mut read, mut read_bytes) = (HashSet::new(), 0);
+        let mut newer = Vec::new();
+        if self.is_partial {
+            newer.extend(store.tree().runs.iter().take_while(|run| !self.involves(run)).cloned());
+        }
         while output.bytes < most
             && read_bytes < READ_FILES_PER_STEP * self.layout.file_bytes
             && let Some(first) = self.first_input()
         {
-            if let Some(file) = self.take_whole_file(first) {
+            if let Some(file) = self.take_whole_file(first, &newer) {
                 read.insert(file.id());
                 output.adopt(file)?;
                 continue;
@@ -188,7 +194,8 @@ impl Merge {
                     hides_entry = true;
                 }
             }
-            if hides_entry || !self.is_deepest || !newest.is_tombstone() {
+            let is_needed = hides_entry || !self.is_deepest || !newest.is_tombstone();
+            if is_needed && find(&newer, key).map_err(translate)?.is_none() {
                 output.copy(newest)?;
             }
         }
@@ -202,7 +209,7 @@ impl Merge {
     }
 
     /// Takes the next file of the input `first`, if it can become part of the output as it is.
-    fn take_whole_file(&mut self, first: usize) -> Option<Table> {
+    fn take_whole_file(&mut self, first: usize, newer: &[Run]) -> Option<Table> {
         let input = &self.inputs[first];
         let file = input.files.front().filter(|_| input.reading.is_none())?;
         let mut others = self.inputs.iter().zip(0..).filter(|(_, index)| *index != first);
@@ -210,6 +217,7 @@ impl Merge {
             others.any(|(other, _)| other.next_key().is_some_and(|key| key <= last_key(file)));
         let droppable_bytes = if self.is_deepest { tombstone_bytes(file) } else { 0 };
         if is_overlapped
+            || newer.iter().any(|run| run.overlaps(file))
             || file_bytes(file) < self.small_file_bytes
             || droppable_bytes * BYTES_PER_TOMBSTONE_BYTE > file_bytes(file)
         {

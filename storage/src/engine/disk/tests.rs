@@ -246,6 +246,30 @@ fn merge_of_grown_files_fits_in_the_room_that_the_engine_asks_for() {
     assert_eq!(stored_contents(&store).len(), 1_400);
 }
 
+/// Runs one merge for garbage, and returns the size of the new files.
+fn merge_garbage(store: &Store, span_bytes: u64) -> u64 {
+    let before = store.tree();
+    let garbage = garbage::estimate(&before.runs, span_bytes, 1).expect("reads");
+    let mut merge = Merge::of_span(store, &before.runs[garbage.kept_runs..], garbage.fullest);
+    while merge.step(store, u64::MAX).expect("merges") {}
+    let after = store.tree();
+    let new = after.files().filter(|file| before.files().all(|old| old.id() != file.id()));
+    new.map(tree::file_bytes).sum()
+}
+
+/// As after a checkpoint of random keys, the newest run replaces nine tenths of the older one.
+#[test]
+fn merge_for_garbage_does_not_rewrite_the_run_that_hides_it() {
+    let folder = folder();
+    let store = open_store(folder.path());
+    add_run(&store, 1, (0..1_000).map(|key| (key, 4_000)));
+    add_run(&store, 2, (0..1_000).filter(|key| key % 10 > 0).map(|key| (key, 4_000)));
+    let expected = stored_contents(&store);
+    let written = merge_garbage(&store, u64::MAX);
+    assert!(written < 500_000 && store.tree().file_bytes() < 4_400_000, "{written} bytes");
+    assert!(stored_contents(&store) == expected);
+}
+
 /// A tenth of the keys has most of the garbage, and a newer run overlaps every file.
 #[test]
 fn merge_for_garbage_rewrites_as_much_in_a_tree_of_four_times_the_size() {
@@ -257,12 +281,7 @@ fn merge_for_garbage_rewrites_as_much_in_a_tree_of_four_times_the_size() {
         add_run(&store, 2, (0..keys).step_by(25).map(|key| (key, 4_000)));
         add_run(&store, 3, (300..500).map(|key| (key, 0)));
         let (expected, before) = (stored_contents(&store), store.tree());
-        let span = garbage::estimate(&before.runs, SPAN_BYTES, 1).expect("reads").fullest;
-        let mut merge = Merge::of_span(&store, span.expect("several spans"));
-        while merge.step(&store, u64::MAX).expect("merges") {}
-        let after = store.tree();
-        let new = after.files().filter(|file| before.files().all(|old| old.id() != file.id()));
-        let written: u64 = new.map(tree::file_bytes).sum();
+        let (written, after) = (merge_garbage(&store, SPAN_BYTES), store.tree());
         assert!(written < 3 * SPAN_BYTES / 2, "{written} bytes for {keys} keys");
         assert!(after.file_bytes() + 400_000 < before.file_bytes() && after.runs.len() <= 3);
         assert!(stored_contents(&store) == expected);
@@ -291,7 +310,9 @@ fn every_step_of_merges_of_random_spans_leaves_the_same_contents() {
             let first = random.random_range(0..400_u32);
             let [start, end] = [first, first + random.random_range(0..200)]
                 .map(|key| (key % 5 > 0).then(|| spaced(Space::Pages, &key.to_be_bytes()).into()));
-            Merge::of_span(&store, garbage::KeySpan { start, end })
+            let runs = &store.tree().runs;
+            let kept = random.random_range(0..runs.len());
+            Merge::of_span(&store, &runs[kept..], garbage::KeySpan { start, end })
         });
         let has_more = running.step(&store, u64::MAX).expect("merges");
         merge = Some(running).filter(|_| has_more && random.random_bool(0.97));

@@ -49,6 +49,12 @@ impl Run {
         ends.is_none_or(|(last, first)| last_key(last) < first_key(first))
     }
 
+    /// Whether the key range of one of the files overlaps that of `other`.
+    pub fn overlaps(&self, other: &Table) -> bool {
+        let next = self.files.partition_point(|file| last_key(file) < first_key(other));
+        self.files.get(next).is_some_and(|file| first_key(file) <= last_key(other))
+    }
+
     /// The entries within `bounds`. The iterator keeps the files from being deleted.
     fn range(&self, bounds: &Bounds) -> BoxedIterator<'static> {
         let first = self.files.partition_point(|file| match &bounds.0 {
