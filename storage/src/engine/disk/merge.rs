@@ -34,10 +34,8 @@ const READ_FILES_PER_STEP: u64 = 8;
 const SMALL_FILE_DIVISOR: u64 = 4;
 /// It is also rewritten if more than one in this many bytes belongs to a tombstone that may be dropped.
 const BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
-/// A merge into the oldest run compresses its blocks if the inputs have this many times the size of
-/// a file. Such data is rarely rewritten.
-const COMPRESSED_FILES: u64 = 32;
-/// So does any merge in which more than one in this many input bytes is compressed.
+/// Pages are compressed already, so a merge compresses its blocks only if more than one in this many input
+/// bytes is in compressed blocks, which earlier releases wrote.
 const COMPRESSED_SHARE_DIVISOR: u64 = 16;
 
 /// The unread part of one run.
@@ -99,8 +97,8 @@ impl Merge {
             files.filter(|file| file.metadata.data_block_compression != CompressionType::None);
         let bytes: u64 = runs.iter().map(|run| run.bytes).sum();
         // Compressed inputs stay compressed, because the merge might otherwise fill the disk.
-        let is_compressed = is_deepest && bytes >= COMPRESSED_FILES * store.options.file_bytes
-            || compressed.map(file_bytes).sum::<u64>() > bytes / COMPRESSED_SHARE_DIVISOR;
+        let is_compressed =
+            compressed.map(file_bytes).sum::<u64>() > bytes / COMPRESSED_SHARE_DIVISOR;
         let layout = Layout { is_compressed, ..Layout::new(store, entries, bytes) };
         // Inputs that cannot fill one large file are not rewritten for its sake.
         let usual_bytes =
