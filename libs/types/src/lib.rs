@@ -7,6 +7,7 @@
 pub mod bits;
 pub mod boolean_query;
 pub mod builtin;
+mod byte_search;
 pub mod charset;
 pub mod citext;
 pub mod compare;

@@ -1,6 +1,7 @@
 //! Array literals: `{1,2,NULL}`, `[0:1]={{a,b},{c,d}}`.
 
 use crate::builtin::type_info;
+use crate::byte_search::plain_length;
 use crate::error::{SqlError, SqlResult};
 use crate::numeric::is_space;
 use crate::oid::Oid;
@@ -83,7 +84,7 @@ pub fn parse_array(
     Ok(Array { element: element_type, dimensions, elements })
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     fn peek(&self) -> Option<u8> {
         self.text.as_bytes().get(self.position).copied()
     }
@@ -249,6 +250,20 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Takes an unquoted element, unless it is malformed, has an escape or ends with a blank.
+    fn take_plain_element(&mut self) -> Option<&'a str> {
+        let (rest, delimiter) = (self.text.get(self.position..)?, self.delimiter);
+        let is_end = |byte: u8| byte == b'}' || byte == delimiter;
+        let is_special = |byte: u8| is_end(byte) || matches!(byte, b'{' | b'"' | b'\\');
+        let length = rest.bytes().position(is_special)?;
+        let value = rest.get(..length).filter(|_| is_end(rest.as_bytes()[length]))?;
+        if is_space(*value.as_bytes().last()?) {
+            return None;
+        }
+        self.position += length;
+        Some(value)
+    }
+
     fn element(&mut self, element: &mut dyn FnMut(&str) -> SqlResult<Datum>) -> SqlResult<Datum> {
         let text = self.text;
         let bytes = text.as_bytes();
@@ -257,22 +272,31 @@ impl Reader<'_> {
             self.position += 1;
             let mut start = self.position;
             loop {
+                let is_special = |byte: u8| (byte == b'"') | (byte == b'\\');
+                self.position += plain_length(&bytes[self.position..], is_special);
+                let part = &text[start..self.position];
                 match bytes.get(self.position) {
                     None => return Err(malformed(text, "Unexpected end of input.")),
                     Some(b'"') => {
-                        value.push_str(&text[start..self.position]);
                         self.position += 1;
+                        if value.is_empty() {
+                            return element(part);
+                        }
+                        value.push_str(part);
                         return element(&value);
                     }
-                    Some(b'\\') => {
-                        value.push_str(&text[start..self.position]);
+                    Some(_) => {
+                        value.push_str(part);
                         start = self.position + 1;
                         self.position =
                             start + text[start..].chars().next().map_or(0, char::len_utf8);
                     }
-                    Some(_) => self.position += 1,
                 }
             }
+        }
+        if let Some(value) = self.take_plain_element() {
+            let is_null = self.has_nulls && value.eq_ignore_ascii_case("null");
+            return if is_null { Ok(Datum::Null) } else { element(value) };
         }
         let mut value = String::new();
         let mut escaped = false;

@@ -50,6 +50,8 @@ fn sql_values_round_trip_through_text_and_binary_forms() {
         (oid::CHAR, "a", "a"),
         (oid::CHAR, "\\377", "\\377"),
         (oid::UUID, "{A0EEBC99-9C0B4EF8-BB6D6BB9BD380A11}", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"),
+        (oid::UUID, "A0EEBC999C0B4EF8BB6D6BB9BD380A11", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"),
+        (oid::UUID, "a0ee-bc99-9c0b-4ef8-bb6d6bb9bd380a11", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"),
         (oid::JSON, " {\"a\" : 1} ", " {\"a\" : 1} "),
         (oid::JSONB, "{\"a\":1}", "{\"a\": 1}"),
         (oid::OID, "-1", "4294967295"),

@@ -230,6 +230,12 @@ fn parse_oid(text: &str, name: &str) -> SqlResult<Oid> {
 /// Parses a UUID: 32 hexadecimal digits, optionally in braces. A hyphen may follow any group of
 /// four digits.
 fn parse_uuid(text: &str) -> SqlResult<Uuid> {
+    // The two usual forms. The library also accepts a URN, which is longer.
+    if matches!(text.len(), 32 | 36)
+        && let Ok(uuid) = Uuid::try_parse(text)
+    {
+        return Ok(uuid);
+    }
     let wrong = || invalid_syntax("uuid", text);
     let body = match text.strip_prefix('{') {
         Some(rest) => rest.strip_suffix('}').ok_or_else(wrong)?,

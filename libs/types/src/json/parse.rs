@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::{Builder, Json, Jsonb};
+use crate::byte_search::plain_length;
 use crate::error::{SqlError, SqlResult};
 use crate::numeric::Numeric;
 use crate::sqlstate;
@@ -374,8 +375,8 @@ impl<'a> Parser<'a> {
         let mut copied = position;
         loop {
             limits::check();
-            let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | 0..=0x1f);
-            position += self.bytes()[position..].iter().take_while(is_plain).count();
+            let is_special = |byte: u8| (byte == b'"') | (byte == b'\\') | (byte < 0x20);
+            position += plain_length(&self.bytes()[position..], is_special);
             let Some(&byte) = self.bytes().get(position) else {
                 let token = &self.text[start..];
                 let detail = format!("Token \"{token}\" is invalid.");
