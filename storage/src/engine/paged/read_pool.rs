@@ -20,7 +20,7 @@ const LOAD_NANOS_MAX: u64 = 3 * SLOW_LOAD_NANOS;
 /// Each load has this fraction of the weight in the average.
 const LOADS_IN_AVERAGE: u64 = 8;
 /// After a slow load, this many operations [expect](ReadPool::expects_loads) to need loads too.
-const EXPECTING_OPERATIONS: u32 = 64;
+const EXPECTING_OPERATIONS: u32 = 16;
 const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The loads of one caller.

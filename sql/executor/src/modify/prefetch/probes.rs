@@ -80,15 +80,18 @@ fn is_computable(index: &TargetIndex) -> bool {
 /// Whether `assignments` can give a row of `target` another unique key.
 pub fn may_change_keys(target: &Target, assignments: &[(usize, Expr)]) -> SqlResult<bool> {
     let codec = RowCodec::cached(&target.relation)?;
-    let may_change = |attribute: &Option<usize>| {
-        let mut changed = assignments.iter().chain(&target.generated);
-        attribute.is_none_or(|attribute| changed.any(|(position, _)| *position == attribute))
-    };
+    let changed = || assignments.iter().chain(&target.generated);
+    Ok(may_be_checked(target, &codec, |column| changed().any(|one| one.0 == column)))
+}
+
+/// Whether a unique or exclusion check of `target` may depend on one of the chosen columns.
+fn may_be_checked(target: &Target, codec: &RowCodec, is_chosen: impl Fn(usize) -> bool) -> bool {
+    let may_depend = |attribute: &Option<usize>| attribute.is_none_or(&is_chosen);
     let mut indexes = codec.indexes().iter().zip(&target.relation.indexes).enumerate();
-    Ok(indexes.any(|(position, (layout, index))| {
+    indexes.any(|(position, (layout, index))| {
         (layout.unique || target.exclusions.iter().any(|one| one.index == position))
-            && (index.predicate.is_some() || layout.attributes.iter().any(may_change))
-    }))
+            && (index.predicate.is_some() || layout.attributes.iter().any(may_depend))
+    })
 }
 
 impl<'a> Probes<'a> {
@@ -123,11 +126,12 @@ impl<'a> Probes<'a> {
             let partition = self.partition(target, oid)?;
             return self.try_add(&partition.0, partition.1.to_partition(row));
         }
-        for (position, value) in &target.generated {
+        let codec = RowCodec::cached(&target.relation).ok()?;
+        let is_needed = |column: usize| may_be_checked(target, &codec, |other| other == column);
+        for (position, value) in target.generated.iter().filter(|one| is_needed(one.0)) {
             let value = is_pure(value).then(|| evaluate(value, &row, &scope).ok());
             row[*position] = value.flatten().unwrap_or_default();
         }
-        let codec = RowCodec::cached(&target.relation).ok()?;
         for (position, index) in codec.indexes().iter().enumerate() {
             let exclusion = target.exclusions.iter().find(|one| one.index == position);
             let oid = target.relation.indexes[position].oid;
