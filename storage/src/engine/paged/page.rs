@@ -181,8 +181,11 @@ impl Page {
     }
 
     /// As [`Page::search`], for a key that is above all keys before the index `low`.
-    fn search_from(&self, mut low: usize, key: &[u8]) -> Result<usize, usize> {
-        let mut high = self.len;
+    fn search_from(&self, low: usize, key: &[u8]) -> Result<usize, usize> {
+        self.search_within(low, self.len, key)
+    }
+
+    fn search_within(&self, mut low: usize, mut high: usize, key: &[u8]) -> Result<usize, usize> {
         while low < high {
             let middle = low.midpoint(high);
             match compare(self.key(middle), key) {
@@ -207,10 +210,14 @@ impl Page {
     /// those that were searched before; it starts at zero.
     #[inline]
     pub fn get_next(&self, next: &mut usize, key: &[u8]) -> Option<Option<&[u8]>> {
-        let place = match (*next < self.len).then(|| compare(self.key(*next), key))? {
-            Ordering::Less => self.search_from(*next + 1, key),
-            Ordering::Equal => Ok(*next),
-            Ordering::Greater => Err(*next),
+        let place = match *next {
+            at if at >= self.len => return None,
+            0 => self.search(key),
+            at => match compare(self.key(at), key) {
+                Ordering::Less => self.search_from(at + 1, key),
+                Ordering::Equal => Ok(at),
+                Ordering::Greater => Err(at),
+            },
         };
         *next = place.map_or_else(|after| after, |index| index + 1);
         Some(self.entry(place.ok()?).1)
@@ -221,9 +228,24 @@ impl Page {
         if self.is_empty() {
             return 0..0;
         }
-        let position = |key| self.search(key).unwrap_or_else(|after| after);
-        let first = if start <= self.key(0) { 0 } else { position(start) };
-        first..end.filter(|end| *end <= self.key(self.len - 1)).map_or(self.len, position)
+        let is_before = compare(start, self.key(0)).is_le();
+        let first = if is_before { 0 } else { self.search(start).unwrap_or_else(|after| after) };
+        first..self.range_end(first, end)
+    }
+
+    /// The index of the first key from the index `first` on that is not below `end`. Most ranges are
+    /// short or cover the page, and then few keys are read.
+    pub fn range_end(&self, first: usize, end: Option<&[u8]>) -> usize {
+        let Some(end) = end.filter(|_| first < self.len) else { return self.len };
+        let is_below = |index| compare(self.key(index), end).is_lt();
+        if first == 0 && is_below(self.len - 1) {
+            return self.len;
+        }
+        let (mut low, mut high) = (first, first);
+        while high < self.len && is_below(high) {
+            (low, high) = (high + 1, high + 1 + (high - first));
+        }
+        self.search_within(low, high.min(self.len), end).unwrap_or_else(|after| after)
     }
 }
 
@@ -266,6 +288,25 @@ mod tests {
                 assert_eq!(merged.bytes(), Page::pack(&all).bytes());
                 assert_eq!(merged.entries().collect::<Vec<_>>(), all);
                 assert!(size == 0 || older.merged(&newer, size - 1).is_none());
+            }
+        }
+    }
+
+    #[test]
+    fn ranges_and_ascending_look_ups_find_the_same_keys_as_a_filter() {
+        for count in 0..20_u8 {
+            let keys: Vec<[u8; 1]> = (0..count).map(|index| [2 * index + 1]).collect();
+            let entries: Vec<Entry<'_>> = keys.iter().map(|key| (&key[..], None)).collect();
+            let (page, last) = (Page::pack(&entries), 2 * count + 1);
+            for (start, end) in (0..=last).flat_map(|start| (0..=last).map(move |end| (start, end)))
+            {
+                let within = (0..keys.len()).filter(|at| (start..end).contains(&keys[*at][0]));
+                let found = page.between(&[start], Some(&[end]));
+                assert!(within.eq(found), "{start}..{end}");
+                let mut next = 0;
+                for key in (start..=last).step_by(usize::from(end) + 1) {
+                    assert_eq!(page.get_next(&mut next, &[key]).is_some(), keys.contains(&[key]));
+                }
             }
         }
     }

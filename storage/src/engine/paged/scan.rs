@@ -108,7 +108,8 @@ impl TreeScan {
         let leaf = match loaded {
             Loaded::Leaf(leaf) => leaf,
             Loaded::Inner(node, height) => {
-                let rest = node.child_at(start)..node.page.between(&[], end).end.max(1);
+                let first = node.child_at(start);
+                let rest = first..node.page.range_end(first + 1, end);
                 self.path.push(Frame { child, node, height, rest });
                 return false;
             }
