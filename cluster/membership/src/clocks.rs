@@ -40,7 +40,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of clock probes sent to each peer per round. The first probe also wakes the peer's
-/// runtime, so the second measures a shorter round trip.
+/// runtime, so the second measures a shorter round trip. An idle node sends only the first.
 const PROBES: usize = 2;
 /// A node exits if its peers' clocks have shown for this long that its own clock is off by more
 /// than `--max-clock-offset` allows.
@@ -250,13 +250,14 @@ impl ClockSync {
         Some((report, round_trip))
     }
 
-    async fn round(self: &Arc<Self>, timeout: Duration) {
+    async fn round(self: &Arc<Self>, timeout: Duration, is_idle: bool) {
         let is_urgent = !self.with_estimator(|estimator| estimator.is_settled());
+        let count = if is_idle && !is_urgent { 1 } else { PROBES };
         let probes = self.membership.peers().into_iter().map(|node| {
             let (sync, (running, ended)) = (self.clone(), oneshot::channel::<()>());
             let probing = async move {
                 let Ok(id) = u32::try_from(node) else { return };
-                for _ in 0..PROBES {
+                for _ in 0..count {
                     let Some((report, round_trip)) = sync.probe(node, is_urgent).await else {
                         break;
                     };
@@ -296,19 +297,21 @@ impl ClockSync {
         if !self.membership.is_multi_node() {
             return Ok(());
         }
-        self.round(FIRST_ROUND_TIMEOUT).await;
+        self.round(FIRST_ROUND_TIMEOUT, false).await;
         self.check_declared_error(0)
     }
 
     /// Probes the peers' clocks periodically, and sleeps while the node has no peers. Returns only
     /// if the peers' clocks show that this node's clock is off by more than `--max-clock-offset`
     /// allows. As an inline task, it shares its writes with the other messages of a tick.
-    pub async fn run(self: Arc<Self>) -> NodeError {
+    /// The node counts as idle while `watermark` stands still.
+    pub async fn run(self: Arc<Self>, watermark: impl Fn() -> Timestamp) -> NodeError {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
-        let mut outvoted_since = None;
+        let (mut outvoted_since, mut last_watermark) = (None, None);
         loop {
-            self.round(ROUND_TIMEOUT).await;
+            let current = watermark();
+            self.round(ROUND_TIMEOUT, last_watermark.replace(current) == Some(current)).await;
             let now = counter_nanos();
             match self.check_declared_error(1) {
                 Ok(()) => outvoted_since = None,

@@ -14,10 +14,10 @@ use protocol::JournalId;
 
 use crate::member::Context;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The quorum counts as lost after this many failed checks in a row. That many checks take longer
 /// than an election or one missed heartbeat, so neither event counts as a loss of quorum.
-const FAILED_CHECKS_MAX: u32 = 10;
+const FAILED_CHECKS_MAX: u32 = 13;
 
 pub struct QuorumMonitor {
     context: Arc<Context>,

@@ -57,7 +57,7 @@ use crate::state::State;
 use crate::store::{self, Record, Store, blocking};
 use crate::timeline::TimelineId;
 
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(200);
 /// A standby keeps its own journal entries for at least this long, because it may become the
 /// primary at any moment. The other clusters would then need its recent entries immediately, before
 /// it has computed which entries to keep for them.

@@ -6,10 +6,11 @@
 //! | --- | --- | --- |
 //! | is the only member | off | sleeps |
 //! | leads | off | triggers a heartbeat at each [tick](runtime::ticks), together with the node's other groups |
-//! | has heard from a leader, or voted, within the election timeout | off | checks again when that time has passed |
+//! | has heard from its leader within the election timeout | off | checks again at the next tick |
 //! | otherwise | on | the same |
 //!
-//! openraft starts no election within the election timeout, so none is delayed.
+//! openraft first waits for the leader's lease to end, which takes longer than a tick. So it starts its
+//! elections on time.
 //!
 //! A node whose journals are idle, and whose followers answer promptly, sends heartbeats only every
 //! [`QUIET_INTERVAL`]. The first append does not wait, because the leader's lease is longer.
@@ -27,7 +28,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use protocol::JournalId;
 use runtime::ticks;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::log::Log;
 use crate::node::{JournalConfig, RaftGroup};
@@ -76,8 +77,12 @@ impl Pace {
     fn interval(&self) -> Duration {
         match Instant::now() < *self.busy_until.lock() {
             true => self.heartbeat,
-            false => QUIET_INTERVAL.min(self.election * 2 / 3).max(self.heartbeat),
+            false => self.quiet_interval(),
         }
+    }
+
+    fn quiet_interval(&self) -> Duration {
+        QUIET_INTERVAL.min(self.election * 2 / 3).max(self.heartbeat)
     }
 }
 
@@ -128,19 +133,20 @@ impl Responses {
 pub(crate) async fn run(raft: RaftGroup, journal: JournalId, log: Log, responses: Arc<Responses>) {
     let mut changes = raft.server_metrics();
     loop {
-        let (own, leads, members) = {
+        let (own, leader, leads, members) = {
             let metrics = changes.borrow_and_update();
-            (metrics.id, metrics.state == ServerState::Leader, metrics.membership_config.clone())
+            let leads = metrics.state == ServerState::Leader;
+            (metrics.id, metrics.current_leader, leads, metrics.membership_config.clone())
         };
         let (has_peers, voter_sets) = (members.nodes().count() > 1, members.get_joint_config());
         // openraft elects the only voter at its next tick, without a timeout.
-        let follows = has_peers && !leads && !members.voter_ids().eq([own]);
+        let follows = has_peers && !leads && leader.is_some() && !members.voter_ids().eq([own]);
         raft.runtime_config().tick(has_peers && !leads);
         let is_running = tokio::select! {
             biased;
             changed = changes.changed() => changed.is_ok(),
             () = lead(&raft, journal, &log, &responses, own, voter_sets), if has_peers && leads => false,
-            () = follow(&raft, responses.pace.election), if follows => false,
+            () = follow(&raft, &responses.pace), if follows => false,
         };
         if !is_running {
             return;
@@ -177,14 +183,12 @@ async fn lead(
     }
 }
 
-/// Runs openraft's timer only while the leader has been silent for `election`, until the group stops.
-async fn follow(raft: &RaftGroup, election: Duration) {
+/// Runs openraft's timer only while the leader is silent, until the group stops.
+async fn follow(raft: &RaftGroup, pace: &Pace) {
     while let Ok(heard_at) = raft.with_raft_state(|state| state.vote_last_modified()).await {
-        let now = Instant::now();
-        let silence = heard_at.map_or(election, |at| openraft::Instant::elapsed(&at));
-        let left = election.saturating_sub(silence);
-        raft.runtime_config().tick(left.is_zero());
-        sleep_until(now + if left.is_zero() { election } else { left }).await;
+        let is_silent = heard_at.is_none_or(|at| openraft::Instant::elapsed(&at) >= pace.election);
+        raft.runtime_config().tick(is_silent);
+        ticks::next(pace.quiet_interval()).await;
     }
 }
 

@@ -411,8 +411,12 @@ impl Writer {
         if reserved_bytes > 0 {
             self.shared.space_changed.notify_waiters();
         }
-        for done in completions.drain(..) {
-            done(Ok(()));
+        let is_shared = completions.len() > 1 && self.shared.has_peers.load(Ordering::Relaxed);
+        let mut complete = || completions.drain(..).for_each(|done| done(Ok(())));
+        match is_shared {
+            // In one scope, the acknowledgements of all groups share a write.
+            true => runtime::inline::run(complete),
+            false => complete(),
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ impl OpenAuditLog {
 
 async fn maintain(log: Arc<Log>) {
     loop {
-        tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+        runtime::ticks::next(MAINTENANCE_INTERVAL).await;
         if log.has_started() {
             let log = Arc::clone(&log);
             drop(runtime::spawn_blocking(move || log.maintain()).await);

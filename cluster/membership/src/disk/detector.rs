@@ -156,6 +156,11 @@ impl Detector {
         !self.is_stalled && self.current_wait() >= self.limit
     }
 
+    /// Whether no operation is pending, and none has lasted from one sample to the next lately.
+    pub fn is_idle(&self) -> bool {
+        self.finished.is_empty() && self.pending.iter().all(|one| one.operation.is_none())
+    }
+
     pub fn report(&self) -> DiskReport {
         let health = self.health();
         let waits = self.finished.iter().map(|one| one.wait);

@@ -28,6 +28,8 @@ use crate::member::Context;
 use crate::placement::MAX_LAG_TO_LEAD;
 
 const TICK: Duration = Duration::from_millis(100);
+/// The interval while no operation is pending, and none has been slow lately.
+const IDLE_TICK: Duration = Duration::from_millis(200);
 /// When the monitor samples the disk, it adds the time since the previous sample to the duration of
 /// a pending operation, but at most this much. A pause of the whole process therefore does not
 /// count as a disk stall.
@@ -113,9 +115,11 @@ impl DiskMonitor {
         let mut abstentions: BTreeMap<JournalId, Abstention> = BTreeMap::new();
         let (mut round, mut has_asked) = (heartbeats.rounds(), false);
         let (mut logged, mut retried_at) = (DiskHealth::Healthy, Instant::now());
+        let mut is_idle = false;
         loop {
-            runtime::ticks::next(TICK).await;
+            runtime::ticks::next(if is_idle { IDLE_TICK } else { TICK }).await;
             let sample = self.sample(LONGEST_TICK);
+            is_idle = self.detector.lock().0.is_idle();
             if std::mem::replace(&mut round, heartbeats.rounds()) != round {
                 self.compare();
             }

@@ -19,6 +19,7 @@ use journal::{
 };
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
+use protocol::storage::ReadStorage;
 use protocol::{Feature, JournalId, ServiceId};
 use runtime::Clock;
 use storage::{Storage, StorageOptions};
@@ -459,7 +460,9 @@ impl Startup {
         if let Some(sync) = self.clock_sync.clone() {
             sync.connect(member.journals().clone());
             let failure = self.failure.clone();
-            runtime::inline::spawn(async move { failure.raise(sync.run().await) });
+            let storage = member.context.storage.clone();
+            let running = sync.run(move || ReadStorage::watermark(&*storage));
+            runtime::inline::spawn(async move { failure.raise(running.await) });
         }
         let (changes, homes) = (member.changes.clone(), self.config.identity.home_regions.clone());
         let (context, repair_after) = (member.context.clone(), self.config.repair_after);

@@ -23,7 +23,7 @@ use crate::placement::reconciler::{last_answer, observe_heartbeats};
 use crate::view::MembershipSnapshot;
 use crate::{NodeRecord, NodeState};
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
 /// Slots are balanced once no node has joined for this long, so that each moves only once.
 const JOIN_PAUSE: Duration = Duration::from_secs(3);
 /// The longest wait for a node that has begun to join.

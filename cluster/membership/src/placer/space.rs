@@ -27,7 +27,9 @@ use crate::platform::blocking;
 
 /// The highest capacity. It is so far above 256 slots that it limits nothing.
 pub(super) const AMPLE: u16 = 1_024;
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
+/// The interval while the size of storage stays the same. A heartbeat reports the result no more often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a node reports about its disk, from cluster version 3 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,8 +144,9 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
     if context.platform.spare_bytes().is_none() {
         return;
     }
+    let (mut is_idle, mut last_bytes) = (false, None);
     loop {
-        runtime::ticks::next(INTERVAL).await;
+        runtime::ticks::next(if is_idle { IDLE_INTERVAL } else { INTERVAL }).await;
         if !context.membership.version().has(Feature::AutomaticPlacement) {
             continue;
         }
@@ -161,6 +164,8 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
         let capacity = estimator.observe(sample, Instant::now(), backoff);
         context.heartbeats.set_space(Space { stored_bytes, capacity });
         census.step(&context, stored_bytes).await;
+        let has_changed = last_bytes.replace(stored_bytes) != Some(stored_bytes);
+        is_idle = !has_changed && slots.gaining().is_empty() && !census.is_running();
     }
 }
 

@@ -125,6 +125,10 @@ pub(super) struct Census {
 }
 
 impl Census {
+    pub(super) fn is_running(&self) -> bool {
+        self.pass.is_some()
+    }
+
     fn is_due(&self, held: SlotSet, stored_bytes: u64) -> bool {
         self.last.is_none_or(|(at, slots, bytes)| {
             let has_changed = !slots.includes(held) || stored_bytes.abs_diff(bytes) > bytes / 16;

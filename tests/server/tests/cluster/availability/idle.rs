@@ -12,8 +12,8 @@ use super::proxy::{Fault, counted_link};
 use super::{LIMIT, retry, until};
 
 /// Raft heartbeats and their responses take 20 writes a second, and node heartbeats and clock probes
-/// another 20. TCP adds one acknowledgement to each exchange.
-const WRITES_PER_SECOND_MAX: usize = 46;
+/// another 8. TCP adds one acknowledgement to each exchange, which makes at most 60 packets.
+const WRITES_PER_SECOND_MAX: usize = 40;
 const WINDOW: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
