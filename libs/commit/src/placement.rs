@@ -2,12 +2,12 @@
 //!
 //! A small commit that is alone on a single node starts [inline](runtime::inline). The session's
 //! thread then takes it through the adjudicator and Raft to the WAL's queue. After the sync, the
-//! WAL's thread takes it on to the crossbar. Overlapping commits use the worker threads, where they
+//! WAL's thread takes it on to storage's buffer. Overlapping commits use the worker threads, where they
 //! share journal entries and leave the WAL's thread free for the next sync. So do all commits of a
 //! cluster, whose Raft groups must send heartbeats on time.
 //!
-//! Only the WAL's thread syncs and only the crossbar's thread applies, so a stalled sync or a slow
-//! apply holds up no task. One single-threaded runtime for the inline tasks would add two thread
+//! Only the WAL's thread syncs, and the crossbar's thread applies whatever may wait, so a stalled sync or
+//! a slow apply holds up no task. One single-threaded runtime for the inline tasks would add two thread
 //! changes to each commit. It would also put the conflict check of a large commit in front of every
 //! other shard's work and of Raft's heartbeats.
 
@@ -21,10 +21,6 @@ use protocol::transaction::CommitRequest;
 /// most this many bytes.
 const INLINE_KEYS: Threshold = Threshold::new(128, 2..=16);
 const INLINE_BYTES: Threshold = Threshold::new(64 << 10, 128..=4_096);
-
-static INLINE_COMMITS: std::sync::LazyLock<usize> = std::sync::LazyLock::new(|| {
-    std::env::var("QUORATE_INLINE_COMMITS").ok().and_then(|text| text.parse().ok()).unwrap_or(1)
-});
 
 pub fn is_small(request: &CommitRequest) -> bool {
     let CommitRequest { writes, row_deltas, checks, ranges, .. } = request;
@@ -51,7 +47,7 @@ pub struct Undecided {
 
 impl UndecidedCommits {
     pub fn begin(self: &Arc<Self>) -> Undecided {
-        let overlaps = self.count.fetch_add(1, Ordering::Relaxed) >= *INLINE_COMMITS;
+        let overlaps = self.count.fetch_add(1, Ordering::Relaxed) > 0;
         let last_overlapped = self.last_overlapped.swap(overlaps, Ordering::Relaxed);
         Undecided { commits: Arc::clone(self), is_alone: !overlaps && !last_overlapped }
     }

@@ -75,9 +75,7 @@ pub struct SingleNodeInline {
 
 impl crossbar::InlinePolicy for SingleNodeInline {
     fn is_enabled(&self) -> bool {
-        static OFF: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| std::env::var_os("QUORATE_NO_INLINE_DELIVERY").is_some());
-        !self.membership.is_multi_node() && !*OFF
+        !self.membership.is_multi_node()
     }
 
     fn applies_at_once(&self, delivery: &Delivery) -> bool {
