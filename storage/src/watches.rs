@@ -21,6 +21,11 @@ use protocol::transaction::DecidedTransaction;
 /// The maximum number of changed keys that one watch on a key range records. A watch that exceeds
 /// this number fails.
 const WATCHED_KEYS_MAX: usize = 4_000_000;
+/// It also fails if its keys take more than this fraction of the node's memory limit. Taking the keys
+/// needs as much memory again.
+const NODE_FRACTION: usize = 8;
+/// About the memory of a recorded key besides its bytes.
+const KEY_OVERHEAD_BYTES: usize = 56;
 
 /// The registry of active watches. A watch records which keys of one key range change. While no
 /// watch exists, the cost per transaction is one atomic load.
@@ -52,19 +57,31 @@ struct Watch {
     start: Bytes,
     end: Bytes,
     starts_after: Timestamp,
-    /// The last commit timestamp of each changed key. `None` once the watch has failed because too
-    /// many keys changed.
-    changed: Mutex<Option<HashMap<Box<[u8]>, Timestamp>>>,
+    bytes_max: usize,
+    /// `None` once the watch has failed because too many keys changed.
+    changed: Mutex<Option<ChangedKeys>>,
+}
+
+#[derive(Default)]
+struct ChangedKeys {
+    /// The last commit timestamp of each key.
+    commits: HashMap<Box<[u8]>, Timestamp>,
+    /// The memory of `commits`.
+    bytes: usize,
 }
 
 impl Watches {
     /// Starts a watch that records which keys in `start..end` change. The caller must hold
     /// storage's applier lock, so that the watch does not miss a transaction that is being applied.
     pub fn begin(&self, start: Bytes, end: Bytes) -> Arc<dyn ChangeWatch> {
+        self.begin_within(start, end, limits::Budget::installed().node_bytes / NODE_FRACTION)
+    }
+
+    fn begin_within(&self, start: Bytes, end: Bytes, bytes_max: usize) -> Arc<dyn ChangeWatch> {
         let mut filtering = self.filtering.lock();
         let starts_after = filtering.filtered_up_to.unwrap_or_default();
-        let changed = Mutex::new(Some(HashMap::new()));
-        let watch = Arc::new(Watch { start, end, starts_after, changed });
+        let changed = Mutex::new(Some(ChangedKeys::default()));
+        let watch = Arc::new(Watch { start, end, starts_after, bytes_max, changed });
         if watch.end[..] > FIRST_USER_TABLE.to_be_bytes()[..] {
             filtering.watches.retain(|watch| watch.strong_count() > 0);
             filtering.watches.push(Arc::downgrade(&watch));
@@ -123,9 +140,11 @@ impl Watch {
         for key in
             written.chain(added).filter(|key| self.start[..] <= **key && **key < self.end[..])
         {
-            changed.insert(key.into(), transaction.tau_commit);
+            if changed.commits.insert(key.into(), transaction.tau_commit).is_none() {
+                changed.bytes += key.len() + KEY_OVERHEAD_BYTES;
+            }
         }
-        if changed.len() > WATCHED_KEYS_MAX {
+        if changed.commits.len() > WATCHED_KEYS_MAX || changed.bytes > self.bytes_max {
             *guard = None;
         }
         guard.is_some()
@@ -139,12 +158,13 @@ impl ChangeWatch for Watch {
 
     fn take(&self, up_to: Timestamp) -> Option<Vec<Bytes>> {
         let mut guard = self.changed.lock();
-        let changed = guard.as_mut()?;
-        let mut keys: Vec<Bytes> = changed.keys().map(|key| Bytes::copy_from_slice(key)).collect();
+        let ChangedKeys { commits, bytes } = guard.as_mut()?;
+        let mut keys: Vec<Bytes> = commits.keys().map(|key| Bytes::copy_from_slice(key)).collect();
         // Return all changed keys. A key whose latest change is after `up_to` is included, because
-        // it may also have changed earlier. Such a key also stays in `changed`, so that the next
+        // it may also have changed earlier. Such a key also stays in `commits`, so that the next
         // call reports it again.
-        changed.retain(|_, tau| *tau > up_to);
+        commits.retain(|_, tau| *tau > up_to);
+        *bytes = commits.keys().map(|key| key.len() + KEY_OVERHEAD_BYTES).sum();
         drop(guard);
         keys.sort_unstable();
         Some(keys)
@@ -191,5 +211,18 @@ mod tests {
         drop(watch);
         watches.note(&transaction(30, &["c"], &[]));
         assert!(!watches.any.load(Ordering::Acquire), "the dropped watch is removed");
+    }
+
+    #[test]
+    fn watch_fails_when_the_keys_that_are_not_taken_exceed_its_memory() {
+        let watches = Watches::default();
+        let (start, end) = (Bytes::from_static(b"a"), Bytes::from_static(b"z"));
+        let watch = watches.begin_within(start, end, 2 * (1 + KEY_OVERHEAD_BYTES));
+        watches.note(&transaction(10, &["a", "b"], &["b"]));
+        assert_eq!(watch.take(Timestamp(10)).map(|keys| keys.len()), Some(2));
+        watches.note(&transaction(20, &["c", "d"], &[]));
+        assert_eq!(watch.take(Timestamp(15)).map(|keys| keys.len()), Some(2));
+        watches.note(&transaction(30, &["e"], &[]));
+        assert!(watch.take(Timestamp(30)).is_none());
     }
 }
