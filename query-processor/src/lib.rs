@@ -53,6 +53,7 @@ pub use execution::plan_cache::verify_plans;
 pub use jobs::automatic_analyze;
 pub use processor::Processor;
 pub use services::directory::CatalogDirectory;
-pub use services::node::{NodeView, PageSample, ProcessorConfig, Start, TransactionLimits};
+pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
 pub use services::{Services, peers, scram, temporary_tables};
 pub use settings::Settings;
+pub use statistics::sample::PageSample;

@@ -176,7 +176,11 @@ async fn analyze_throttled(
             .map_err(errors::from_read)
     });
     let (own, target) = (Arc::clone(services), number(services, "default_statistics_target"));
-    let pages = runtime::spawn_blocking(move || sample::pages_of(&own, table, target as usize));
+    let pages = runtime::spawn_blocking(move || {
+        sample::pages_of(table, target as usize, |range, wanted| {
+            own.node.sample_pages(range, wanted)
+        })
+    });
     let pages = pages.await.map_err(sampling_failed)?;
     let values = LargeValues::in_storage(&services.storage, tau);
     let mut sampler = Sampler::new(relation, catalog, values, open, pages)?;

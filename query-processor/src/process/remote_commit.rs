@@ -14,9 +14,10 @@ use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::commit::history::commit_number;
-use crate::services::node::{NodeView, PageSample};
+use crate::services::node::NodeView;
 use crate::services::slots::CommitBatch;
 use crate::services::slots::record::CommitPosition;
+use crate::statistics::sample::PageSample;
 
 pub struct RemoteCommit {
     pub rpc: Arc<RpcClient>,

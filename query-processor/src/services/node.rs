@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::slots::SlotSet;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
 use crate::services::slots::CommitBatch;
 use crate::services::slots::record::CommitPosition;
 use crate::services::slots::sweep::SlotLimits;
+use crate::statistics::sample::PageSample;
 
 /// The operator's configuration of a query processor.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,17 +76,6 @@ pub struct Start {
     pub node: u32,
     /// Distinguishes this start of the node from all its other starts.
     pub number: u64,
-}
-
-/// Some of the pages of a table.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PageSample {
-    /// The keys of each page, from a start up to an exclusive end, in key order.
-    pub ranges: Vec<(Bytes, Bytes)>,
-    /// The probability with which any one row is in `ranges`.
-    pub share: f64,
-    /// The slots whose rows the pages have.
-    pub slots: SlotSet,
 }
 
 /// The query processor's interface to its node.

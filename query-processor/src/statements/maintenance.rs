@@ -263,7 +263,9 @@ fn sample(environment: &Arc<StatementEnvironment>, relation: &Arc<Relation>) -> 
     // The stored pages do not show where the transaction's own rows are.
     let pages = match environment.transaction.has_written_in(&rows_of(relation.table_id)) {
         true => None,
-        false => pages_of(&environment.services, relation.table_id, target as usize),
+        false => pages_of(relation.table_id, target as usize, |range, wanted| {
+            environment.services.node.sample_pages(range, wanted)
+        }),
     };
     let reader = Arc::clone(environment);
     let open = Box::new(move |(start, end)| {

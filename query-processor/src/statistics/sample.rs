@@ -25,11 +25,10 @@ use protocol::key::{FIRST_SPREAD_TABLE, PRIMARY_INDEX, home_of, prefix, prefix_e
 use protocol::placement::Placement;
 use protocol::slots::SlotSet;
 use protocol::storage::{ScanCursor, StoredRow};
+use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row, SqlResult, oid};
 
 use crate::errors;
-use crate::services::Services;
-use crate::services::node::PageSample;
 use crate::statistics::analyzed::is_small;
 use crate::statistics::extended;
 
@@ -105,9 +104,25 @@ impl SampledRows {
     }
 }
 
+/// Some of the pages of a table.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PageSample {
+    /// The keys of each page, from a start up to an exclusive end, in key order.
+    pub ranges: Vec<(Bytes, Bytes)>,
+    /// The probability with which any one row is in `ranges`.
+    pub share: f64,
+    /// The slots whose rows the pages have.
+    pub slots: SlotSet,
+}
+
 /// The pages of `table` that ANALYZE should read with the statistics target `target`; `None` for all.
-pub fn pages_of(services: &Services, table: TableId, target: usize) -> Option<PageSample> {
-    let pages = services.node.sample_pages(rows_of(table), PAGES_PER_TARGET * target.max(1))?;
+/// `sample_pages` chooses a number of this node's pages in a key range.
+pub fn pages_of(
+    table: TableId,
+    target: usize,
+    sample_pages: impl FnOnce((Bytes, Bytes), usize) -> Option<PageSample>,
+) -> Option<PageSample> {
+    let pages = sample_pages(rows_of(table), PAGES_PER_TARGET * target.max(1))?;
     for_whole_table(pages, table)
 }
 
