@@ -189,10 +189,10 @@ fn round(
         collected => collected,
     };
     let (engine, signals) = (storage.engine(), &storage.checkpoints);
+    let needs_all_commits = signals.is_requested.swap(false, Ordering::Relaxed);
     let round = Round {
         has_waited,
-        is_requested: signals.is_requested.swap(false, Ordering::Relaxed)
-            || engine.should_persist(),
+        is_requested: needs_all_commits || engine.should_persist(),
         collected: *collected.as_ref().unwrap_or(&1),
         journal_bytes: signals.journal_bytes.load(Ordering::Relaxed),
         dirty_bytes: engine.dirty_bytes(),
@@ -201,7 +201,9 @@ fn round(
     let is_filtered = storage.filtered_up_to() > Timestamp::ZERO;
     let received = if is_filtered { storage.slots().needed() } else { SlotSet::ALL };
     if schedule.is_due(round, journal_bytes_max(storage.options().journal_bytes, received)) {
-        events.durable(&storage.persist().inspect_err(|_| signals.request())?);
+        let applied =
+            if needs_all_commits { storage.persist() } else { storage.persist_promptly() };
+        events.durable(&applied.inspect_err(|_| signals.request())?);
         *schedule = Schedule::after_checkpoint(round);
     } else {
         storage.dirty.mark();

@@ -386,6 +386,22 @@ impl Storage {
     /// up to the returned positions.
     pub fn persist(&self) -> Result<Applied, EngineError> {
         self.merge_if_possible()?;
+        self.persist_merged()
+    }
+
+    /// Like [`Storage::persist`], but does not wait for a running merge. A buffer of deletions can
+    /// replace so many bytes that the dirty pages would reach their limit, at which commits wait for
+    /// the whole checkpoint.
+    pub(crate) fn persist_promptly(&self) -> Result<Applied, EngineError> {
+        if self.buffer.sealed().is_none() || self.buffer.signal.has_failed() {
+            return self.persist();
+        }
+        // The buffered commits need another checkpoint.
+        self.dirty.mark();
+        self.persist_merged()
+    }
+
+    fn persist_merged(&self) -> Result<Applied, EngineError> {
         let writer = self.writer.lock();
         let applied = writer.stored.clone();
         assert!(
@@ -426,4 +442,46 @@ fn next_slice(segment: &Segment, start: usize, versions: usize) -> Range<usize> 
         end += same.len();
     }
     start..end
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use protocol::delivery::{DeliveredTransaction, Delivery};
+    use protocol::journal::{JournalEntry, Position};
+    use protocol::transaction::{DecidedTransaction, DecidedWrite};
+    use protocol::{JournalId, Timestamp, TransactionId};
+
+    use crate::{MemoryEngine, Storage, StorageOptions};
+
+    fn apply(storage: &Storage, tau: u64) {
+        let write = DecidedWrite { key: Bytes::from_static(b"\0\0\0\x07row"), value: None };
+        let entry = Arc::new(JournalEntry::Transactions(vec![DecidedTransaction {
+            id: TransactionId(uuid::Uuid::from_u128(tau.into())),
+            tau_start: Timestamp(tau - 1),
+            tau_commit: Timestamp(tau),
+            writes: vec![write].into(),
+            row_deltas: Vec::new(),
+        }]));
+        let transactions = DeliveredTransaction::new(JournalId(0), entry, 0).into_iter().collect();
+        let positions = vec![(JournalId(0), Position(tau))];
+        let delivery = Delivery { transactions, watermark: Timestamp(tau), positions };
+        storage.apply_all(&delivery).expect("applied");
+    }
+
+    #[test]
+    fn scheduled_checkpoint_does_not_wait_for_a_running_merge() {
+        let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
+        let storage = storage.expect("opens");
+        let durable = || storage.persist_promptly().expect("persists").positions[&JournalId(0)];
+        apply(&storage, 10);
+        assert_eq!(durable(), Position(10));
+        apply(&storage, 20);
+        assert!(storage.applier.lock().seal(&storage.buffer));
+        assert_eq!(durable(), Position(10));
+        storage.merge().expect("merges");
+        assert_eq!(durable(), Position(20));
+    }
 }
