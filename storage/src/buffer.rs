@@ -270,6 +270,11 @@ impl Buffer {
         self.segments.read().sealed.clone()
     }
 
+    /// Whether some thread is merging a segment.
+    pub fn is_merging(&self) -> bool {
+        self.segments.read().sealed.is_some() && !self.signal.has_failed()
+    }
+
     /// Whether `segment` is still the sealed one.
     pub fn is_sealed(&self, segment: &SharedSegment) -> bool {
         self.segments.read().sealed.as_ref().is_some_and(|one| Arc::ptr_eq(&one.segment, segment))

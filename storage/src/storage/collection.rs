@@ -66,7 +66,8 @@ impl Storage {
         };
         let limit = limit.min(watermark.minus_nanos(self.options.retention_nanos));
         let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
-        if self.buffer.merged() < limit.max(until) {
+        // Waiting for a running merge would delay the checkpoint that follows the collection.
+        if self.buffer.merged() < limit.max(until) && !self.buffer.is_merging() {
             self.merge_if_possible()?;
         }
         let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));

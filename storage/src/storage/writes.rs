@@ -393,7 +393,7 @@ impl Storage {
     /// replace so many bytes that the dirty pages would reach their limit, at which commits wait for
     /// the whole checkpoint.
     pub(crate) fn persist_promptly(&self) -> Result<Applied, EngineError> {
-        if self.buffer.sealed().is_none() || self.buffer.signal.has_failed() {
+        if !self.buffer.is_merging() {
             return self.persist();
         }
         // The buffered commits need another checkpoint.
@@ -473,13 +473,15 @@ mod tests {
 
     #[test]
     fn scheduled_checkpoint_does_not_wait_for_a_running_merge() {
-        let storage = Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default());
-        let storage = storage.expect("opens");
+        let options =
+            StorageOptions { buffer_bytes: 1 << 20, retention_nanos: 0, ..Default::default() };
+        let storage = Storage::open(Arc::new(MemoryEngine::default()), options).expect("opens");
         let durable = || storage.persist_promptly().expect("persists").positions[&JournalId(0)];
         apply(&storage, 10);
         assert_eq!(durable(), Position(10));
         apply(&storage, 20);
         assert!(storage.applier.lock().seal(&storage.buffer));
+        storage.collect(u64::MAX).expect("collects");
         assert_eq!(durable(), Position(10));
         storage.merge().expect("merges");
         assert_eq!(durable(), Position(20));
