@@ -8,7 +8,12 @@ use tracing_subscriber::EnvFilter;
 pub fn start(level: &str) {
     // Suppress openraft's warnings, because it logs one for every heartbeat and vote request to a
     // dead node. The node has its own message for an unreachable peer, which it logs only once.
-    let level = if level == "warn" { "warn,openraft=error" } else { level };
+    let level = match level {
+        "warn" => "warn,openraft=error",
+        // This module logs each heartbeat that the journal triggers.
+        "info" => "info,openraft::core::raft_core=warn",
+        other => other,
+    };
     // Always enable the `statements` log target. Settings such as `log_statement` decide which
     // statements are logged. Likewise, always say why the node stops.
     // The LSM library logs every read of a bad block, which storage reports once.
