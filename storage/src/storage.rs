@@ -19,8 +19,8 @@ use protocol::recent_writes::RecentWrites;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
 use protocol::storage::{
-    ChangeWatch, Changed, ExpectedReads, ReadError, ReadStorage, ScanCursor, ScanRequest,
-    SnapshotPin,
+    ChangeWatch, Changed, ExpectedRead, ExpectedReads, ReadError, ReadStorage, ScanCursor,
+    ScanRequest, SnapshotPin,
 };
 use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 
@@ -431,6 +431,11 @@ impl Storage {
         };
         if keys.len() < BATCH_KEYS_MIN.get() || self.deletions.current().is_some_and(covers) {
             self.check_horizon(tau)?;
+            if keys.len() > 1 {
+                let mut reads =
+                    || keys.iter().cloned().map(ExpectedRead::of_key).collect::<Vec<_>>();
+                self.engine.load_pages(&mut reads);
+            }
             return keys.iter().map(read_one).collect();
         }
         let (mut values, mut read_bytes) = (vec![None; keys.len()], 0);

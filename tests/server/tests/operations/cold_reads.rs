@@ -1,5 +1,6 @@
 //! With cold caches and a slow disk, a statement's key checks and index look-ups overlap their reads.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -58,13 +59,9 @@ fn list(count: usize, item: impl Fn(usize) -> String) -> String {
 }
 
 /// A key of 512 bytes, so that an index of few rows has many pages.
-fn key(number: &str) -> String {
-    format!("long_key({number})")
-}
-
-fn key_function() -> String {
-    let parts = list(16, |part| format!("md5(n::text || '.{part}')"));
-    format!("CREATE FUNCTION long_key(n int) RETURNS text IMMUTABLE RETURN concat({parts})")
+fn key(number: impl Display) -> String {
+    let parts = (1..=16).map(|part| format!("md5({number}::text || '.{part}')"));
+    parts.collect::<Vec<_>>().join(" || ")
 }
 
 /// A table with the rows `1..=400`. In each, `id` and `k` have the row's key.
@@ -90,25 +87,26 @@ fn unique_table(name: &str) -> Vec<String> {
 
 fn setup(tables: impl IntoIterator<Item = Vec<String>>) -> Vec<String> {
     let numbers = format!(
-        "CREATE TABLE numbers {NO_ANALYZE} AS SELECT n, long_key(n) k FROM generate_series(1, 400) n"
+        "CREATE TABLE numbers {NO_ANALYZE} AS SELECT n, {} k FROM generate_series(1, 400) n",
+        key("n")
     );
-    [key_function(), numbers].into_iter().chain(tables.into_iter().flatten()).collect()
+    [numbers].into_iter().chain(tables.into_iter().flatten()).collect()
 }
 
 /// Statements that each read their own tables.
 fn statements() -> Vec<String> {
-    let keys = |count| list(count, |at| key(&at.to_string()));
-    let new_rows = list(7, |at| format!("('new {at}', long_key({at}))"));
+    let keys = |count| list(count, key);
+    let new_rows = list(7, |at| format!("('new {at}', {})", key(at)));
     vec![
-        format!("INSERT INTO inserted VALUES (0, {})", list(8, |_| key("0"))),
-        format!("UPDATE updated SET {} WHERE id = 1", list(8, |at| format!("k{at} = long_key(0)"))),
+        format!("INSERT INTO inserted VALUES (0, {})", list(8, |_| key(0))),
+        format!("UPDATE updated SET {} WHERE id = 1", list(8, |at| format!("k{at} = {}", key(0)))),
         format!("INSERT INTO child VALUES ({})", keys(8)),
         format!("INSERT INTO deferred VALUES ({}); SET CONSTRAINTS ALL IMMEDIATE", keys(8)),
         format!("DELETE FROM owner WHERE id IN ({})", keys(8)),
         format!("INSERT INTO upserted VALUES {new_rows} ON CONFLICT (k) DO UPDATE SET n = 0"),
         format!("SELECT n FROM by_key WHERE id IN ({})", keys(3)),
         format!("SELECT n FROM by_index WHERE k = ANY (ARRAY[{}])", keys(8)),
-        "SELECT j.n FROM generate_series(1, 8) g JOIN joined j ON j.k = long_key(g)".to_owned(),
+        format!("SELECT j.n FROM generate_series(1, 8) g JOIN joined j ON j.k = {}", key("g")),
     ]
 }
 
@@ -165,7 +163,7 @@ async fn concurrent_writers_of_cold_indexes_overlap_their_reads() {
     }
     let insert = |writer: usize| {
         let numbers = format!("generate_series({0}00, {0}00 + 9) n", 10 + writer);
-        format!("INSERT INTO event SELECT long_key(n), long_key(n), n FROM {numbers}")
+        format!("INSERT INTO event SELECT {0}, {0}, n FROM {numbers}", key("n"))
     };
     rows(&clients[0], &format!("EXPLAIN {}", insert(0))).await;
     let work = async {
