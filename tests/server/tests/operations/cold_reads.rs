@@ -42,12 +42,12 @@ impl SlowDisk {
         node
     }
 
-    /// Returns the number of reads during `work`, and how many of them began alone.
+    /// Makes the disk slow from now on. Returns the number of reads during `work`, and how many of them
+    /// began alone.
     async fn count(&self, work: impl Future) -> (usize, usize) {
         std::fs::write(self.file("reads"), "").expect("writable");
         work.await;
         let reads = std::fs::read_to_string(self.file("reads")).expect("readable");
-        std::fs::remove_file(self.file("reads")).expect("removable");
         (reads.len(), reads.matches('1').count())
     }
 }
@@ -131,6 +131,10 @@ async fn key_checks_and_look_ups_of_one_statement_overlap_their_reads() {
         table("by_key", "", None),
         table("by_index", "", Some("k")),
         table("joined", "", Some("k")),
+        vec![
+            format!("CREATE TABLE spare (n int PRIMARY KEY, k text) {NO_ANALYZE}"),
+            "INSERT INTO spare SELECT n, k FROM numbers".to_owned(),
+        ],
     ];
     let node = disk.cold_node(&setup(tables)).await;
     let client = connect(&node).await;
@@ -139,9 +143,11 @@ async fn key_checks_and_look_ups_of_one_statement_overlap_their_reads() {
     // These reads show the node that its disk is slow.
     disk.count(rows(&client, "SET LOCAL enable_seqscan = on; SELECT max(k) FROM numbers")).await;
     let mut serial = Vec::new();
-    for statement in statements() {
+    for (number, statement) in (1..).zip(statements()) {
         let first = statement.split(';').next().expect("not empty");
         rows(&client, &format!("BEGIN; EXPLAIN {first}")).await;
+        // A statement computes its keys ahead only soon after a slow read.
+        rows(&client, &format!("SELECT k FROM spare WHERE n = 40 * {number}")).await;
         let (reads, lone_reads) = disk.count(rows(&client, &statement)).await;
         rows(&client, "ROLLBACK").await;
         if 3 * lone_reads >= 2 * reads {
