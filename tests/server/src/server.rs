@@ -12,7 +12,7 @@ use launch::node::{self, Addresses, READY_LIMIT};
 pub use launch::node::{http_get, is_ready};
 pub use launch::ports::free_address;
 use launch::process::{self, STOP_LIMIT};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tempfile::TempDir;
 
 use crate::namespace::Namespace;
@@ -202,10 +202,15 @@ impl Server {
         self.process.as_ref().expect("the node runs").id()
     }
 
+    /// Sends `signal`. After SIGSTOP, waits until all threads have stopped, or they could still serve a request.
     pub fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.process_id()).expect("process ids are small");
         let id = Pid::from_raw(id).expect("process ids are positive");
         kill_process(id, signal).expect("our own child can be signalled");
+        if signal == Signal::STOP {
+            let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            rustix::io::retry_on_intr(|| waitid(WaitId::Pid(id), states)).expect("our own child");
+        }
     }
 
     /// Sends SIGKILL and waits until the process has exited.
