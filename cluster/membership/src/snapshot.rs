@@ -28,6 +28,11 @@ pub(crate) use self::service::{ResumableSnapshotService, SnapshotService};
 use crate::platform::{Folder, blocking};
 use crate::{Identity, Platform, Role, wire};
 
+/// A copy is made durable when its unstored part reaches the stored bytes divided by this number, or
+/// `UNSTORED_BYTES_MIN` if that is more.
+const UNSTORED_DIVISOR: u64 = 16;
+const UNSTORED_BYTES_MIN: u64 = 16 << 20;
+
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// An interrupted transfer is retried from the same source until it has made no progress for this
 /// long. After that, another source may be tried.
@@ -167,7 +172,9 @@ impl Fetcher<'_> {
             // A crash loses the chunks that the engine has only in memory, so they are kept few.
             let store = move || {
                 copy_in(engine.as_ref(), &chunk)?;
-                if engine.should_persist() { engine.persist() } else { Ok(()) }
+                let most = (engine.approximate_bytes() / UNSTORED_DIVISOR).max(UNSTORED_BYTES_MIN);
+                let is_due = engine.should_persist() || engine.dirty_bytes() >= most;
+                if is_due { engine.persist() } else { Ok(()) }
             };
             self.on_disk(store).await?;
         };
