@@ -11,6 +11,8 @@ async fn page_reads_wal_segments_and_locks_are_reported() {
         rows(&client, "create database idle").await;
         rows(&client, "create table t as select repeat('x', 1000) from generate_series(1, 800)")
             .await;
+        // Rows in the write buffer are in no page yet.
+        rows(&client, "checkpoint").await;
         rows(&client, "select pg_stat_reset(); select count(*) from t").await;
         let pages = "select datname, blks_hit + blks_read >= 40 from pg_stat_database
             where datname in ('idle', 'postgres') order by 1";
