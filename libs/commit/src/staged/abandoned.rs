@@ -21,17 +21,24 @@ const POLL: Duration = Duration::from_secs(1);
 const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 
 /// The large transactions that this node began before its restart, and whose sessions are therefore
-/// gone. Must be called before the first session begins.
-pub fn orphans(committer: &Committer) -> HashSet<TransactionId> {
+/// gone.
+pub struct Orphans {
+    known: HashSet<TransactionId>,
+    /// Storage may not have all of them yet. Their leases end before this time, unlike those of new sessions.
+    lease_end: i64,
+}
+
+/// Must be called before the first session begins.
+pub fn orphans(committer: &Committer) -> Orphans {
     let states = State::read_all(&*committer.storage, committer.storage.watermark());
     let own = states.into_iter().flatten().filter(|state| state.node == committer.node.number());
-    own.map(|state| state.id).collect()
+    Orphans { known: own.map(|state| state.id).collect(), lease_end: lease_end(committer) }
 }
 
 /// Periodically aborts or completes the large transactions whose session has ended. Runs until the
 /// runtime shuts down. `on_change` is called after large transactions have made progress, which
 /// leaves many old row versions behind.
-pub async fn run(committer: Arc<Committer>, orphans: HashSet<TransactionId>, on_change: impl Fn()) {
+pub async fn run(committer: Arc<Committer>, orphans: Orphans, on_change: impl Fn()) {
     let (mut idle_at, opened_at) = (None, committer.storage.staged_changed_at());
     loop {
         let changed_at = committer.storage.staged_changed_at();
@@ -51,7 +58,7 @@ pub async fn run(committer: Arc<Committer>, orphans: HashSet<TransactionId>, on_
 
 /// Aborts or completes each staged large transaction that has been abandoned: its lease has
 /// expired, or it is in `orphans`. Returns true if no large transaction is open at all.
-async fn round(committer: &Arc<Committer>, orphans: &HashSet<TransactionId>) -> SqlResult<bool> {
+async fn round(committer: &Arc<Committer>, orphans: &Orphans) -> SqlResult<bool> {
     let read = |tau| State::read_all(&*committer.storage, tau).map_err(errors::from_read);
     let open = read(committer.storage.watermark())?.len();
     metrics::gauge!("quorate_large_commits").set(open as f64);
@@ -65,8 +72,11 @@ async fn round(committer: &Arc<Committer>, orphans: &HashSet<TransactionId>) -> 
     // replica would miss recent lease renewals.
     let now = committer.now();
     let leases = now..lease_end(committer).saturating_add(IMPLAUSIBLE_MICROSECONDS);
-    for State { id, lease_until, .. } in read(committer.fresh_snapshot(Timestamp::ZERO).await?)? {
-        if orphans.contains(&id) || !leases.contains(&lease_until) {
+    let states = read(committer.fresh_snapshot(Timestamp::ZERO).await?)?;
+    for State { id, node, lease_until, .. } in states {
+        let is_orphan = orphans.known.contains(&id)
+            || (node == committer.node.number() && lease_until < orphans.lease_end);
+        if is_orphan || !leases.contains(&lease_until) {
             finish_on_blocking_thread(committer, id).await?;
         }
     }
