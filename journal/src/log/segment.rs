@@ -22,8 +22,9 @@ use super::{DATA_ALIGNMENT, LogConfig};
 
 /// The space that the first segment leaves for the other files that a node writes when it starts.
 const LEFT_FREE_BYTES: u64 = 64 << 10;
-/// An append or a batch of at least this many bytes is a bulk append.
-const BULK_BYTES: Threshold = Threshold::new(128 << 10, 256..=4_096);
+/// An append or a batch of at least this many bytes is a bulk append. Its zeros would be larger than the
+/// file system's own journal record for a first write.
+const BULK_BYTES: Threshold = Threshold::new(16 << 10, 256..=4_096);
 
 /// How a new segment's blocks are prepared. Either way they read as zeros.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
