@@ -17,7 +17,7 @@ use std::time::Duration;
 use lsm_tree::{Table, TableId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::garbage::Garbage;
+use super::garbage::{Garbage, LIVE_BYTES_PER_GARBAGE_BYTE};
 use super::merge::Merge;
 use super::store::Store;
 use super::tree::{Run, first_key, last_key};
@@ -36,9 +36,8 @@ pub(super) const CONGESTED_RUNS: usize = 36;
 /// With this many runs, a flush first works on the merges.
 const RUNS_MAX: usize = 48;
 
-/// The garbage that is tolerated is the live bytes divided by this number, plus `GARBAGE_BYTES_MIN`,
-/// plus the recently flushed bytes. The last term keeps a small, busy tree from constant merges.
-const LIVE_BYTES_PER_GARBAGE_BYTE: u64 = 5;
+/// The garbage that is tolerated is a share of the live bytes, plus this size, plus the recently
+/// flushed bytes. The last term keeps a small, busy tree from constant merges.
 const GARBAGE_BYTES_MIN: u64 = 256 << 10;
 const RECENT_BYTES_MAX: u64 = 96 << 20;
 /// While less than this multiple of the reserve is free, half as much garbage is tolerated, and

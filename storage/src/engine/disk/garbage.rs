@@ -21,7 +21,9 @@ const SAMPLES_MAX: u64 = 256;
 const BYTES_PER_SAMPLE: u64 = 32 << 10;
 /// A generous size of a tombstone.
 const TOMBSTONE_BYTES: u64 = 64;
-/// A merge leaves out the newest runs while they have at most the span's garbage divided by this number.
+/// The garbage that is tolerated is the live bytes divided by this number.
+pub(super) const LIVE_BYTES_PER_GARBAGE_BYTE: u64 = 5;
+/// A merge may always leave the span's garbage divided by this number.
 const KEPT_GARBAGE_DIVISOR: u64 = 8;
 
 /// The keys from `start` up to `end`, exclusive. `None` is no bound.
@@ -74,12 +76,14 @@ pub(super) fn estimate(runs: &[Run], span_bytes: u64, round: u64) -> lsm_tree::R
     let starts = span_starts(runs, span_bytes);
     let span_of = |key: &[u8]| starts.partition_point(|start| start[..] <= *key);
     let mut garbage = vec![vec![0; runs.len()]; starts.len() + 1];
+    let mut sizes = garbage.clone();
     // The multiples of the golden ratio are spread evenly between 0 and 1.
     let fraction = u128::from(round.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let mut offset = ((fraction * u128::from(stride)) >> 64) as u64;
     for (depth, run) in runs.iter().enumerate() {
         for file in run.files.iter() {
             let bytes = file_bytes(file);
+            sizes[span_of(first_key(file))][depth] += bytes;
             garbage[span_of(first_key(file))][depth] += tombstone_bytes(file);
             while offset < bytes {
                 if depth > 0 {
@@ -94,15 +98,23 @@ pub(super) fn estimate(runs: &[Run], span_bytes: u64, round: u64) -> lsm_tree::R
     }
     let bytes_of = |span: &usize| garbage[*span].iter().sum::<u64>();
     let span = (0..garbage.len()).max_by_key(bytes_of).expect("there is a span");
-    let (mut kept_bytes, most) = (0, bytes_of(&span) / KEPT_GARBAGE_DIVISOR);
-    let is_kept = |bytes: &&u64| {
-        kept_bytes += **bytes;
-        kept_bytes <= most
-    };
-    let kept_runs = garbage[span].iter().take_while(is_kept).count();
+    let kept_runs = kept_runs(&garbage[span], &sizes[span]);
     let start = span.checked_sub(1).map(|before| starts[before].clone());
     let fullest = KeySpan { start, end: starts.get(span).cloned() };
     Ok(Garbage { bytes: garbage.iter().flatten().sum::<u64>().min(total), fullest, kept_runs })
+}
+
+/// How many of the newest runs a merge leaves out, given each run's `garbage` and size in the span. They
+/// have a small part of the garbage, or at most half of it and no more than their live bytes tolerate.
+fn kept_runs(garbage: &[u64], sizes: &[u64]) -> usize {
+    let all: u64 = garbage.iter().sum();
+    let (mut kept_garbage, mut kept_bytes) = (0, 0);
+    let is_kept = |(garbage, bytes): &(&u64, &u64)| {
+        (kept_garbage, kept_bytes) = (kept_garbage + **garbage, kept_bytes + **bytes);
+        let tolerated = kept_bytes.saturating_sub(kept_garbage) / LIVE_BYTES_PER_GARBAGE_BYTE;
+        kept_garbage <= tolerated.clamp(all / KEPT_GARBAGE_DIVISOR, all / 2)
+    };
+    garbage.iter().zip(sizes).take_while(is_kept).count()
 }
 
 /// About how many bytes of `file` are tombstones.

@@ -270,6 +270,22 @@ fn merge_for_garbage_does_not_rewrite_the_run_that_hides_it() {
     assert!(stored_contents(&store) == expected);
 }
 
+/// The middle run has a fifth of the garbage, which is only a seventh of its size.
+#[test]
+fn merge_for_garbage_leaves_a_run_with_tolerable_garbage_to_the_next_merge() {
+    let folder = folder();
+    let store = open_store(folder.path());
+    add_run(&store, 1, (0..1_000).step_by(2).map(|key| (key, 4_000)));
+    add_run(&store, 2, (0..1_000).map(|key| (key, 4_000)));
+    add_run(&store, 3, (0..140).map(|key| (key, 4_000)));
+    let expected = stored_contents(&store);
+    let written = merge_garbage(&store, u64::MAX);
+    assert!(written < 100_000 && store.tree().file_bytes() < 4_800_000, "{written} bytes");
+    merge_garbage(&store, u64::MAX);
+    assert!(store.tree().file_bytes() < 4_200_000);
+    assert!(stored_contents(&store) == expected);
+}
+
 /// A tenth of the keys has most of the garbage, and a newer run overlaps every file.
 #[test]
 fn merge_for_garbage_rewrites_as_much_in_a_tree_of_four_times_the_size() {
