@@ -219,9 +219,13 @@ impl Buffer {
     pub fn note_size(&self, open: &Segment) {
         self.open_bytes.store(open.memory_bytes(), Ordering::Relaxed);
         self.open_versions.store(open.version_count(), Ordering::Relaxed);
-        let is_large = open.memory_bytes() >= self.capacity / 4
-            || open.version_count() >= self.slice_versions().max(EARLY_VERSIONS_MIN);
-        self.signal.request(is_large);
+        self.signal.request(self.is_merge_due());
+    }
+
+    fn is_merge_due(&self) -> bool {
+        let versions = self.open_versions.load(Ordering::Relaxed);
+        self.open_bytes.load(Ordering::Relaxed) >= self.capacity / 4
+            || versions >= self.slice_versions().max(EARLY_VERSIONS_MIN)
     }
 
     /// Records that a read has passed over `count` buffered versions that it did not return.
@@ -242,6 +246,12 @@ impl Buffer {
     /// Whether the next commit must wait for a merge.
     pub fn is_full(&self) -> bool {
         self.unmerged_bytes() > self.capacity / 2
+    }
+
+    /// Whether the merging thread has fallen behind. Bulk writes should then wait, which leaves the rest
+    /// of the buffer to small commits while a merge waits for a checkpoint.
+    pub fn is_congested(&self) -> bool {
+        self.is_merging() && (self.is_merge_due() || self.unmerged_bytes() > self.capacity / 8 * 3)
     }
 
     /// Whether the buffer is far from full after commits of `bytes`, whatever their overhead in memory.

@@ -4,7 +4,7 @@
 //! A commit waits for a journal quorum, but not for other nodes to apply it, nor for compaction. A
 //! node that falls behind in applying or compacting cannot give its clients a snapshot. So a large
 //! internal commit first waits until the other nodes have reached the watermark that this node had
-//! half a second ago, and until no storage engine is behind with compaction.
+//! half a second ago, and until no node is behind with compaction or with merging its write buffer.
 //!
 //! Each wait is kept short, because leases and the claims on background jobs are renewed only by
 //! commits, and could expire during a long wait.
@@ -39,7 +39,7 @@ const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
 /// A request that asks the other nodes to apply the commits up to this node's watermark. The future
 /// completes when all of them have done so or timed out. Its result is true if one of them is still
-/// behind with compaction.
+/// congested.
 type Probe = Shared<BoxFuture<'static, bool>>;
 
 pub struct FlowControl {
@@ -67,7 +67,7 @@ impl FlowControl {
     /// Returns the *probe* that a large commit must wait for, if any. A probe asks the other nodes
     /// to apply the commits up to this node's watermark.
     ///
-    /// If the last probe found a node behind with compaction, this sends a new probe, and the
+    /// If the last probe found a congested node, this sends a new probe, and the
     /// commit waits for it. Otherwise nothing happens until the last probe is `PROBE_INTERVAL` old.
     /// From then on, the commit waits for that probe if it is still unanswered. If it has been
     /// answered, this sends a new probe, and the commit does not wait.
@@ -112,19 +112,18 @@ impl FlowControl {
     }
 }
 
-/// Waits until storage has applied the commits up to `tau` and is not *congested*, that is, not
-/// behind with compaction. Waits for at most [`WAIT_MAX`], and returns whether storage is still
-/// congested.
+/// Waits until storage has applied the commits up to `tau` and is not [congested](Storage::has_backlog).
+/// Waits for at most [`WAIT_MAX`], and returns whether storage is still congested.
 async fn settle(storage: &Storage, tau: Timestamp) -> bool {
     let settled = async {
         // Ignore the error: this wait fails only if the node is stopping, and then there is nothing
         // to wait for.
         let _ = storage.wait_for(tau).await;
-        while storage.is_congested() {
+        while storage.has_backlog() {
             tokio::time::sleep(CONGESTION_POLL).await;
         }
     };
-    tokio::time::timeout(WAIT_MAX, settled).await.is_err() && storage.is_congested()
+    tokio::time::timeout(WAIT_MAX, settled).await.is_err() && storage.has_backlog()
 }
 
 impl Commit for FlowControl {

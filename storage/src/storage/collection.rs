@@ -252,4 +252,9 @@ impl Storage {
     pub fn is_congested(&self) -> bool {
         self.engine.is_congested()
     }
+
+    /// Whether large commits should wait, because compaction or the write buffer's merge is behind.
+    pub fn has_backlog(&self) -> bool {
+        self.engine.is_congested() || self.buffer.is_congested()
+    }
 }

@@ -472,6 +472,25 @@ mod tests {
     }
 
     #[test]
+    fn storage_reports_the_backlog_of_a_slow_merge_while_small_commits_still_fit() {
+        for buffer_bytes in [1 << 16, 64 << 20] {
+            let options = StorageOptions { buffer_bytes, ..Default::default() };
+            let storage = Storage::open(Arc::new(MemoryEngine::default()), options).expect("opens");
+            apply(&storage, 10);
+            assert!(storage.applier.lock().seal(&storage.buffer));
+            assert!(!storage.has_backlog());
+            let mut timestamps = 11..10_000;
+            while !storage.has_backlog() {
+                apply(&storage, timestamps.next().expect("a backlog begins"));
+            }
+            timestamps.take(5).for_each(|tau| apply(&storage, tau));
+            assert!(storage.buffer.is_merging(), "no commit has waited for the merge");
+            storage.merge().expect("merges");
+            assert!(!storage.has_backlog());
+        }
+    }
+
+    #[test]
     fn scheduled_checkpoint_does_not_wait_for_a_running_merge() {
         let options =
             StorageOptions { buffer_bytes: 1 << 20, retention_nanos: 0, ..Default::default() };
