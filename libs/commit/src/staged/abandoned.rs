@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use protocol::key::table_of;
 use protocol::{Timestamp, TransactionId};
+use tokio::time::Instant;
 use types::SqlResult;
 
 use crate::Committer;
@@ -24,15 +25,28 @@ const IMPLAUSIBLE_MICROSECONDS: i64 = 3_600_000_000;
 /// gone.
 pub struct Orphans {
     known: HashSet<TransactionId>,
-    /// Storage may not have all of them yet. Their leases end before this time, unlike those of new sessions.
+    started: Instant,
+    /// When a lease that was granted at `started` ends.
     lease_end: i64,
+}
+
+impl Orphans {
+    /// Storage may not have had `state` at the start. Its lease then shows that it was written before.
+    fn contains(&self, committer: &Committer, state: &State) -> bool {
+        // If the wall clock has been set back, the leases of new sessions end earlier too.
+        let uptime = i64::try_from(self.started.elapsed().as_micros()).unwrap_or(i64::MAX);
+        let first_new_end = self.lease_end.min(lease_end(committer).saturating_sub(uptime));
+        self.known.contains(&state.id)
+            || (state.node == committer.node.number() && state.lease_until < first_new_end)
+    }
 }
 
 /// Must be called before the first session begins.
 pub fn orphans(committer: &Committer) -> Orphans {
     let states = State::read_all(&*committer.storage, committer.storage.watermark());
     let own = states.into_iter().flatten().filter(|state| state.node == committer.node.number());
-    Orphans { known: own.map(|state| state.id).collect(), lease_end: lease_end(committer) }
+    let known = own.map(|state| state.id).collect();
+    Orphans { known, started: Instant::now(), lease_end: lease_end(committer) }
 }
 
 /// Periodically aborts or completes the large transactions whose session has ended. Runs until the
@@ -73,11 +87,9 @@ async fn round(committer: &Arc<Committer>, orphans: &Orphans) -> SqlResult<bool>
     let now = committer.now();
     let leases = now..lease_end(committer).saturating_add(IMPLAUSIBLE_MICROSECONDS);
     let states = read(committer.fresh_snapshot(Timestamp::ZERO).await?)?;
-    for State { id, node, lease_until, .. } in states {
-        let is_orphan = orphans.known.contains(&id)
-            || (node == committer.node.number() && lease_until < orphans.lease_end);
-        if is_orphan || !leases.contains(&lease_until) {
-            finish_on_blocking_thread(committer, id).await?;
+    for state in states {
+        if orphans.contains(committer, &state) || !leases.contains(&state.lease_until) {
+            finish_on_blocking_thread(committer, state.id).await?;
         }
     }
     Ok(false)
@@ -106,3 +118,6 @@ async fn finish_on_blocking_thread(committer: &Arc<Committer>, id: TransactionId
     let work = move || finish(&shared, id, Pace::default(), || Ok(()));
     committer.run_blocking(work).await.unwrap_or(Ok(()))
 }
+
+#[cfg(test)]
+mod tests;
