@@ -10,10 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const RELEASED: [&str; 3] = [
+const RELEASED: [&str; 4] = [
     include_str!("messages-2.txt"),
     include_str!("messages-3.txt"),
     include_str!("messages-4.txt"),
+    include_str!("messages-5.txt"),
 ];
 
 pub type Checked = Result<(), Box<dyn Error>>;

@@ -6,6 +6,8 @@
 //! pass does not hold back garbage collection. The result is sent to all nodes, and no row is changed:
 //! the majority need not be right.
 
+#[cfg(test)]
+mod golden_tests;
 mod report;
 
 use std::collections::BTreeMap;

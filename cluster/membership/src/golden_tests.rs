@@ -21,10 +21,12 @@ use protocol::{ShardId, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use storage::moves::{PageRequest, SlotPage};
+use storage::repair::{RangePart, RangeRequest};
 use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use self::released::{Checked, assert_unchanged, compare};
 use crate::heartbeat::{Heartbeat, Progress};
+use crate::placement::distances::Measurements;
 use crate::placer::{Load, SlotSizes, Space};
 use crate::{
     ClusterSettings, NodeState, Role, clocks, cluster_version, join, recovery, stale_data_check,
@@ -128,6 +130,10 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("heartbeat", binary::<(Heartbeat, Option<Progress>, Option<Space>)>),
             ("heartbeat-with-load", binary::<WithLoad>),
             ("heartbeat-with-sizes", binary::<(WithLoad, Option<SlotSizes>)>),
+            (
+                "heartbeat-with-measurements",
+                binary::<(WithLoad, Option<SlotSizes>, Option<Measurements>)>,
+            ),
             ("clock-report", binary::<clocks::Report>),
             ("version-request", binary::<cluster_version::Request>),
             ("node-version", binary::<cluster_version::NodeVersion>),
@@ -138,6 +144,11 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("page-request", binary::<PageRequest>),
             ("page", binary::<Result<SlotPage, RemoteReadError>>),
             ("page-with-history", binary::<(Result<SlotPage, RemoteReadError>, Option<Timestamp>)>),
+            ("repair-request", binary::<RangeRequest>),
+            ("repair-response", binary::<Result<RangePart, RemoteReadError>>),
+            ("group-request", binary::<GroupRequest>),
+            ("group-response", binary::<GroupResponse>),
+            ("synced-with-listeners", binary::<(Synced, Vec<u64>)>),
         ],
     );
 }

@@ -17,6 +17,15 @@ fn binary<T: Serialize + DeserializeOwned>(golden: &str, value: &str) -> Checked
     compare(&wire::encode(&wire::decode::<T>(&sent)?), &golden)
 }
 
+/// The golden bytes decode without loss. This is for a value that JSON cannot express, such as a map
+/// whose keys are structures.
+fn decoded<T: Serialize + DeserializeOwned>(golden: &str, _: &str) -> Checked {
+    let golden = format!("01{golden}");
+    let bytes = (0..golden.len()).step_by(2).map(|at| u8::from_str_radix(&golden[at..at + 2], 16));
+    let sent = bytes.collect::<Result<Vec<u8>, _>>()?;
+    compare(&wire::encode(&wire::decode::<T>(&sent)?), &golden)
+}
+
 #[test]
 fn lock_peer_and_console_messages_match_golden_samples() {
     assert_unchanged(
@@ -26,6 +35,7 @@ fn lock_peer_and_console_messages_match_golden_samples() {
             ("lock-response", binary::<locks::Response>),
             ("peer-request", binary::<peers::Request>),
             ("peer-response", binary::<Option<peers::Response>>),
+            ("peer-response-with-winners", decoded::<Option<peers::Response>>),
             ("console-report", json::<web_console::Report>),
         ],
     );
