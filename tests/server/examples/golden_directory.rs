@@ -13,7 +13,7 @@ const USAGE: &str = "usage: golden_directory RELEASE \
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 10] = [
+const OBJECTS: [&str; 11] = [
     "homes",
     "objects",
     "objects-5",
@@ -24,6 +24,7 @@ const OBJECTS: [&str; 10] = [
     "bulk",
     "spread",
     "indexes-7",
+    "objects-8",
 ];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
@@ -105,13 +106,13 @@ async fn divided(mut deployment: Deployment, archive: &str) {
     start_with(three, "--join", one);
     forming::wait_formed(one, 3);
     deployment.run(one, &["cluster", "set", "--copies", "3"]);
-    write(one, &["divided", "placed", "indexes-7"]).await;
+    write(one, &["divided", "placed", "indexes-7", "objects-8"]).await;
     start_with(four, "--join", one);
     start_with(five, "--join", one);
     forming::assert_placed(one, [128, 128, 256, 128, 128]);
     write(five, &["spread"]).await;
     tokio::time::sleep(SETTLE).await;
-    let sessions = write(four, &["divided-late", "divided-commit"]).await;
+    let sessions = write(four, &["locks-8", "divided-late", "divided-commit"]).await;
     crash(servers.each_mut(), sessions).await;
     let named: Vec<_> = nodes.iter().map(|(name, _)| *name).zip(&servers).collect();
     deployment.pack(archive, &named);
@@ -250,7 +251,8 @@ async fn encrypted(mut deployment: Deployment, archive: &str) {
 async fn record_answers(release: &str) {
     record(&format!("{release}-node"), ["node"], &[&CRASH[..], &OBJECTS].concat()).await;
     let five = ["one", "two", "three", "four", "five"];
-    record(&format!("{release}-divided"), five, &["divided-commit", "divided", "placed"]).await;
+    let scripts = ["divided-commit", "divided", "placed", "locks-8"];
+    record(&format!("{release}-divided"), five, &scripts).await;
     record(&format!("{release}-feed"), ["publisher"], &["feed-7", "feed"]).await;
 }
 

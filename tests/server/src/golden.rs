@@ -12,8 +12,10 @@ pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS};
 pub use self::script::{Sessions, assert_answers, transcript};
 use crate::server::{Options, Server};
 
+/// A file in `golden/` of the checkout in which Cargo runs this program, or else in which it was built.
 pub fn path(file: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden").join(file)
+    let package = std::env::var_os("CARGO_MANIFEST_DIR");
+    PathBuf::from(package.unwrap_or(env!("CARGO_MANIFEST_DIR").into())).join("../golden").join(file)
 }
 
 /// Extracts a golden archive that holds a single data directory, and starts a node on that copy.

@@ -61,6 +61,11 @@ impl Deployment {
 
     /// Extracts `members` from a golden archive. An empty list extracts everything.
     pub fn unpack(archive: &str, members: &[&str]) -> Deployment {
+        Deployment::unpack_at_age(archive, members, AGE)
+    }
+
+    /// Like [`Deployment::unpack`], but the nodes' clock is `age` after the archive was written.
+    pub fn unpack_at_age(archive: &str, members: &[&str], age: Duration) -> Deployment {
         let folder = TempDir::new().expect("a temporary directory");
         let manifest = (!members.is_empty()).then_some(MANIFEST);
         extract(archive, folder.path(), &[members, manifest.as_slice()].concat());
@@ -69,7 +74,7 @@ impl Deployment {
         let manifest = serde_json::from_slice(&manifest).expect("the manifest is JSON");
         // The manifest was written last, and tar has restored its modification time.
         let packed_at = file.metadata().and_then(|file| file.modified()).expect("a file time");
-        clock::compile(&folder.path().join("clock.so"), packed_at + AGE);
+        clock::compile(&folder.path().join("clock.so"), packed_at + age);
         let launcher = write_launcher(folder.path(), "LD_PRELOAD=\"$PWD/clock.so $LD_PRELOAD\"");
         Deployment { folder, launcher, manifest }
     }
@@ -112,12 +117,13 @@ impl Deployment {
 
     /// Prepares a node without starting it, and records it in the manifest as `name`. After the
     /// deployment is packed and unpacked, [`Deployment::open`] starts the node with the same
-    /// `arguments`.
+    /// `arguments`, but without the directory of extensions.
     pub fn prepare(&mut self, name: &str, secure: bool, arguments: &[&str]) -> Server {
         let address = SocketAddr::from((WRITER_HOST, free_address().port()));
         self.manifest["nodes"][name] =
             json!({ "address": address, "secure": secure, "arguments": arguments });
-        Server::prepare(Options { secure, node: Some(address), ..self.options() }.with(arguments))
+        let options = Options { secure, node: Some(address), ..self.options() }.with(arguments);
+        Server::prepare(options.with(&["--extension-dir", &path("extensions").to_string_lossy()]))
     }
 
     /// Adds to the recorded arguments of every node.

@@ -8,6 +8,7 @@ mod clusters;
 mod conversion;
 mod directories;
 mod format_7;
+mod format_8;
 mod release_0_3_0;
 mod release_0_4_0;
 
