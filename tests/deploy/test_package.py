@@ -18,6 +18,7 @@ INSTALLED = [
     "share/man/man1/quorate.1.gz",
     "share/man/man1/quorate-start.1.gz",
     "share/doc/quorate/LICENSE",
+    "share/doc/quorate/ARCHITECTURE.md",
     "share/doc/quorate/docs/operating/troubleshooting.md",
     "share/doc/quorate/deploy/prometheus/alerts.yml",
 ]

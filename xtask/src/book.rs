@@ -4,7 +4,7 @@
 //! every file that links lead to from the summary, with the links rewritten. An outside Markdown
 //! file becomes a page at the end of the book, and source code becomes a text file.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
@@ -25,12 +25,12 @@ pub fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Writes mdBook's input to `staging`.
-fn stage(root: &Path, staging: &Path) -> io::Result<()> {
+/// Every file that links lead to from the summary, by its path, with its contents in the book.
+pub fn linked_files(root: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut pending = vec![SUMMARY.to_owned()];
-    let mut copied = BTreeSet::new();
+    let mut files = BTreeMap::new();
     while let Some(path) = pending.pop() {
-        if !copied.insert(path.clone()) {
+        if files.contains_key(&path) {
             continue;
         }
         let mut bytes = fs::read(root.join(&path))
@@ -39,14 +39,23 @@ fn stage(root: &Path, staging: &Path) -> io::Result<()> {
             let text = rewrite_links(&path, &String::from_utf8_lossy(&bytes), &mut pending);
             bytes = text.into_bytes();
         }
-        let copy = staging.join("src").join(path_in_book(&path));
+        files.insert(path, bytes);
+    }
+    Ok(files)
+}
+
+/// Writes mdBook's input to `staging`.
+fn stage(root: &Path, staging: &Path) -> io::Result<()> {
+    let files = linked_files(root)?;
+    for (path, bytes) in &files {
+        let copy = staging.join("src").join(path_in_book(path));
         fs::create_dir_all(copy.parent().expect("a file in a directory"))?;
         fs::write(copy, bytes)?;
     }
     let summary_path = staging.join("src/SUMMARY.md");
     let mut summary = fs::read_to_string(&summary_path)?;
     summary.push_str("- [Files of the repository]()\n");
-    for path in copied.iter().filter(|path| path.ends_with(".md") && !path.starts_with("docs/")) {
+    for path in files.keys().filter(|path| path.ends_with(".md") && !path.starts_with("docs/")) {
         summary.push_str(&format!("  - [{path}]({})\n", path_in_book(path)));
     }
     fs::write(summary_path, summary)?;

@@ -14,6 +14,8 @@ use std::process::{Command, Stdio};
 use clap::{Args, ValueEnum};
 use launch::workspace::{dist_program, root, target_folder};
 
+use crate::book;
+
 type Outcome<T = ()> = Result<T, String>;
 
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -21,7 +23,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "share/zsh/vendor-completions/_quorate"),
     ("fish", "share/fish/vendor_completions.d/quorate.fish"),
 ];
-/// The files and folders that are installed in `share/doc/quorate`.
+/// The files and folders that are installed in `share/doc/quorate`, with those that the manual links to.
 const DOCUMENTS: [&str; 6] =
     ["README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docs", "deploy"];
 const UNIT: &str = "lib/systemd/system/quorate.service";
@@ -165,7 +167,11 @@ impl Package<'_> {
         output(Command::new(&installed).arg("man").arg(&pages))?;
         output(Command::new("gzip").args(["-9", "-n", "-r"]).arg(&pages))?;
         let mut copy = Command::new("cp");
-        copy.args(["-r", "--no-preserve=mode"]).args(DOCUMENTS.map(|name| root().join(name)));
+        copy.args(["-r", "--parents", "--no-preserve=mode"]).args(DOCUMENTS).current_dir(root());
+        let linked = book::linked_files(&root()).map_err(|error| error.to_string())?;
+        let is_listed = |path: &str| DOCUMENTS.iter().any(|name| Path::new(path).starts_with(name));
+        copy.args(linked.keys().filter(|path| !is_listed(path)));
+        let documents = std::path::absolute(&documents).map_err(failed(&documents))?;
         output(copy.arg(documents)).map(drop)
     }
 }
