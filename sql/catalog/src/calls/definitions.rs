@@ -3,7 +3,7 @@
 use functions::tables;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
-use super::{Arguments, describe, undefined_relation};
+use super::{Arguments, describe, named_objects, undefined_relation};
 use crate::definitions;
 use crate::descriptor::{Relation, UserTypeKind};
 use crate::facts::text;
@@ -23,6 +23,11 @@ pub(super) fn call(
     {
         let message = format!("\"{name}\" is an aggregate function");
         return Some(Err(SqlError::new(sqlstate::WRONG_OBJECT_TYPE, message)));
+    }
+    if matches!(name, "pg_describe_object" | "pg_identify_object")
+        && let Err(error) = named_objects::check_class(name, arguments.oid(0), arguments.oid(1))
+    {
+        return Some(Err(error));
     }
     if let Some(answer) = super::routines::call(scope, name, arguments) {
         return Some(Ok(answer));

@@ -97,7 +97,10 @@ pub(super) fn object(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> O
             let table = relation_phrase(scope, relation)?;
             Some(format!("default value for column {} of {table}", column.name))
         })?,
-        _ => return None,
+        _ => {
+            let found = super::named_objects::find(scope, class, object)?;
+            format!("{} {}", found.kind, found.shown)
+        }
     })
 }
 

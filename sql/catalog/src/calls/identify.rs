@@ -3,6 +3,7 @@
 
 use types::{Datum, Oid, oid};
 
+use super::named_objects::{self, Named};
 use crate::descriptor::{Relation, UserTypeKind};
 use crate::names::{qualified, quote_identifier};
 use crate::objects;
@@ -116,7 +117,18 @@ fn identified(scope: &Scope<'_>, class: Oid, object: Oid, part: i64) -> Option<I
         CONSTRAINT_CATALOG => {
             table_part(scope, class, object).or_else(|| domain_constraint(scope, object))?
         }
-        _ => table_part(scope, class, object)?,
+        TRIGGER_CATALOG | REWRITE_CATALOG | POLICY_CATALOG | ATTRDEF_CATALOG => {
+            table_part(scope, class, object)?
+        }
+        _ => {
+            let Named { kind, schema, name, .. } = named_objects::find(scope, class, object)?;
+            match schema {
+                Some(schema) => {
+                    Identified::named(kind, schema, &name, full_name(scope, schema, &name))
+                }
+                None => Identified::global(kind, &name),
+            }
+        }
     })
 }
 

@@ -5,6 +5,7 @@ mod describe;
 mod identify;
 mod information_schema;
 mod inquiry;
+mod named_objects;
 mod privileges;
 pub(crate) mod routines;
 mod sequences;

@@ -11,7 +11,7 @@ use crate::scope::{Scope, array, int2_array, letter, opt_text, part_oid};
 use crate::triggers::Trigger;
 
 /// The OIDs of system catalogs, by which `pg_depend` and `pg_description` classify objects.
-const ACCESS_METHOD_CATALOG: Oid = 2_601;
+pub const ACCESS_METHOD_CATALOG: Oid = 2_601;
 pub const CLASS_CATALOG: Oid = 1_259;
 pub const CONSTRAINT_CATALOG: Oid = 2_606;
 pub const ATTRDEF_CATALOG: Oid = 2_604;

@@ -64,3 +64,10 @@ select table_name, view_definition, is_updatable, is_insertable_into from inform
 select constraint_name, table_name, column_name, ordinal_position, position_in_unique_constraint from information_schema.key_column_usage where table_schema = current_schema order by 1, 4;
 select refclassid::regclass, deptype, count(*) > 0 from pg_depend where objid = 'iv'::regclass group by 1, 2 order by 1, 2;
 drop table dt; drop domain dm; drop view iv; drop table q; drop table p;
+create schema hidden;
+create collation hidden."Bytes" from "C";
+create text search configuration words (copy = simple);
+create text search dictionary hidden.plain (template = simple);
+select pg_describe_object(class, id, 0), (pg_identify_object(class, id, 0)).* from (select tableoid class, oid id from pg_collation where collname in ('Bytes', 'C') union all select tableoid, oid from pg_ts_config where cfgname in ('words', 'english') union all select tableoid, oid from pg_ts_dict where dictname = 'plain' union all select tableoid, oid from pg_ts_parser union all select tableoid, oid from pg_ts_template where tmplname = 'simple' union all select tableoid, oid from pg_am where amname = 'btree' union all select tableoid, oid from pg_language where lanname = 'sql' union all select tableoid, oid from pg_tablespace where spcname = 'pg_default') objects order by pg_describe_object(class, id, 0) collate "C";
+select pg_describe_object('pg_collation'::regclass, 7, 0), pg_describe_object('pg_ts_dict'::regclass, 'words'::regconfig, 0), pg_describe_object(0, 0, 0);
+drop schema hidden cascade;
