@@ -86,7 +86,8 @@ const SHORT: &[Search] = &[
         "cargo xtask blackbox --seed {seed} --nemeses mixed --concurrency locking \
          --folder target/histories-locking",
     ),
-    search("shapes", 300, "cargo xtask shapes --seed {seed} --count 8"),
+    // One shape with wide rows on a slow disk takes over ten minutes.
+    search("shapes", 600, "cargo xtask shapes --seed {seed} --count 8"),
     search("shapes-cluster", 240, "cargo xtask shapes --seed {seed} --count 2 --nodes 3"),
     search("fuzz", 60, "FUZZ_SECONDS=5 cargo test -p fuzz"),
     search("consumers", 240, "SEED={seed} CONSUMERS_MINUTES=2 tests/run consumers"),
