@@ -70,13 +70,15 @@ fn wait_for_slots(server: &Server, count: f64) {
 /// The journals are trimmed once every node has flushed its storage and reported that.
 async fn wait_for_trimming(servers: &[Server]) {
     let flushes = |server: &Server| metric(server, "quorate_storage_persists_total").unwrap_or(0.0);
-    let before: Vec<f64> = servers.iter().map(flushes).collect();
-    let has_flushed = || async {
-        // An idle node does not flush.
-        try_rows(&servers[0], "update t set n = n where id = 4096").await?;
-        servers.iter().zip(&before).all(|(one, before)| flushes(one) >= before + 2.0).then_some(())
-    };
-    assert!(poll_async(PLACED_LIMIT, has_flushed).await.is_some(), "{}", servers[0].log());
+    for _ in 0..2 {
+        let before: Vec<f64> = servers.iter().map(flushes).collect();
+        // A node flushes when its writes pause. An idle node does not flush.
+        let update = || try_rows(&servers[0], "update t set n = n where id <= 100");
+        assert!(poll_async(PLACED_LIMIT, update).await.is_some(), "{}", servers[0].log());
+        for (server, before) in servers.iter().zip(before) {
+            wait_until(server, "flushed", || flushes(server) > before);
+        }
+    }
 }
 
 async fn assert_has_rows(server: &Server) {
