@@ -7,6 +7,9 @@
 //! information only in memory. If they have all restarted, an old copy looks like a node that was
 //! down.
 //!
+//! A leader knows what its followers have acknowledged. What the leader itself has synced, it reports
+//! to its peers once a second.
+//!
 //! Upholds: D1
 
 use std::collections::BTreeMap;
@@ -16,16 +19,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Node as Journals;
+use parking_lot::Mutex;
 use protocol::journal::Position;
-use protocol::key::ShardMap;
-use protocol::{JournalId, ServiceId, Timestamp};
+use protocol::{Feature, JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
-use transport::{Caller, Class, Route, Service};
+use transport::{Caller, Class, Network, Route, Service};
 
+use crate::member::Context;
 use crate::trimming::Trimmer;
 use crate::{Identity, Membership, NodeError, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// An unchanged report is repeated after this many intervals, for the peers that have restarted.
+const ROUNDS_PER_REPEAT: u32 = 5;
+
+/// For each journal that a node leads, the highest committed index that the node has synced.
+pub(crate) type LeaderReport = BTreeMap<JournalId, u64>;
 
 /// How much of a journal a node has reported as durable.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,20 +48,68 @@ pub struct Acknowledged {
 /// The RPC service with which a starting node checks that its data was not rolled back. The service
 /// tells that node how much of each journal the node had earlier reported as durable.
 pub struct StaleDataService {
-    pub shards: ShardMap,
-    pub journals: Arc<Journals>,
-    pub trimmer: Arc<Trimmer>,
+    context: Arc<Context>,
+    trimmer: Arc<Trimmer>,
+    /// The last report of each peer.
+    reports: Mutex<BTreeMap<u64, LeaderReport>>,
+}
+
+impl StaleDataService {
+    pub fn new(context: Arc<Context>, trimmer: Arc<Trimmer>) -> StaleDataService {
+        StaleDataService { context, trimmer, reports: Mutex::default() }
+    }
+
+    /// The index that `node` last reported as the leader of `journal`. It counts only while the node
+    /// votes, because a former voter may have deleted its log.
+    fn reported_index(&self, node: u64, journal: JournalId) -> Option<u64> {
+        let index = *self.reports.lock().get(&node)?.get(&journal)?;
+        let members = self.context.journals.status(journal).ok()?.members;
+        members.iter().any(|member| member.node == node && member.is_voter).then_some(index)
+    }
 }
 
 impl Service for StaleDataService {
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let journals = self.shards.shards().map(|shard| JournalId(shard.0));
-        let acknowledged = journals.map(|journal| Acknowledged {
-            journal,
-            log_index: self.journals.confirmed_index(journal, caller.node),
-            in_storage: self.trimmer.durable_position(caller.node, journal),
+        let acknowledged = self.context.journal_ids().map(|journal| {
+            let as_follower = self.context.journals.confirmed_index(journal, caller.node);
+            Acknowledged {
+                journal,
+                log_index: as_follower.max(self.reported_index(caller.node, journal)),
+                in_storage: self.trimmer.durable_position(caller.node, journal),
+            }
         });
         Box::pin(std::future::ready(Ok(wire::encode(&acknowledged.collect::<Vec<_>>()))))
+    }
+
+    fn notice(&self, caller: Caller, body: Bytes) {
+        match wire::decode(&body) {
+            Ok(report) => drop(self.reports.lock().insert(caller.node, report)),
+            Err(_) => tracing::warn!(node = caller.node, "could not decode a leader's report"),
+        }
+    }
+}
+
+/// Sends this node's [`LeaderReport`] to its peers. Runs until the process ends, and sleeps while the
+/// cluster has only this node.
+pub async fn report_as_leader(context: Arc<Context>, network: Network) {
+    let Context { membership, journals, .. } = &*context;
+    // The wait cannot fail, because `membership` owns the channel's sender.
+    let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
+    let mut sent = LeaderReport::new();
+    for round in (0..ROUNDS_PER_REPEAT).cycle() {
+        runtime::ticks::next(REPORT_INTERVAL).await;
+        let synced = |journal| Some((journal, journals.leader_synced_index(journal)?));
+        let report: LeaderReport = context.journal_ids().filter_map(synced).collect();
+        if !membership.version().has(Feature::WalRepair) || report == sent && round > 0 {
+            continue;
+        }
+        let body = wire::encode(&report);
+        for node in membership.peers() {
+            let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
+            // A failure is harmless, because the report is repeated.
+            let _ = network.notify_deferred(route, body.clone());
+        }
+        sent = report;
     }
 }
 
@@ -93,7 +151,7 @@ pub fn check(
             journals.has_log(*journal) && journals.missing_index(*journal).is_none();
         match (*log_index > last_index, must_match && in_storage > stored) {
             (false, false) => {}
-            // No peer knows the last index of a former leader.
+            // Before cluster version 5, no peer knows the last index of a former leader.
             (false, true) if has_whole_log && ends_before(in_storage) => old_copy = Some(journal),
             // A copy of another node's storage, or an empty one, says nothing about the age of the log.
             (false, true) if identity.may_lack_slots || has_whole_log && stored.0 == 0 => {}

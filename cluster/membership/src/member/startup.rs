@@ -410,11 +410,7 @@ impl Startup {
             storage: context.storage.clone(),
             pusher: pusher.clone(),
         };
-        let stale_data = StaleDataService {
-            shards: context.shards,
-            journals: context.journals.clone(),
-            trimmer: trimmer.clone(),
-        };
+        let stale_data = StaleDataService::new(context.clone(), trimmer.clone());
         let rpc = &self.config.services;
         rpc.register(
             ServiceId::Journal,
@@ -455,6 +451,8 @@ impl Startup {
         runtime::inline::spawn(self.heartbeats.clone().run());
         runtime::spawn(streams::regions::publish(self.membership.clone(), self.regions.clone()));
         runtime::spawn(member.placer.clone().run());
+        let network = self.config.network.clone();
+        runtime::spawn(stale_data_check::report_as_leader(member.context.clone(), network));
         runtime::spawn(member.disk.clone().run());
         runtime::spawn(Repairer::new(&member.context).run(self.clock.clone()));
         if let Some(sync) = self.clock_sync.clone() {

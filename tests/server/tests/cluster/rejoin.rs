@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tests::bank::connect_soon;
@@ -123,6 +123,47 @@ fn sole_voter_keeps_its_corrupt_wal_and_exits_with_code_8() {
     assert!(poll(LIMIT, is_asking).is_some(), "{}", servers[0].log());
     assert_eq!(servers[0].stop().code(), Some(8), "{}", servers[0].log());
     assert!(segment.exists() && !servers[0].data_directory().join("rejoin.json").exists());
+}
+
+/// Steady writes postpone checkpoints, so the peers cannot tell the copy's age from its storage.
+#[tokio::test(flavor = "multi_thread")]
+async fn leader_refuses_an_old_copy_of_its_directory_without_a_checkpoint_in_between() {
+    let options = Options::adjudicators(1).with(&["--min-election-timeout=5s"]);
+    let mut servers = forming::nodes(3, &options);
+    let leader = forming::leaders(&servers[0])[0];
+    let leader = &mut servers[usize::try_from(leader).expect("a small id") - 1];
+    let client = connect_soon(leader).await;
+    client.batch_execute("create table t (n int, v uuid); checkpoint").await.expect("created");
+    let write_for = async |seconds| {
+        let insert = "insert into t select n, gen_random_uuid() from generate_series(1, 1000) n";
+        let (begun, mut written) = (Instant::now(), 0);
+        while begun.elapsed() < Duration::from_secs(seconds) {
+            written += client.execute(insert, &[]).await.expect("inserted");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        written
+    };
+    let directory = leader.data_directory();
+    let (old, current) = (directory.with_extension("old"), directory.with_extension("current"));
+    let mut written = write_for(2).await;
+    leader.signal(Signal::STOP);
+    let copied = Command::new("cp").arg("-a").args([&directory, &old]).status();
+    leader.signal(Signal::CONT);
+    assert!(copied.expect("cp runs").success());
+    written += write_for(6).await;
+    leader.kill();
+
+    let rename = |from, to| std::fs::rename(from, to).expect("renamed");
+    rename(&directory, &current);
+    rename(&old, &directory);
+    leader.spawn();
+    assert_eq!(leader.wait_exit().code(), Some(6), "{}", leader.log());
+    assert!(leader.log().contains("older than what node"), "{}", leader.log());
+    rename(&directory, &old);
+    rename(&current, &directory);
+    leader.restart();
+    let counted = rows(&connect_soon(leader).await, "select count(*) from t").await;
+    assert_eq!(counted, [written.to_string()]);
 }
 
 fn cert(ca_directory: &Path, arguments: &[&str]) {
