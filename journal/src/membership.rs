@@ -291,18 +291,14 @@ impl Node {
         Some(matched.min(metrics.last_applied?.index))
     }
 
-    /// The highest committed index that this node has synced, while it leads the journal. No other
-    /// node can tell: the followers may commit an entry before the leader has synced it.
-    pub fn leader_synced_index(&self, journal: JournalId) -> Option<u64> {
+    /// The highest committed index that this node has synced. It is unknown for a moment after an
+    /// election.
+    pub fn synced_index(&self, journal: JournalId) -> Option<u64> {
         let raft = &self.group(journal).ok()?.raft;
-        let flushed = raft.watch_log_progress().get()?;
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        // Entries that were synced under another vote may have been replaced since.
-        if !metrics.state.is_leader() || metrics.vote != flushed.vote {
-            return None;
-        }
-        Some(flushed.last_log_id?.index.min(metrics.last_applied?.index))
+        let synced = raft.watch_log_progress().get()?.last_log_id?;
+        let applied = raft.metrics().borrow_watched().last_applied?;
+        // If the terms differ, the synced entries may have been replaced by ones that are not synced.
+        (synced.leader_id == applied.leader_id).then_some(synced.index.min(applied.index))
     }
 
     /// The index of the last entry that the local log has held. An entry counts even if it has

@@ -138,7 +138,7 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("version-request", binary::<cluster_version::Request>),
             ("node-version", binary::<cluster_version::NodeVersion>),
             ("acknowledged", binary::<Vec<stale_data_check::Acknowledged>>),
-            ("leader-report", binary::<stale_data_check::LeaderReport>),
+            ("synced-indexes", binary::<stale_data_check::SyncedIndexes>),
             ("recovery", binary::<(recovery::Phase, BTreeSet<u64>)>),
             ("read-request", binary::<(Timestamp, ReplicaRequest)>),
             ("read-response", binary::<Result<ReplicaResponse, RemoteReadError>>),

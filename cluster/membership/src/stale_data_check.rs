@@ -7,8 +7,8 @@
 //! information only in memory. If they have all restarted, an old copy looks like a node that was
 //! down.
 //!
-//! A leader knows what its followers have acknowledged. What the leader itself has synced, it reports
-//! to its peers once a second.
+//! Only a running leader knows what its followers have acknowledged, and no follower knows what the
+//! leader has synced. So each node also reports its synced indexes to its peers once a second.
 //!
 //! Upholds: D1
 
@@ -34,8 +34,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged report is repeated after this many intervals, for the peers that have restarted.
 const ROUNDS_PER_REPEAT: u32 = 5;
 
-/// For each journal that a node leads, the highest committed index that the node has synced.
-pub(crate) type LeaderReport = BTreeMap<JournalId, u64>;
+/// For each journal, the highest committed index that a node has synced.
+pub(crate) type SyncedIndexes = BTreeMap<JournalId, u64>;
 
 /// How much of a journal a node has reported as durable.
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,8 +50,8 @@ pub struct Acknowledged {
 pub struct StaleDataService {
     context: Arc<Context>,
     trimmer: Arc<Trimmer>,
-    /// The last report of each peer.
-    reports: Mutex<BTreeMap<u64, LeaderReport>>,
+    /// The last indexes that each peer has reported.
+    reports: Mutex<BTreeMap<u64, SyncedIndexes>>,
 }
 
 impl StaleDataService {
@@ -59,8 +59,8 @@ impl StaleDataService {
         StaleDataService { context, trimmer, reports: Mutex::default() }
     }
 
-    /// The index that `node` last reported as the leader of `journal`. It counts only while the node
-    /// votes, because a former voter may have deleted its log.
+    /// The index that `node` last reported for `journal`. It counts only while the node votes, because
+    /// a former voter may have deleted its log.
     fn reported_index(&self, node: u64, journal: JournalId) -> Option<u64> {
         let index = *self.reports.lock().get(&node)?.get(&journal)?;
         let members = self.context.journals.status(journal).ok()?.members;
@@ -82,25 +82,28 @@ impl Service for StaleDataService {
     }
 
     fn notice(&self, caller: Caller, body: Bytes) {
-        match wire::decode(&body) {
-            Ok(report) => drop(self.reports.lock().insert(caller.node, report)),
-            Err(_) => tracing::warn!(node = caller.node, "could not decode a leader's report"),
+        match wire::decode::<SyncedIndexes>(&body) {
+            Ok(report) => self.reports.lock().entry(caller.node).or_default().extend(report),
+            Err(_) => {
+                tracing::warn!(node = caller.node, "could not decode a report of synced indexes")
+            }
         }
     }
 }
 
-/// Sends this node's [`LeaderReport`] to its peers. Runs until the process ends, and sleeps while the
+/// Sends this node's [`SyncedIndexes`] to its peers. Runs until the process ends, and sleeps while the
 /// cluster has only this node.
-pub async fn report_as_leader(context: Arc<Context>, network: Network) {
+pub async fn report_synced_indexes(context: Arc<Context>, network: Network) {
     let Context { membership, journals, .. } = &*context;
     // The wait cannot fail, because `membership` owns the channel's sender.
     let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
-    let mut sent = LeaderReport::new();
+    let mut sent = SyncedIndexes::new();
     for round in (0..ROUNDS_PER_REPEAT).cycle() {
         runtime::ticks::next(REPORT_INTERVAL).await;
-        let synced = |journal| Some((journal, journals.leader_synced_index(journal)?));
-        let report: LeaderReport = context.journal_ids().filter_map(synced).collect();
-        if !membership.version().has(Feature::WalRepair) || report == sent && round > 0 {
+        let synced = |journal| Some((journal, journals.synced_index(journal)?));
+        let report: SyncedIndexes = context.journal_ids().filter_map(synced).collect();
+        let is_due = !report.is_empty() && (report != sent || round == 0);
+        if !is_due || !membership.version().has(Feature::WalRepair) {
             continue;
         }
         let body = wire::encode(&report);

@@ -452,7 +452,7 @@ impl Startup {
         runtime::spawn(streams::regions::publish(self.membership.clone(), self.regions.clone()));
         runtime::spawn(member.placer.clone().run());
         let network = self.config.network.clone();
-        runtime::spawn(stale_data_check::report_as_leader(member.context.clone(), network));
+        runtime::spawn(stale_data_check::report_synced_indexes(member.context.clone(), network));
         runtime::spawn(member.disk.clone().run());
         runtime::spawn(Repairer::new(&member.context).run(self.clock.clone()));
         if let Some(sync) = self.clock_sync.clone() {

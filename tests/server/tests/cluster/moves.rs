@@ -73,7 +73,7 @@ async fn wait_for_trimming(servers: &[Server]) {
     for _ in 0..2 {
         let before: Vec<f64> = servers.iter().map(flushes).collect();
         // A node flushes when its writes pause. An idle node does not flush.
-        let update = || try_rows(&servers[0], "update t set n = n where id <= 100");
+        let update = || try_rows(&servers[0], "update t set n = n where id = 4096");
         assert!(poll_async(PLACED_LIMIT, update).await.is_some(), "{}", servers[0].log());
         for (server, before) in servers.iter().zip(before) {
             wait_until(server, "flushed", || flushes(server) > before);

@@ -125,15 +125,26 @@ fn sole_voter_keeps_its_corrupt_wal_and_exits_with_code_8() {
     assert!(segment.exists() && !servers[0].data_directory().join("rejoin.json").exists());
 }
 
-/// Steady writes postpone checkpoints, so the peers cannot tell the copy's age from its storage.
+/// Copies the data directory while the node is suspended, and returns the copy's path.
+fn copy_directory(server: &Server) -> PathBuf {
+    let (directory, copy) =
+        (server.data_directory(), server.data_directory().with_extension("old"));
+    server.signal(Signal::STOP);
+    let copied = Command::new("cp").arg("-a").args([&directory, &copy]).status();
+    server.signal(Signal::CONT);
+    assert!(copied.expect("cp runs").success());
+    copy
+}
+
+/// Steady writes postpone checkpoints, so the third node cannot tell a copy's age from its storage.
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_refuses_an_old_copy_of_its_directory_without_a_checkpoint_in_between() {
+async fn old_copies_of_the_leader_and_a_follower_are_refused_without_a_checkpoint_in_between() {
     let options = Options::adjudicators(1).with(&["--min-election-timeout=5s"]);
     let mut servers = forming::nodes(3, &options);
     let leader = forming::leaders(&servers[0])[0];
-    let leader = &mut servers[usize::try_from(leader).expect("a small id") - 1];
-    let client = connect_soon(leader).await;
-    client.batch_execute("create table t (n int, v uuid); checkpoint").await.expect("created");
+    servers.swap(0, usize::try_from(leader).expect("a small id") - 1);
+    let client = connect_soon(&servers[0]).await;
+    client.batch_execute("create table t (n int, v uuid)").await.expect("created");
     let write_for = async |seconds| {
         let insert = "insert into t select n, gen_random_uuid() from generate_series(1, 1000) n";
         let (begun, mut written) = (Instant::now(), 0);
@@ -143,26 +154,25 @@ async fn leader_refuses_an_old_copy_of_its_directory_without_a_checkpoint_in_bet
         }
         written
     };
-    let directory = leader.data_directory();
-    let (old, current) = (directory.with_extension("old"), directory.with_extension("current"));
+    let victims = &mut servers[..2];
     let mut written = write_for(2).await;
-    leader.signal(Signal::STOP);
-    let copied = Command::new("cp").arg("-a").args([&directory, &old]).status();
-    leader.signal(Signal::CONT);
-    assert!(copied.expect("cp runs").success());
+    let copies: Vec<PathBuf> = victims.iter().map(copy_directory).collect();
     written += write_for(6).await;
-    leader.kill();
+    victims.iter_mut().for_each(Server::kill);
 
-    let rename = |from, to| std::fs::rename(from, to).expect("renamed");
-    rename(&directory, &current);
-    rename(&old, &directory);
-    leader.spawn();
-    assert_eq!(leader.wait_exit().code(), Some(6), "{}", leader.log());
-    assert!(leader.log().contains("older than what node"), "{}", leader.log());
-    rename(&directory, &old);
-    rename(&current, &directory);
-    leader.restart();
-    let counted = rows(&connect_soon(leader).await, "select count(*) from t").await;
+    let rename = |from: &Path, to: &Path| std::fs::rename(from, to).expect("renamed");
+    for (server, old) in victims.iter_mut().zip(copies) {
+        let (directory, current) = (server.data_directory(), old.with_extension("current"));
+        rename(&directory, &current);
+        rename(&old, &directory);
+        server.spawn();
+        assert_eq!(server.wait_exit().code(), Some(6), "{}", server.log());
+        assert!(server.log().contains("older than what node"), "{}", server.log());
+        rename(&directory, &old);
+        rename(&current, &directory);
+    }
+    victims.iter_mut().for_each(Server::restart);
+    let counted = rows(&connect_soon(&servers[0]).await, "select count(*) from t").await;
     assert_eq!(counted, [written.to_string()]);
 }
 
