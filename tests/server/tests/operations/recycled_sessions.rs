@@ -23,11 +23,12 @@ fn session_keeps_its_memory_and_counters_through_recycles() {
         };
         app.run("prepare plus (int) as select $1 + 1; prepare minus as select 1 - 1");
         app.exchange(&[frontend::parse("parsed", "select $1::int * 2", &[]), frontend::sync()]);
+        // An execution can cache a plan, which counts too, but does not move with the session.
+        let before = memory();
+        assert_ne!(before, ["0"]);
         app.run("execute plus (1); execute plus (2)");
         let bind = frontend::bind("", "parsed", &["4"]);
         app.exchange(&[bind, frontend::execute("", 0), frontend::sync()]);
-        let before = memory();
-        assert_ne!(before, ["0"]);
         recycle(&server);
         assert_eq!(memory(), before);
         let counts =
