@@ -217,9 +217,11 @@ impl Cluster {
         for number in [2, 3] {
             cluster.start(number, &[], 0).await;
         }
+        let founder = &cluster.members[&1].node;
+        let leads = |journal: &JournalId| founder.leader(*journal) == Some(1);
+        until("the only voter has elected itself", || JOURNALS.iter().all(leads)).await;
         cluster.append(1, 1..=100).await;
         for journal in JOURNALS {
-            let founder = &cluster.members[&1].node;
             for number in [2, 3] {
                 let early = within(founder.promote(journal, number)).await;
                 assert_eq!(early, Err(MembershipError::NotMember { node: number }));
