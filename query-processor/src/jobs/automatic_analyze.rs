@@ -17,6 +17,7 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::services::{Services, statistics_cache};
+use crate::statistics::analyzed::Cause;
 use crate::statistics::sample::{self, Sampler};
 use crate::{errors, settings};
 
@@ -58,15 +59,13 @@ struct Job {
 
 impl Job {
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<()> {
+        // Even without a new commit: a session may have cached what it read before the last one.
+        let analyzed = services.statistics.compare(services)?;
         let changed = services.storage.changed_at();
-        if changed == self.seen && self.rounds > 0 {
+        if changed == self.seen && self.rounds > 0 || services.node.is_standby() {
             return Ok(());
         }
         self.seen = changed;
-        let analyzed = services.statistics.compare(services)?;
-        if services.node.is_standby() {
-            return Ok(());
-        }
         let tau = services.storage.watermark();
         let catalogs = services.all_catalogs(tau)?;
         if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
@@ -93,7 +92,7 @@ impl Job {
             }
             let known = services.statistics.of(services, relation.oid);
             let changes = services.shared.monitor.changed_rows(relation.table_id);
-            let is_due = match known {
+            let is_due = match &known {
                 Some(known) => {
                     let last = known.times.last.max(known.times.last_automatic);
                     changes as f64 > threshold + scale * known.statistics.rows
@@ -115,7 +114,8 @@ impl Job {
                 }
             };
             if is_due {
-                analyze_throttled(services, relation, catalog).await?;
+                let cause = Cause::Automatic { replaces: known.map(|known| known.stamp) };
+                analyze_throttled(services, relation, catalog, cause).await?;
             }
         }
         Ok(())
@@ -165,6 +165,7 @@ async fn analyze_throttled(
     services: &Arc<Services>,
     relation: &Arc<Relation>,
     catalog: &Catalog,
+    cause: Cause,
 ) -> SqlResult<()> {
     let changes = services.shared.monitor.changed_rows(relation.table_id);
     let tau = services.storage.watermark();
@@ -202,7 +203,10 @@ async fn analyze_throttled(
     let before = before.as_ref().map(|before| &*before.statistics);
     let statistics = sampler.sample.statistics(relation, catalog, before);
     let rows = statistics.rows;
-    services.statistics.keep(services, (relation.oid, relation.table_id), statistics, true).await?;
+    services
+        .statistics
+        .keep(services, (relation.oid, relation.table_id), statistics, cause)
+        .await?;
     services.shared.monitor.forget_changed_rows(relation.table_id, changes);
     tracing::info!(table = %relation.name, rows, "analyzed");
     Ok(())

@@ -148,7 +148,7 @@ fn answer(socket: Option<OwnedFd>, answer: &impl serde::Serialize) {
     let _ = encode(&[], answer).and_then(|answer| io::Write::write_all(&mut stream, &answer));
 }
 
-/// Refreshes the statistics cache whenever the node's statistics epoch changes, and copies the node's
+/// Refreshes the statistics cache whenever the node's statistics version rises, and copies the node's
 /// round-trip time to other regions.
 async fn follow_statistics(services: Arc<Services>, rpc: Arc<RpcClient>) {
     let mut seen = rpc.known.statistics();

@@ -100,7 +100,7 @@ pub struct NodeProgress {
     pub watermark: Timestamp,
     pub changed_at: Timestamp,
     pub catalog_changed_at: Timestamp,
-    /// The epoch of the planner statistics, which rises when they change.
+    /// The version of the planner statistics, which rises when they change.
     pub statistics: u64,
     pub clock: runtime::clock::ClockState,
     pub cluster_version: ClusterVersion,
@@ -145,13 +145,15 @@ impl NodeFlags {
 
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
-        // Read the watermark first, so that no other field is older than the watermark.
+        // The watermark must include the statistics of this version.
+        let statistics = services.statistics.version();
+        // Read the watermark next, so that no other field is older than the watermark.
         let watermark = services.storage.watermark();
         NodeProgress {
             watermark,
             changed_at: services.storage.changed_at(),
             catalog_changed_at: services.storage.catalog_changed_at(),
-            statistics: services.statistics.epoch(),
+            statistics,
             clock: services.clock.export(),
             cluster_version: services.node.cluster_version(),
             flags: NodeFlags::now(services),

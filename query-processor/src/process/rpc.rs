@@ -236,12 +236,13 @@ impl KnownProgress {
         self.clock.import(progress.clock);
         self.flags.fetch_max(progress.flags.0, Ordering::Relaxed);
         self.cluster_version.advance(progress.cluster_version);
-        self.statistics.fetch_max(progress.statistics, Ordering::Relaxed);
         // Store `catalog_changed_at` and `changed_at` before the watermark, so that a thread that
         // has read the watermark sees values that are at least as new.
         self.catalog_changed_at.fetch_max(progress.catalog_changed_at.0, Ordering::Release);
         self.changed_at.fetch_max(progress.changed_at.0, Ordering::Release);
         self.watermark.fetch_max(progress.watermark.0, Ordering::Release);
+        // Last, because the new statistics are then read at the watermark.
+        self.statistics.fetch_max(progress.statistics, Ordering::Release);
     }
 
     pub fn watermark(&self) -> Timestamp {
@@ -257,7 +258,7 @@ impl KnownProgress {
     }
 
     pub fn statistics(&self) -> u64 {
-        self.statistics.load(Ordering::Relaxed)
+        self.statistics.load(Ordering::Acquire)
     }
 
     pub fn cluster_version(&self) -> ClusterVersion {

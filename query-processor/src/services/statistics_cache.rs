@@ -7,7 +7,8 @@
 //!
 //! A *stamp* identifies the ANALYZE that produced the statistics. Every [`AGE`] the node compares
 //! the cached stamps with the stored ones, and evicts what another node has analyzed since. The
-//! *epoch* counts such changes and invalidates cached plans.
+//! *epoch* counts such changes and invalidates cached plans. A query processor process has its own
+//! cache, and compares it whenever the node's *version* rises.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +24,7 @@ use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlResult};
 
 use crate::services::Services;
-use crate::statistics::analyzed::{Analyzed, decode, encode};
+use crate::statistics::analyzed::{Analyzed, Cause, decode, encode};
 use crate::statistics::growth::{Table, TableGrowth};
 
 /// How long statistics are cached. After ANALYZE on another node, this process uses the new
@@ -40,6 +41,10 @@ pub struct StatisticsCache {
     /// statistics.
     known: DashMap<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
+    /// A checksum of the stored stamps at the last comparison.
+    checksum: AtomicU64,
+    /// How many comparisons have found another checksum.
+    stored_changes: AtomicU64,
     pub growth: TableGrowth,
 }
 
@@ -53,6 +58,11 @@ impl StatisticsCache {
     /// Rises whenever cached statistics change.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
+    }
+
+    /// Rises whenever stored statistics are seen to change, even those that this process has not cached.
+    pub fn version(&self) -> u64 {
+        self.epoch() + self.stored_changes.load(Ordering::Acquire)
     }
 
     pub fn of(&self, services: &Services, relation: Oid) -> Option<Arc<Analyzed>> {
@@ -77,7 +87,7 @@ impl StatisticsCache {
         services: &Services,
         (relation, storage): Table,
         statistics: Statistics,
-        automatic: bool,
+        cause: Cause,
     ) -> SqlResult<()> {
         let statistics = Arc::new(statistics);
         let now = services.now();
@@ -85,26 +95,18 @@ impl StatisticsCache {
             .committer
             .run_internal_transaction(|tau| {
                 let stored = services.read_row(&key(PRIMARY_INDEX, relation), tau)?;
-                let mut times = stored
-                    .and_then(|bytes| decode(&bytes))
-                    .map(|old| old.times)
-                    .unwrap_or_default();
-                if automatic {
-                    times.last_automatic = now;
-                    times.count_automatic += 1;
-                } else {
-                    times.last = now;
-                    times.count += 1;
-                }
-                let stamp = Analyzed::new_stamp(storage);
-                let analyzed = Analyzed { statistics: Arc::clone(&statistics), times, stamp };
+                let stored = stored.and_then(|bytes| decode(&bytes));
+                let analyzed =
+                    Analyzed::next(stored, (Arc::clone(&statistics), storage), cause, now);
                 let write = |index, value: Vec<u8>| Write {
                     key: key(index, relation),
                     value: Some(value.into()),
                     class: Some(ConflictClass::Exclusive),
                 };
-                let stamps =
-                    write(SystemIndex::StatisticsStamps.number(), stamp.to_be_bytes().to_vec());
+                let stamps = write(
+                    SystemIndex::StatisticsStamps.number(),
+                    analyzed.stamp.to_be_bytes().to_vec(),
+                );
                 Ok((vec![write(PRIMARY_INDEX, encode(&analyzed)), stamps], analyzed))
             })
             .await?;
@@ -126,15 +128,20 @@ impl StatisticsCache {
                 stored.insert(relation.get_u32(), stamp.get_u64());
             }
         }
-        let before = self.known.len();
+        let checksum = stored.values().fold(0, |sum: u64, stamp| sum.wrapping_add(*stamp));
+        if self.checksum.swap(checksum, Ordering::Relaxed) != checksum {
+            self.stored_changes.fetch_add(1, Ordering::Release);
+        }
+        let mut has_evicted = false;
         self.known.retain(|relation, known| {
             let is_same = known.as_ref().map(|known| known.stamp) == stored.get(relation).copied();
             if !is_same {
                 self.growth.forget(*relation);
+                has_evicted = true;
             }
             is_same
         });
-        if self.known.len() != before {
+        if has_evicted {
             self.epoch.fetch_add(1, Ordering::Relaxed);
         }
         Ok(stored.into_keys().collect())

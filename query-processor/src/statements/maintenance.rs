@@ -26,7 +26,7 @@ use crate::session::snapshot::statement_environment;
 use crate::statements::ddl::run_ddl;
 use crate::statements::online_ddl::is_sole_statement;
 use crate::statements::{UtilityResult, find_relation, tag};
-use crate::statistics::analyzed::Analyzed;
+use crate::statistics::analyzed::{Analyzed, Cause};
 use crate::statistics::sample::{Sample, Sampler, pages_of, rows_of};
 
 /// How often VACUUM FULL tries a rewrite that conflicts with other transactions.
@@ -103,7 +103,7 @@ pub async fn run(session: &mut Session, vacuum: &ast::Vacuum) -> SqlResult<Strin
                 session.cell.temporary_growth.forget(oid);
                 continue;
             }
-            services.statistics.keep(&services, (oid, table), statistics, false).await?;
+            services.statistics.keep(&services, (oid, table), statistics, Cause::Command).await?;
             services.shared.monitor.forget_changed_rows(table, changes);
         }
     }

@@ -32,17 +32,44 @@ pub struct Analyzed {
     pub stamp: u64,
 }
 
+/// What started an ANALYZE.
+#[derive(Clone, Copy)]
+pub enum Cause {
+    Command,
+    /// The background job. `replaces` is the stamp of the statistics that it found outdated.
+    Automatic {
+        replaces: Option<u64>,
+    },
+}
+
 impl Analyzed {
+    /// The statistics to store in place of `stored`, after an ANALYZE of `storage`. An automatic
+    /// ANALYZE is throttled, so it keeps those of another one that has finished in the meantime.
+    pub fn next(
+        stored: Option<Analyzed>,
+        (statistics, storage): (Arc<Statistics>, TableId),
+        cause: Cause,
+        now: i64,
+    ) -> Analyzed {
+        let mut times = stored.as_ref().map(|stored| stored.times).unwrap_or_default();
+        match cause {
+            Cause::Command => (times.last, times.count) = (now, times.count + 1),
+            Cause::Automatic { replaces } => {
+                if let Some(newer) = stored.filter(|stored| Some(stored.stamp) != replaces) {
+                    return newer;
+                }
+                (times.last_automatic, times.count_automatic) = (now, times.count_automatic + 1);
+            }
+        }
+        let stamp = (u64::from(rand::random::<u32>()) << 32) | u64::from(storage.0);
+        Analyzed { statistics, times, stamp }
+    }
+
     /// The statistics of a temporary table, which only its session stores.
     pub fn of_session(statistics: Statistics, before: Option<&Analyzed>, now: i64) -> Analyzed {
         let count = before.map_or(0, |before| before.times.count) + 1;
         let times = Times { last: now, count, ..Times::default() };
         Analyzed { statistics: Arc::new(statistics), times, stamp: 0 }
-    }
-
-    /// A new stamp for the statistics of the rows in `storage`.
-    pub fn new_stamp(storage: TableId) -> u64 {
-        (u64::from(rand::random::<u32>()) << 32) | u64::from(storage.0)
     }
 
     /// Whether the statistics are known to describe the table's present storage, which TRUNCATE and
@@ -243,6 +270,23 @@ pub fn decode(mut bytes: &[u8]) -> Option<Analyzed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn automatic_analyze_keeps_the_statistics_of_one_that_finished_first() {
+        let next = |stored: Option<&Analyzed>, rows, cause| {
+            let statistics = Statistics { rows, size_bytes: 0.0, columns: vec![], groups: vec![] };
+            Analyzed::next(stored.cloned(), (Arc::new(statistics), TableId(9)), cause, 1)
+        };
+        let first = next(None, 10.0, Cause::Automatic { replaces: None });
+        let manual = next(Some(&first), 30.0, Cause::Command);
+        for replaces in [None, Some(first.stamp)] {
+            let late = next(Some(&manual), 20.0, Cause::Automatic { replaces });
+            assert_eq!((late.statistics.rows, late.times), (30.0, manual.times));
+        }
+        let last = next(Some(&manual), 40.0, Cause::Automatic { replaces: Some(manual.stamp) });
+        let Times { count, count_automatic, .. } = last.times;
+        assert_eq!((last.statistics.rows, count, count_automatic), (40.0, 1, 2));
+    }
 
     #[test]
     fn planner_statistics_encoding_round_trips_and_rejects_corrupt_input() {

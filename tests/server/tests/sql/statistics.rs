@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use tests::connect::{connect, rows};
 use tests::server::metric;
-use tests::{Options, Server};
+use tests::wait::poll_async;
+use tests::{Options, Server, forming};
 
 /// The time limit for an automatic ANALYZE. It allows for several rounds of the background job on a
 /// busy machine.
@@ -116,4 +117,21 @@ async fn auto_analyze_updates_statistics_and_plans() {
     assert_eq!(counted, 2000);
     creator.batch_execute("commit").await.expect("valid");
     assert_eq!(rows(&client, "select attname from pg_stats where tablename = 'late'").await, ["n"]);
+}
+
+/// Without automatic ANALYZE, only the query processor process reads the table's statistics, and
+/// its node does not.
+#[tokio::test]
+async fn query_processor_process_uses_the_statistics_of_another_nodes_analyze() {
+    let holder = Server::start(forming::stall_tolerant(Options::adjudicators(1)));
+    let options = Options::default().with(&["--role=gateway", "--qp-isolation=process"]);
+    let gateway = forming::join(&holder, vec![options]).remove(0);
+    let (writer, reader) = (connect(&holder).await, connect(&gateway).await);
+    let create = "create table t (id int primary key, kind int) with (autovacuum_enabled = false);
+        insert into t select n, n % 4 from generate_series(1, 800) as n";
+    writer.batch_execute(create).await.expect("valid");
+    assert_ne!(estimate(&rows(&reader, ESTIMATE).await), 200);
+    writer.batch_execute("analyze t").await.expect("valid");
+    let is_current = || async { (estimate(&rows(&reader, ESTIMATE).await) == 200).then_some(()) };
+    assert!(poll_async(ANALYZE_TIMEOUT, is_current).await.is_some());
 }
