@@ -17,8 +17,9 @@ use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
 
-/// While no commit moves it, the horizon may fall this far behind the retention.
-const HORIZON_LAG_NANOS: u64 = 30_000_000_000;
+/// While no commit moves it, the horizon may fall this far behind the retention. Each advance appends
+/// a ceiling to every journal, which makes the heartbeats of an idle cluster frequent for a second.
+const HORIZON_LAG_NANOS: u64 = 60_000_000_000;
 /// Under load, steps and merges take turns. So a step is as large as a slice of a merge, up to this
 /// multiple of [`REMOVALS_PER_STEP`].
 const STEP_FACTOR_MAX: usize = 32;
