@@ -50,8 +50,8 @@ pub fn start(services: &Arc<Services>) {
 
 #[derive(Default)]
 struct Job {
-    /// The timestamp of the latest change in storage, as seen when this job last ran.
-    seen: Timestamp,
+    /// The timestamp of the latest change in storage, if the last round has left nothing to do.
+    idle_at: Option<Timestamp>,
     rounds: u64,
     /// Relations without statistics that are too small to analyze.
     small: HashSet<Oid>,
@@ -62,10 +62,10 @@ impl Job {
         // Even without a new commit: a session may have cached what it read before the last one.
         let analyzed = services.statistics.compare(services)?;
         let changed = services.storage.changed_at();
-        if changed == self.seen && self.rounds > 0 || services.node.is_standby() {
+        if self.idle_at == Some(changed) || services.node.is_standby() {
             return Ok(());
         }
-        self.seen = changed;
+        self.idle_at = Some(changed);
         let tau = services.storage.watermark();
         let catalogs = services.all_catalogs(tau)?;
         if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
@@ -95,8 +95,12 @@ impl Job {
             let is_due = match &known {
                 Some(known) => {
                     let last = known.times.last.max(known.times.last_automatic);
-                    changes as f64 > threshold + scale * known.statistics.rows
-                        && services.now() - last > MINIMUM_INTERVAL_MICROSECONDS.min(last)
+                    let is_outdated = changes as f64 > threshold + scale * known.statistics.rows;
+                    if is_outdated {
+                        // The table may have to wait for a later round, even if no commit follows.
+                        self.idle_at = None;
+                    }
+                    is_outdated && services.now() - last > MINIMUM_INTERVAL_MICROSECONDS.min(last)
                 }
                 None if changes as f64 > threshold => true,
                 None if self.small.contains(&relation.oid)
@@ -203,12 +207,11 @@ async fn analyze_throttled(
     let before = before.as_ref().map(|before| &*before.statistics);
     let statistics = sampler.sample.statistics(relation, catalog, before);
     let rows = statistics.rows;
-    services
-        .statistics
-        .keep(services, (relation.oid, relation.table_id), statistics, cause)
-        .await?;
-    services.shared.monitor.forget_changed_rows(relation.table_id, changes);
-    tracing::info!(table = %relation.name, rows, "analyzed");
+    // Another ANALYZE may have read an older snapshot, so its result does not settle the changes.
+    if services.statistics.keep(services, (relation.oid, table), statistics, cause).await? {
+        services.shared.monitor.forget_changed_rows(table, changes);
+        tracing::info!(table = %relation.name, rows, "analyzed");
+    }
     Ok(())
 }
 

@@ -81,14 +81,15 @@ impl StatisticsCache {
         self.known.entry(relation).or_insert(found).clone()
     }
 
-    /// Stores the result of an ANALYZE, and waits for the commit.
+    /// Stores the result of an ANALYZE, and waits for the commit. Returns `false` if the result of
+    /// another ANALYZE [was kept instead](Analyzed::next).
     pub async fn keep(
         &self,
         services: &Services,
         (relation, storage): Table,
         statistics: Statistics,
         cause: Cause,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<bool> {
         let statistics = Arc::new(statistics);
         let now = services.now();
         let analyzed = services
@@ -110,10 +111,11 @@ impl StatisticsCache {
                 Ok((vec![write(PRIMARY_INDEX, encode(&analyzed)), stamps], analyzed))
             })
             .await?;
+        let is_stored = Arc::ptr_eq(&analyzed.statistics, &statistics);
         self.known.insert(relation, Some(Arc::new(analyzed)));
         self.growth.forget(relation);
         self.epoch.fetch_add(1, Ordering::Relaxed);
-        Ok(())
+        Ok(is_stored)
     }
 
     /// Evicts the cached statistics whose version stamp differs from the stored one. Returns the

@@ -135,3 +135,21 @@ async fn query_processor_process_uses_the_statistics_of_another_nodes_analyze() 
     let is_current = || async { (estimate(&rows(&reader, ESTIMATE).await) == 200).then_some(()) };
     assert!(poll_async(ANALYZE_TIMEOUT, is_current).await.is_some());
 }
+
+/// The table must wait for 30 seconds after its ANALYZE, and no commit follows its load.
+#[tokio::test]
+async fn idle_node_analyzes_a_table_that_was_loaded_soon_after_an_analyze() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    for sql in [
+        "create table t (id int primary key, kind int); insert into t values (0, 0)",
+        "analyze t",
+        "insert into t select n, n % 4 from generate_series(1, 799) as n",
+    ] {
+        client.batch_execute(sql).await.expect("valid");
+    }
+    let count = "select autoanalyze_count from pg_stat_user_tables where relname = 't'";
+    let is_analyzed = || async { (rows(&client, count).await == ["1"]).then_some(()) };
+    assert!(poll_async(2 * ANALYZE_TIMEOUT, is_analyzed).await.is_some());
+    assert_eq!(estimate(&rows(&client, ESTIMATE).await), 200);
+}
