@@ -137,12 +137,14 @@ async fn load(client: &Client, first: u32, last: u32) {
 }
 
 /// A node uses the statistics of another node's ANALYZE only after some seconds.
-async fn wait_for_statistics(node: &Server, analyzer: &Client) {
+async fn wait_for_statistics(node: &Server, analyzer: &Client, count: u32) {
     let sql = "select relname, analyze_count from pg_stat_user_tables order by 1";
     let (client, expected) = (connect(node).await, rows(analyzer, sql).await);
     let has_all = || async { (rows(&client, sql).await == expected).then_some(()) };
     let seen = tests::wait::poll_async(Duration::from_secs(60), has_all).await;
     assert!(seen.is_some(), "{:?} instead of {expected:?}", rows(&client, sql).await);
+    let counted = "select reltuples from pg_class where relname in ('c', 't')";
+    assert_eq!(rows(&client, counted).await, [count.to_string(), count.to_string()]);
 }
 
 /// The round trips of `node`, the kilobytes that they have brought, and its hedged reads.
@@ -199,7 +201,7 @@ async fn round_trips_and_bytes_do_not_grow_with_the_table() {
     for (first, last) in [(1, 500), (501, 5_000)] {
         load(&client, first, last).await;
         for node in cluster.remote() {
-            wait_for_statistics(node, &client).await;
+            wait_for_statistics(node, &client, last).await;
             let found = excesses(node, STATEMENTS).await;
             assert!(found.is_empty(), "with {last} rows:\n{}", found.join("\n"));
         }
