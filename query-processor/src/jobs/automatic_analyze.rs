@@ -50,7 +50,8 @@ pub fn start(services: &Arc<Services>) {
 
 #[derive(Default)]
 struct Job {
-    /// The timestamp of the latest change in storage, if the last round has left nothing to do.
+    /// Rounds are skipped while this is the latest change in storage. That holds after a failed
+    /// round too, so that a node that cannot commit does not sample a table again and again.
     idle_at: Option<Timestamp>,
     rounds: u64,
     /// Relations without statistics that are too small to analyze.
@@ -79,7 +80,7 @@ impl Job {
         }
         let threshold = number(services, "autovacuum_analyze_threshold");
         let scale = number(services, "autovacuum_analyze_scale_factor");
-        let mut size_checks = 0;
+        let (mut size_checks, mut has_outdated) = (0, false);
         let mut relations: Vec<(&Arc<Catalog>, &Arc<Relation>)> = Vec::new();
         for catalog in &catalogs {
             relations.extend(catalog.relations().map(|relation| (catalog, relation)));
@@ -96,10 +97,7 @@ impl Job {
                 Some(known) => {
                     let last = known.times.last.max(known.times.last_automatic);
                     let is_outdated = changes as f64 > threshold + scale * known.statistics.rows;
-                    if is_outdated {
-                        // The table may have to wait for a later round, even if no commit follows.
-                        self.idle_at = None;
-                    }
+                    has_outdated |= is_outdated;
                     is_outdated && services.now() - last > MINIMUM_INTERVAL_MICROSECONDS.min(last)
                 }
                 None if changes as f64 > threshold => true,
@@ -121,6 +119,10 @@ impl Job {
                 let cause = Cause::Automatic { replaces: known.map(|known| known.stamp) };
                 analyze_throttled(services, relation, catalog, cause).await?;
             }
+        }
+        if has_outdated {
+            // A table may have to wait for a later round, even if no commit follows.
+            self.idle_at = None;
         }
         Ok(())
     }
