@@ -43,6 +43,13 @@ fn application_queries_wait_for_another_region_at_most_once() {
     let far = &regions.nodes[1];
     let (mut session, waits) = (Session::start(far), || metric(far, METRIC).unwrap_or(0.0) as u64);
     assert_all_counts_agree(&mut session, waits);
+    // Every snapshot waits until the leaders have adapted their timestamp lead to the new distance.
+    let are_reads_local = || {
+        let before = waits();
+        (0..10).for_each(|_| drop(session.run("TABLE categories")));
+        (waits() == before).then_some(())
+    };
+    assert!(poll(forming::PLACED_LIMIT, are_reads_local).is_some(), "reads keep waiting");
 
     let step = if std::env::var_os("GROWTH_ONLY").is_some() { 1 } else { SHORT_STEP };
     let (queries, mut failures) = (selected(Workload::rows(ROWS)), Vec::new());
