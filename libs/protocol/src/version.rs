@@ -32,11 +32,13 @@ impl ClusterVersion {
     pub const V4: ClusterVersion = ClusterVersion(4);
     /// The formats and messages that release 0.5.0 adds.
     pub const V5: ClusterVersion = ClusterVersion(5);
+    /// The formats and messages that release 0.6.0 adds.
+    pub const V6: ClusterVersion = ClusterVersion(6);
 
     /// The oldest version this binary can run at.
     pub const OLDEST: ClusterVersion = ClusterVersion::V1;
     /// The newest version this binary can run at. New clusters start here.
-    pub const LATEST: ClusterVersion = ClusterVersion::V5;
+    pub const LATEST: ClusterVersion = ClusterVersion::V6;
 
     /// Whether a cluster at this version may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
