@@ -226,7 +226,7 @@ fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
     );
     assert_eq!(read()["format"], 3);
     Policy::write(&folder, &format!("finalize = true\n{}", text("0s", "1min"))).run(&new, &[], 0);
-    assert_eq!(read()["cluster_version"], 5);
+    assert_eq!(read()["cluster_version"], 6);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn rollout_refuses_a_bad_policy_cluster_or_binary_before_any_change() {
         (folder.path().join("missing"), "could not read"),
         (policy.0.clone(), "is not a usable quorate binary"),
         (script(folder.path().join("stranger"), "echo psql 16"), "--version printed \"psql 16\""),
-        (script(folder.path().join("older"), first_release), "but the cluster is at 5"),
+        (script(folder.path().join("older"), first_release), "but the cluster is at 6"),
     ] {
         assert_eq!(policy.assert_fails(&binary, 1, cause)["outcome"], "refused");
     }
