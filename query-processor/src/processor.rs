@@ -13,6 +13,7 @@ use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionStat
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::identity::role_to_set;
+use crate::execution::transaction_modes::note_requested_isolation;
 use crate::protocol::run_session;
 use crate::services::Services;
 use crate::services::slots::may_replicate;
@@ -235,7 +236,11 @@ fn send_startup_messages(session: &mut Session, warnings: Vec<SqlError>) {
     for warning in warnings {
         session.cell.notice(warning);
     }
-    session.client.send_notices(&session.cell);
+    // Until now, the session's own values are those of the startup message.
+    for (name, value) in session.cell.with_settings(|settings| settings.values().clone()) {
+        note_requested_isolation(&session.cell, &name, &value);
+    }
+    session.client.send_notices();
     let key = &session.client.handle().key().0;
     let secret = match <[u8; 4]>::try_from(key.as_slice()) {
         Ok(four) => SecretKey::I32(i32::from_be_bytes(four)),
@@ -243,5 +248,5 @@ fn send_startup_messages(session: &mut Session, warnings: Vec<SqlError>) {
     };
     let key_data = BackendKeyData::new(session.process_id(), secret);
     wire::put(session.client.output(), &key_data);
-    wire::ready(session.client.output(), session.block.status());
+    session.client.send_ready(session.block.status());
 }

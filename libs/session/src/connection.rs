@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::queued_stream::QueuedStream;
+
 /// A plain or TLS stream.
 pub trait ByteStream: Any + AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -21,7 +23,7 @@ pub const MAXIMUM_MESSAGE_BYTES: usize = 520 << 20;
 pub const SHORT_MESSAGE_BYTES: usize = 10_000;
 /// If an empty input buffer has a larger capacity than this, it is freed.
 const KEPT_BUFFER_BYTES: usize = 64 << 10;
-/// Output is sent when this much is buffered, or when the client waits for it.
+/// Output is sent at the latest when this much is buffered.
 pub const FLUSH_BYTES: usize = 64 << 10;
 /// The buffer space reserved for a read from the socket.
 const READ_BYTES: usize = 16 << 10;
@@ -32,14 +34,14 @@ const LINGER_READS: usize = 64;
 
 /// A client's connection.
 pub struct ClientConnection {
-    stream: Box<dyn ByteStream>,
+    stream: QueuedStream,
     input: BytesMut,
     /// Whether the stream may still be buffering bytes that were written to it, as a TLS stream
     /// does.
     is_unflushed: bool,
     /// Encoded messages that are not yet sent to the client.
     pub output: BytesMut,
-    /// The total bytes written to the stream.
+    /// The total bytes written to the stream or queued for it.
     sent: u64,
     keepalive: Keepalive,
     keepalive_setter: Option<KeepaliveSetter>,
@@ -119,7 +121,7 @@ fn maximum_bytes(kind: u8) -> usize {
 impl ClientConnection {
     pub fn new(stream: Box<dyn ByteStream>, input: BytesMut) -> ClientConnection {
         ClientConnection {
-            stream,
+            stream: QueuedStream::new(stream),
             input,
             output: BytesMut::new(),
             sent: 0,
@@ -138,7 +140,7 @@ impl ClientConnection {
         if std::mem::replace(&mut self.keepalive, keepalive) != keepalive
             && let Some(setter) = self.keepalive_setter
         {
-            setter(&*self.stream, keepalive);
+            self.stream.with_stream(|stream| setter(stream, keepalive));
         }
     }
 
@@ -155,6 +157,11 @@ impl ClientConnection {
             self.input = BytesMut::new();
         }
         Ok(Some(Frame { kind, body }))
+    }
+
+    /// Whether [`ClientConnection::buffered_frame`] would return a message or an error.
+    pub fn has_message(&self) -> bool {
+        has_complete_message(&self.input)
     }
 
     /// The number of buffered input bytes.
@@ -179,6 +186,7 @@ impl ClientConnection {
     /// Sends the buffered output and, if `reads` is set, also reads input. Returns as soon as
     /// either completes. Cancel-safe.
     pub async fn exchange(&mut self, reads: bool) -> io::Result<Exchanged> {
+        self.recall_queued();
         poll_fn(|context| {
             if (!self.output.is_empty() || self.is_unflushed)
                 && let Poll::Ready(sent) = self.poll_send(context)
@@ -236,28 +244,55 @@ impl ClientConnection {
 
     /// Sends all output.
     pub async fn flush(&mut self) -> io::Result<()> {
-        if !self.output.is_empty() {
-            // `write_all_buf` would use a vectored write, which is slower for a single buffer.
-            while !self.output.is_empty() {
-                let sent = self.stream.write(&self.output).await?;
-                if sent == 0 {
-                    return Err(io::ErrorKind::WriteZero.into());
-                }
-                self.sent += sent as u64;
-                if sent == self.output.len() {
-                    // Use `clear` rather than `advance`, so that the next response reuses the
-                    // buffer from its start.
-                    self.output.clear();
-                } else {
-                    self.output.advance(sent);
-                }
+        self.flush_until(self.position()).await
+    }
+
+    /// Sends the output before the stream offset `end`, and all that is queued. Cancel-safe.
+    pub async fn flush_until(&mut self, end: u64) -> io::Result<()> {
+        let end = end.max(self.sent);
+        self.recall_queued();
+        // `write_all_buf` would use a vectored write, which is slower for a single buffer.
+        while self.sent < end {
+            let sent = self.stream.write(&self.output[..(end - self.sent) as usize]).await?;
+            if sent == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
             }
-            if self.output.capacity() > 2 * FLUSH_BYTES {
+            self.sent += sent as u64;
+            if sent < self.output.len() {
+                self.output.advance(sent);
+            } else if self.output.capacity() > 2 * FLUSH_BYTES {
                 self.output = BytesMut::new();
+            } else {
+                // Use `clear` rather than `advance`, so that the next response reuses the buffer
+                // from its start.
+                self.output.clear();
             }
         }
         self.is_unflushed = false;
         self.stream.flush().await
+    }
+
+    /// Has the output before the stream offset `end` sent as soon as the caller's task waits, or
+    /// else with the next flush.
+    pub fn queue_until(&mut self, end: u64) {
+        if end > self.sent {
+            self.stream.queue(self.output.split_to((end - self.sent) as usize));
+            self.sent = end;
+        }
+    }
+
+    /// The number of queued bytes that the stream has not accepted yet.
+    pub fn queued_bytes(&self) -> usize {
+        self.stream.queued_bytes()
+    }
+
+    /// Puts those bytes back into the output. Nothing is then written before the next flush.
+    pub fn recall_queued(&mut self) {
+        if let Some(mut queued) = self.stream.take_queue() {
+            self.sent -= queued.len() as u64;
+            queued.unsplit(std::mem::take(&mut self.output));
+            (self.output, self.is_unflushed) = (queued, true);
+        }
     }
 
     /// The offset of the next message in the whole output stream.
@@ -265,27 +300,9 @@ impl ClientConnection {
         self.sent + self.output.len() as u64
     }
 
-    /// The buffered output from the stream offset `position` on; `None` if part of that output has
-    /// already been sent.
-    pub fn unsent_since(&self, position: u64) -> Option<&[u8]> {
-        self.output.get(usize::try_from(position.checked_sub(self.sent)?).ok()?..)
-    }
-
-    /// Discards the output after `position`. Returns false, and discards nothing, if part of it has
-    /// been sent.
-    pub fn discard_output_since(&mut self, position: u64) -> bool {
-        let Some(unsent) = self.unsent_since(position) else { return false };
-        let kept = self.output.len() - unsent.len();
-        self.output.truncate(kept);
-        true
-    }
-
-    /// Sends the output if at least [`FLUSH_BYTES`] are buffered.
-    pub async fn flush_if_large(&mut self) -> io::Result<()> {
-        if self.output.len() >= FLUSH_BYTES {
-            return self.flush().await;
-        }
-        Ok(())
+    /// The offset up to which the output is sent or queued.
+    pub fn sent(&self) -> u64 {
+        self.sent
     }
 
     /// Sends the remaining output and shuts the stream down gracefully.

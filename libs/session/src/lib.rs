@@ -7,6 +7,7 @@
 
 pub mod cancel;
 pub mod connection;
+mod queued_stream;
 pub mod route;
 pub mod state;
 pub mod verifier;

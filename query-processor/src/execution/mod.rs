@@ -19,6 +19,7 @@ pub(crate) mod large_objects;
 pub(crate) mod literals;
 pub(crate) mod lock_visibility;
 pub(crate) mod locking;
+pub(crate) mod notices;
 mod peers;
 mod placement_advice;
 pub(crate) mod plan_cache;

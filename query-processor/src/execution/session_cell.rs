@@ -22,6 +22,7 @@ use crate::execution::current_of::CursorPosition;
 use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
 use crate::execution::locking::advisory_counts::AdvisoryCounts;
+use crate::execution::notices::Notices;
 use crate::execution::routines::queries::OpenLoops;
 use crate::execution::routines::returned_records::ReturnedRecords;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
@@ -33,9 +34,6 @@ use crate::settings::{
 };
 use crate::statistics::growth::TableGrowth;
 use crate::statistics::trace::Trace;
-
-/// Notices kept for one statement; more are dropped.
-const MAXIMUM_NOTICES: usize = 1_000;
 
 /// The session's `currval` of each sequence, and the sequence that `lastval` refers to.
 pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
@@ -55,7 +53,8 @@ struct Inner {
     settings_charge: Charge,
     undo_charge: Charge,
     current_user: (Oid, Arc<str>),
-    notices: Vec<SqlError>,
+    /// See [`SessionCell::notice_despite_retries`].
+    held_notice: Option<SqlError>,
     sequence_values: BTreeMap<Oid, i64>,
     last_sequence: Option<Oid>,
     /// Counts changes of `sequence_values` and `last_sequence`.
@@ -166,6 +165,7 @@ pub struct SessionCell {
     epoch: AtomicU64,
     requester: Mutex<Option<Requester>>,
     pub resources: SessionResources,
+    pub notices: Notices,
     pub audit: Trail,
     pub trace: Trace,
     pub temporary: TemporaryObjects,
@@ -221,7 +221,7 @@ impl SessionCell {
                 settings_charge: resources.memory.charge(Kept::Lasting),
                 undo_charge: resources.memory.charge(Kept::Transient),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
-                notices: Vec::new(),
+                held_notice: None,
                 sequence_values: state.sequence_values.clone(),
                 last_sequence: state.last_sequence,
                 sequence_changes: 0,
@@ -238,6 +238,7 @@ impl SessionCell {
                 last_epoch: 0,
             }),
             requester: Mutex::new(None),
+            notices: Notices::default(),
             audit: Trail::new(state),
             trace: Trace::default(),
             temporary: TemporaryObjects::of(state),
@@ -573,6 +574,8 @@ impl SessionCell {
         self.large_objects.close_all();
         self.advisory_counts.clear();
         self.resources.transaction_ended();
+        let held = self.inner.lock().held_notice.take_if(|_| committed || !self.may_retry());
+        held.into_iter().for_each(|notice| self.notices.push(notice));
         self.change(|inner| {
             inner.changed.1 = None;
             (inner.prepared, inner.cursors, inner.undo_bytes) = (Vec::new(), Vec::new(), 0);
@@ -592,25 +595,17 @@ impl SessionCell {
     }
 
     pub fn notice(&self, notice: SqlError) {
-        let mut inner = self.inner.lock();
-        if inner.notices.len() < MAXIMUM_NOTICES && inner.settings.shows(notice.fields().severity) {
-            inner.notices.push(notice);
+        if self.with_settings(|settings| settings.shows(notice.fields().severity)) {
+            self.notices.push(notice);
         }
     }
 
-    pub fn notice_count(&self) -> usize {
-        self.inner.lock().notices.len()
-    }
-
-    pub fn truncate_notices(&self, count: usize) {
-        self.inner.lock().notices.truncate(count);
-    }
-
-    pub fn take_notices(&self) -> Vec<SqlError> {
-        let mut inner = self.inner.lock();
-        match inner.notices.is_empty() {
-            true => Vec::new(),
-            false => std::mem::take(&mut inner.notices),
+    /// Raises a notice that a second run of the statement would not raise again. A retry discards
+    /// the unsent notices, so this one is held until no retry can follow.
+    pub fn notice_despite_retries(&self, notice: SqlError) {
+        match self.may_retry() {
+            true => self.inner.lock().held_notice = Some(notice),
+            false => self.notices.push(notice),
         }
     }
 

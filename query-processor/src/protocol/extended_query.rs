@@ -35,11 +35,6 @@ use crate::statements::cursors::fetch_cursor;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility_with};
 use crate::wire::{self, Format};
 
-/// An encoded CloseComplete message. Some drivers send Close between Execute and Sync. When a
-/// statement is retried at Sync, the retry replaces the statement's unsent output, but must keep
-/// the CloseComplete messages that follow it.
-const CLOSE_COMPLETE: [u8; 5] = [b'3', 0, 0, 0, 4];
-
 pub async fn bind_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     let portal_name = body.string()?;
     let statement_name = body.string()?;
@@ -256,7 +251,7 @@ async fn execute_portal(
     let may_retry = is_first && runs_to_end && !session.block.is_explicit();
     session.cell.set_may_retry(may_retry);
     begin_statement(session, &statement, &prepared.text).await?;
-    let position = session.client.position();
+    session.client.begin_response();
     let saved = session.cell.may_retry().then(|| portal.parameters.clone());
     let mut remaining = RETRY_BUDGET;
     // Another statement would replace the unnamed portal.
@@ -270,19 +265,16 @@ async fn execute_portal(
             && remaining > 0
             && session.portals.iter().next().is_none();
         let Some(parameters) =
-            saved.clone().filter(|_| may_retry && session.client.discard_output_since(position))
+            saved.clone().filter(|_| may_retry && session.client.discard_response().is_some())
         else {
             return Err(error);
         };
         remaining = remaining.saturating_sub(session.retry.take_cost());
         session.statement_failed();
         record_retry(session, &error);
-        session.cell.take_notices();
         (portal.state, portal.parameters, portal.position) = (PortalState::Ready, parameters, 0);
     }
-    if let Some(parameters) = saved {
-        remember_for_retry(session, &prepared, parameters, &portal.formats, position);
-    }
+    remember_for_retry(session, &prepared, saved, &portal.formats);
     Ok(())
 }
 
@@ -375,7 +367,7 @@ async fn run_portal(
     mut running: Box<Running>,
     limit: Option<usize>,
 ) -> SqlResult<()> {
-    let mut remaining = limit;
+    let (mut remaining, first) = (limit, portal.position);
     loop {
         let batch = remaining.map_or(BATCH_ROWS.get(), |remaining| remaining.min(BATCH_ROWS.get()));
         let step;
@@ -386,7 +378,8 @@ async fn run_portal(
             session.statement_succeeded();
             session.cell.trace.finish(&tag);
             session.log.plan(&session.services, None);
-            session.client.send_notices(&session.cell);
+            session.client.send_notices();
+            let tag = if first == 0 { tag } else { with_count(tag, portal.position - first) };
             wire::command_complete(session.client.output(), &tag);
             return Ok(());
         }
@@ -404,6 +397,15 @@ async fn run_portal(
                 return Ok(());
             }
         }
+    }
+}
+
+/// Replaces the row count of a command tag, if it has one. The tag of a portal that was suspended
+/// counts only the rows of its last Execute.
+fn with_count(tag: String, count: u64) -> String {
+    match tag.rsplit_once(' ') {
+        Some((command, total)) if total.parse::<u64>().is_ok() => format!("{command} {count}"),
+        _ => tag,
     }
 }
 
@@ -433,31 +435,23 @@ pub async fn retry_at_sync(
     only: Option<Box<RetryableStatement>>,
     mut error: SqlError,
 ) {
-    let Some(mut retryable) = only else { return send_error(session, &error, "") };
+    let Some(retryable) = only else { return send_error(session, &error, "") };
     let mut remaining = RETRY_BUDGET;
     while remaining > 0 && may_retry_after(&session.cell, &session.client, &error) {
         remaining = remaining.saturating_sub(session.retry.take_cost());
-        let trailing = session.client.unsent_since(retryable.ends).map(<[u8]>::to_vec);
-        let only_closes = |trailing: &Vec<u8>| {
-            trailing.chunks(CLOSE_COMPLETE.len()).all(|message| message == CLOSE_COMPLETE)
-        };
-        let Some(trailing) = trailing.filter(only_closes) else { break };
-        if !session.client.discard_output_since(retryable.begins) {
-            break;
-        }
+        // Some drivers send Close between Execute and Sync.
+        let Some(closes) = session.client.discard_response() else { break };
         record_retry(session, &error);
         while let Err(error) = run_again(session, &retryable).await {
             let may_retry = may_retry_statement(session, &error) && remaining > 0;
             session.statement_failed();
-            if !may_retry || !session.client.discard_output_since(retryable.begins) {
+            if !may_retry || session.client.discard_response().is_none() {
                 return send_error(session, &error, &retryable.prepared.text);
             }
             remaining = remaining.saturating_sub(session.retry.take_cost());
             record_retry(session, &error);
-            session.cell.take_notices();
         }
-        retryable.ends = session.client.position();
-        session.client.output().extend_from_slice(&trailing);
+        (0..closes).for_each(|_| wire::put(session.client.output(), &CloseComplete::new()));
         match finish_implicit(session).await {
             Ok(()) => return,
             Err(again) => error = again,

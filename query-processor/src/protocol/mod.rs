@@ -2,7 +2,8 @@
 //!
 //! Messages are framed by length first and each body is decoded alone, so a malformed message
 //! cannot corrupt the next one.
-//! Responses are buffered until the client waits for them or the buffer is large.
+//! Replies leave [when PostgreSQL's do](crate::session::replies), however the client's messages were
+//! divided into packets.
 
 mod body;
 mod extended_query;
@@ -35,9 +36,9 @@ use crate::protocol::simple_query::query_message;
 use crate::session::Session;
 use crate::session::block_state::BlockState;
 use crate::session::commit::{finish_implicit, roll_back};
-use crate::session::handover::{is_at_boundary, restored_idle_since};
+use crate::session::handover::{is_at_boundary, is_isolated, restored_idle_since};
 use crate::session::locking::settle_locks;
-use crate::session::output::{send_error, send_notifications, send_reports};
+use crate::session::output::{send_due, send_error, send_notifications, send_reports};
 use crate::session::state_sync::{release_reason, report_state};
 use crate::statistics::database::Counter;
 use crate::wire;
@@ -102,12 +103,29 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
                 }
                 pipeline = Pipeline::Failed;
                 session.statement_failed();
-                session.client.send_notices(&session.cell);
                 let text = session.extended_query.take_error_text();
                 send_error(&mut session, &error, text.as_deref().unwrap_or_default());
             }
         }
-        session.client.flush_if_large().await;
+        session.client.release_finished();
+        if session.client.has_message() {
+            continue_pipeline(&mut session, pipeline).await;
+        }
+    }
+}
+
+/// Passes on the due output before the next message that the client has already sent.
+async fn continue_pipeline(session: &mut Session, pipeline: Pipeline) {
+    let is_answered = session.client.has_due() && pipeline == Pipeline::Empty;
+    if is_answered && is_isolated(session) && is_at_boundary(session) {
+        // The node adds the notifications, and must know which commits have been answered.
+        settle_locks(&session.services, &session.cell).await;
+        report_state(session, None, false);
+        if session.client.flush_due().await.is_err() {
+            session.client.disconnect();
+        }
+    } else {
+        send_due(session).await;
     }
 }
 
@@ -140,7 +158,7 @@ async fn close_session(mut session: Session) -> Served {
     Served::Closed
 }
 
-/// Flushes the output, then waits for input, a signal or an idle timeout. The timeout counts from
+/// Sends the due output, then waits for input, a signal or an idle timeout. The timeout counts from
 /// `idle_since`, which only the client's input clears.
 async fn wait_for_input(
     session: &mut Session,
@@ -155,9 +173,6 @@ async fn wait_for_input(
     let now = session.services.now();
     let idle_millis = u64::try_from((now - *idle_since.get_or_insert(now)) / 1_000).unwrap_or(0);
     let boundary = is_at_boundary(session);
-    if boundary && pipeline == Pipeline::Empty {
-        report_state(session, *idle_since, false);
-    }
     // Update `pg_stat_activity` before flushing the reply. A client that has received the reply
     // must not see the session as still active.
     let state = match session.block.status() {
@@ -167,7 +182,11 @@ async fn wait_for_input(
     };
     session.live.became(state, now);
     settle_locks(&session.services, &session.cell).await;
-    if session.client.flush().await.is_err() {
+    if boundary && pipeline == Pipeline::Empty {
+        report_state(session, *idle_since, false);
+    }
+    session.client.release_notices();
+    if session.client.flush_due().await.is_err() {
         return Next::End;
     }
     session.client.handle().clear_cancel();
@@ -181,7 +200,7 @@ async fn wait_for_input(
     if stop_if_requested(session, boundary) {
         return Next::End;
     }
-    if draining.load(Ordering::SeqCst) && may_move(session, pipeline) {
+    if session.client.has_due() || draining.load(Ordering::SeqCst) && may_move(session, pipeline) {
         return Next::Continue;
     }
     let mailbox = Arc::clone(session.cell.mailbox());
@@ -259,9 +278,11 @@ fn stop_if_requested(session: &mut Session, boundary: bool) -> bool {
         StopReason::Terminate | StopReason::Demotion => true,
         StopReason::Expiry => boundary,
         StopReason::Drain => {
-            if !boundary && session.client.take_drain_warning() {
+            // The warning would make replies leave that the client has not asked for yet.
+            let may_warn = !boundary && session.client.held_bytes() == 0;
+            if may_warn && session.client.take_drain_warning() {
                 session.cell.notice(errors::node_draining());
-                session.client.send_notices(&session.cell);
+                session.client.send_notices();
             }
             boundary
         }
@@ -277,6 +298,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
     let began = session.log.begin_message(session.client.settings());
     // A statement can be retried at Sync, and drivers send Close and Flush before that.
     if !matches!(frame.kind, b'S' | b'C' | b'H') {
+        session.client.end_response();
         session.cell.audit.end_message(&session.services, session.block.is_open());
     }
     let mut body = Body::new(frame.body, session.client.charset());
@@ -308,9 +330,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
             // After Flush the client may pause. Drop the statement environment, so that the next
             // message takes a new snapshot.
             session.extended_query.keep_environment(None);
-            if session.client.flush().await.is_err() {
-                session.client.disconnect();
-            }
+            session.client.request_flush();
             Ok(Next::Continue)
         }
         b'S' => {
@@ -348,11 +368,18 @@ fn finish_query(session: &mut Session) {
         return;
     }
     session.extended_query.keep_environment(None);
-    session.client.send_notices(&session.cell);
+    session.client.send_notices();
     send_reports(session);
     send_notifications(session);
-    let status = session.block.status();
-    wire::ready(session.client.output(), status);
+    // A cancel request ends one statement, and not those that the client has pipelined after it.
+    let handle = session.client.handle();
+    if handle.is_cancelled() {
+        handle.clear_cancel();
+        if handle.stop_reason().is_immediate() {
+            handle.cancel_statement();
+        }
+    }
+    session.client.send_ready(session.block.status());
 }
 
 async fn sleep(millis: Option<u64>) {

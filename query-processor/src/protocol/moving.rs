@@ -3,6 +3,7 @@
 //! A session moves after any message that ends a transaction, even if further ones have arrived.
 //! It also moves while it waits after a Parse without a Sync, as asyncpg does after
 //! `prepare()`. Nothing has run in that implicit transaction, so it can be rolled back.
+//! A move sends all output, so it waits until the client has asked for the replies or they fill a buffer.
 
 use session::Served;
 
@@ -11,6 +12,7 @@ use crate::session::Session;
 use crate::session::commit::roll_back;
 use crate::session::handover::{is_isolated, is_small_enough, take_state};
 use crate::session::locking::settle_locks;
+use crate::session::replies::BUFFER_BYTES;
 use crate::session::state_sync::report_state;
 
 /// What the messages since the last Sync or Query have done.
@@ -48,7 +50,8 @@ pub fn may_move(session: &Session, pipeline: Pipeline) -> bool {
         }
         Pipeline::Failed => false,
     };
-    is_between_transactions && is_small_enough(session)
+    let holds_replies = (1..=BUFFER_BYTES).contains(&session.client.held_bytes());
+    is_between_transactions && !holds_replies && is_small_enough(session)
 }
 
 /// Requires [`may_move`].

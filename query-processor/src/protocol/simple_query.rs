@@ -17,7 +17,9 @@ use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{count_utility, start_planned, start_planned_in};
 use crate::session::failures::record_retry;
-use crate::session::output::{complete_statement, complete_utility, send_error, stream_all};
+use crate::session::output::{
+    complete_statement, complete_utility, send_due, send_error, stream_all,
+};
 use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
 use crate::session::snapshot::{may_retry_statement, statement_environment};
@@ -32,7 +34,8 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
     if session.is_replication() && Box::pin(super::replication::run_command(session, &text)).await {
         return;
     }
-    let (begins, position) = (!session.block.is_open(), session.client.position());
+    let begins = !session.block.is_open();
+    session.client.begin_response();
     let mut left = RETRY_BUDGET;
     loop {
         session.cell.set_may_retry(begins && left > 0);
@@ -47,7 +50,7 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
         session.simple_query.end();
         let Err(error) = ended else { return };
         if !may_retry_after(&session.cell, &session.client, &error)
-            || !session.client.discard_output_since(position)
+            || session.client.discard_response().is_none()
         {
             return send_error(session, &error, &text);
         }
@@ -74,6 +77,10 @@ async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<(
     let last = parsed.len() - 1;
     for (position, one) in parsed.into_iter().enumerate() {
         if position > 0 {
+            session.client.release_finished();
+            if session.client.has_due() || session.client.is_queue_overdue() {
+                Box::pin(send_due(session)).await;
+            }
             session.restart_limits();
         }
         session.simple_query.begin_statement(position, last + 1, text, one.text_range.clone());
@@ -94,7 +101,7 @@ async fn report_statement_end(
     result: SqlResult<()>,
     text: &str,
 ) -> SqlResult<bool> {
-    session.client.send_notices(&session.cell);
+    session.client.send_notices();
     if let Err(error) = result {
         let may_retry = may_retry_statement(session, &error);
         session.statement_failed();
@@ -104,7 +111,6 @@ async fn report_statement_end(
         send_error(session, &error, text);
         return Ok(false);
     }
-    session.client.flush_if_large().await;
     Ok(!session.client.is_disconnected())
 }
 

@@ -114,14 +114,16 @@ fn result_columns(
 }
 
 /// Runs `work` on a worker thread, once the session's role is admitted to one. Meanwhile this task
-/// serves the requests that SQL functions send to the session. It also reads the client's socket, so
-/// that a disconnect cancels the work.
+/// serves the requests that SQL functions send to the session. It also sends their notices, and reads
+/// the client's socket, so that a disconnect cancels the work.
 pub async fn run_blocking<T: Send + 'static>(
     session: &mut Session,
     work: impl FnOnce() -> SqlResult<T> + Send + 'static,
 ) -> SqlResult<T> {
     let thread = reserve_thread(session).await?;
     let work = counted(&session.services, &session.cell, work);
+    let cell = Arc::clone(&session.cell);
+    let _serving = cell.notices.serve();
     let mut task = tokio::task::spawn_blocking(limits::inherit(move || {
         let _thread = thread;
         guarded(work)
@@ -133,6 +135,7 @@ pub async fn run_blocking<T: Send + 'static>(
             result = &mut task => {
                 return result.unwrap_or_else(|_| Err(panicked()));
             }
+            () = cell.notices.overdue() => Box::pin(session.client.queue_notices()).await,
             request = session.functions.next_request() => {
                 if let Some(request) = request {
                     let serve = session.functions.handler();

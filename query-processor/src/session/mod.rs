@@ -27,6 +27,7 @@ pub(crate) mod placement;
 mod plan_log;
 pub(crate) mod portal;
 pub(crate) mod prepared;
+pub(crate) mod replies;
 pub(crate) mod retry;
 mod simple_query;
 pub(crate) mod snapshot;
@@ -130,9 +131,8 @@ impl Session {
         let counters = services.usage.database(state.database_oid);
         let live = Arc::new(LiveSession::new(activity, counters, services.now()));
         services.activity.insert(state.process_id, Arc::clone(&live));
-        let settings = cell.with_settings(|settings| settings.connection());
-        let client =
-            Client::new(connection, handle.clone(), settings, Arc::clone(&services.committer));
+        let committer = Arc::clone(&services.committer);
+        let client = Client::new(connection, handle.clone(), Arc::clone(&cell), committer);
         Session {
             services,
             cell,

@@ -4,10 +4,23 @@ use types::{Severity, SqlError, SqlResult};
 
 use crate::execution::prepared::BATCH_ROWS;
 use crate::session::execute::next_batch;
+use crate::session::locking::settle_locks;
 use crate::session::portal::Running;
 use crate::session::standby::with_primary_hint;
 use crate::session::{Session, failures};
 use crate::wire;
+
+/// Passes on the due output between two messages or statements. It leaves when the session next
+/// waits, and otherwise shares a write with the replies that follow shortly.
+pub async fn send_due(session: &mut Session) {
+    if session.client.has_due() {
+        settle_locks(&session.services, &session.cell).await;
+        session.client.queue_due().await;
+    }
+    if session.client.is_queue_overdue() && session.client.flush_due().await.is_err() {
+        session.client.disconnect();
+    }
+}
 
 /// Sends the pending notifications of the channels that the session listens on, unless a
 /// transaction block is open.
@@ -20,6 +33,7 @@ pub fn send_notifications(session: &mut Session) {
             let charset = session.client.charset();
             for notification in pending {
                 wire::notification(session.client.output(), &notification, charset);
+                session.client.request_flush();
             }
         }
         Err(error) => send_error(session, &error, ""),
@@ -63,7 +77,7 @@ pub fn send_reports(session: &mut Session) {
 pub fn complete_statement(session: &mut Session, tag: &str) {
     session.cell.trace.finish(tag);
     session.log.plan(&session.services, None);
-    session.client.send_notices(&session.cell);
+    session.client.send_notices();
     if !session.simple_query.defer_tag(tag) {
         wire::command_complete(session.client.output(), tag);
     }

@@ -50,9 +50,6 @@ pub struct RetryableStatement {
     pub prepared: Arc<Prepared>,
     pub parameters: Vec<Datum>,
     pub formats: Vec<i16>,
-    /// The start and end of the response in the output stream.
-    pub begins: u64,
-    pub ends: u64,
 }
 
 /// Whether a rollback undoes all effects of the statement.
@@ -72,21 +69,21 @@ pub fn may_retry_after(cell: &SessionCell, client: &Client, error: &SqlError) ->
 }
 
 /// Remembers a statement so that it can be retried if its commit fails at Sync. The statement must
-/// be the only one since the last Sync. Does nothing if the transaction has only read.
+/// be the only one since the last Sync. Ends its response instead if there will be no such retry.
 pub fn remember_for_retry(
     session: &mut Session,
     prepared: &Arc<Prepared>,
-    parameters: Vec<Datum>,
+    parameters: Option<Vec<Datum>>,
     formats: &[i16],
-    begins: u64,
 ) {
     let transaction = session.block.transaction();
     let can_fail = transaction.is_some_and(|transaction| !transaction.has_only_read());
-    if can_fail && session.cell.may_retry() {
-        let (prepared, formats) = (Arc::clone(prepared), formats.to_vec());
-        let ends = session.client.position();
-        let statement = RetryableStatement { prepared, parameters, formats, begins, ends };
-        session.retry.remember(statement);
+    match parameters.filter(|_| can_fail && session.cell.may_retry()) {
+        Some(parameters) => {
+            let (prepared, formats) = (Arc::clone(prepared), formats.to_vec());
+            session.retry.remember(RetryableStatement { prepared, parameters, formats });
+        }
+        None => session.client.end_response(),
     }
 }
 

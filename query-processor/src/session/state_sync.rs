@@ -95,6 +95,8 @@ pub fn node_tracks_temporary_tables(session: &Session) -> bool {
 /// when the session is between transactions. See [`StateUpdate`] for the arguments.
 pub fn report_state(session: &mut Session, idle_since: Option<i64>, is_last: bool) {
     let Some(reporter) = &mut session.reporter else { return };
+    // The update must not leave with the reply to an earlier message.
+    session.client.recall_queued();
     let taken = reporter.slot.received() - session.client.unread() as u64;
     if reporter.taken.replace(taken) == Some(taken) && !is_last {
         return;

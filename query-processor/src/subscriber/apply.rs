@@ -102,7 +102,7 @@ fn note_begins(term: &Term, messages: &VecDeque<Bytes>, pending: &mut Pending) {
 /// The environment of the next step of the worker's transaction, which this begins if necessary.
 pub async fn next_step(session: &mut Session) -> SqlResult<Arc<StatementEnvironment>> {
     session.statement_succeeded();
-    session.cell.take_notices();
+    session.cell.notices.clear();
     session.restart_limits();
     session.ensure_block().make_explicit();
     statement_environment(session).await

@@ -145,7 +145,7 @@ async fn load(
         let read = read_chunk(publisher, &mut progress);
         (importer, (chunk, is_last)) = futures::future::try_join(insert, read).await?;
         term.status.lock().copying.insert(oid, progress);
-        session.cell.take_notices();
+        session.cell.notices.clear();
     }
     let finish = move |_: &Arc<StatementEnvironment>| {
         importer.take(&chunk, true)?;

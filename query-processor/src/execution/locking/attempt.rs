@@ -264,7 +264,7 @@ pub fn undo_attempt(
         environment.advisory_unlock(key, is_shared)?;
     }
     session.undo_settings(start.settings);
-    session.truncate_notices(start.notices);
+    session.notices.undo(start.notices);
     session.restore_sequences(start.sequences);
     environment.usage.forget_touched();
     let is_changed = session.change_epoch() != start.change_epoch
@@ -279,7 +279,7 @@ pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> Atte
         session: SessionMark::of(environment),
         advisory_locks: environment.session.advisory_counts.mark(),
         settings: environment.session.setting_mark(),
-        notices: environment.session.notice_count(),
+        notices: environment.session.notices.mark(),
         sequences: environment.session.sequence_mark(),
         change_epoch: environment.session.change_epoch(),
         descriptor_changes: environment.session.large_objects.changes(),

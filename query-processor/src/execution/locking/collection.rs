@@ -153,6 +153,7 @@ fn try_confirm(environment: &StatementEnvironment) -> SqlResult<bool> {
     let held = &environment.transaction.locks;
     let (searches, collected) = (held.take_searches(), held.take_collected());
     let Some(first) = collected.first() else { return Ok(held.collecting() != Collecting::Failed) };
+    let _held_notices = environment.session.notices.hold();
     let granted = block_on_lock(&environment.services, request(environment, &collected));
     let is_valid = match &granted {
         Ok(Some(others)) if are_confirmed(environment, &collected, &searches, others) => {

@@ -75,9 +75,9 @@ fn is_proven(
         return Ok(false);
     }
     // Planning may evaluate an immutable function for a branch that never runs.
-    let notices = environment.session.notice_count();
+    let notices = environment.session.notices.mark();
     let holds = guarded(|| prove(environment, table, events)).unwrap_or(false);
-    environment.session.truncate_notices(notices);
+    environment.session.notices.undo(notices);
     Ok(*proof.holds.get_or_init(|| holds))
 }
 

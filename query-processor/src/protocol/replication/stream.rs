@@ -237,7 +237,7 @@ impl Stream {
         let (decoder, records, result) =
             runtime::spawn_blocking(work).await.map_err(|_| panicked())?;
         let (decoded, sent_at) = (self.decoder.insert(decoder).decoded(), session.services.now());
-        session.client.send_notices(&session.cell);
+        session.client.send_notices();
         for Record { lsn, is_definition, data, .. } in &records {
             let start = if *is_definition { Lsn::INVALID } else { *lsn };
             send(session, SenderMessage::XLogData { start, end: start, sent_at, data: &[] }, data)?;

@@ -89,6 +89,7 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
     })
     .await?;
     let formats = importer.column_formats();
+    session.client.send_notices();
     let response = CopyInResponse::new(overall, formats.len() as i16, formats);
     wire::put(session.client.output(), &response);
     session.client.flush().await.map_err(|_| client_lost())?;
@@ -156,6 +157,7 @@ async fn next_frame(session: &mut Session) -> SqlResult<Frame> {
         }
         governor::admit_input(session.client.buffered_bytes())?;
         session.governor.check()?;
+        session.client.queue_notices().await;
         let read = {
             let reading = std::pin::pin!(session.client.read_more());
             interruptible::wait(reading, || session.governor.check()).await?

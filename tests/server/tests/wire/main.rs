@@ -9,6 +9,7 @@ mod hba;
 mod hostile;
 mod panics;
 mod protocol;
+mod reply_timing;
 mod resource_limits;
 mod role_limits;
 mod security;
