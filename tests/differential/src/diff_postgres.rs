@@ -64,6 +64,9 @@ pub struct Options {
     tiny: tiny_thresholds::Options,
     #[command(flatten)]
     pub layout: Layout,
+    /// With --protocol: connect to Quorate with TLS.
+    #[arg(long, requires = "protocol", conflicts_with_all = ["quorate", "gateway", "divided"])]
+    pub tls: bool,
     /// Run a generator in databases with this ICU locale, such as `en-US`. The server of --postgres
     /// must be built with ICU.
     #[arg(long, requires_all = ["generator", "postgres"])]
@@ -98,6 +101,9 @@ fn run_comparison(options: &Options) -> Result<(), String> {
     }
     if let Some(mode) = options.random.interleaving_mode() {
         return random::interleavings::run(mode, options);
+    }
+    if options.random.protocol {
+        return random::protocol::run(options);
     }
     let folder = workspace::root().join("tests/differential");
     let scripts = corpus::read(&folder.join("corpus"), &options.only)?;
@@ -151,11 +157,15 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
     let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
     let mut arguments = options.tiny.server_arguments();
     arguments.extend(options.layout.server_arguments());
-    let environment = options
-        .random
-        .interleaving_mode()
-        .map_or(&[][..], |_| random::interleavings::SERVER_ENVIRONMENT);
+    let environment = match options.random.interleaving_mode() {
+        Some(_) => random::interleavings::SERVER_ENVIRONMENT,
+        None if options.random.protocol => random::protocol::SERVER_ENVIRONMENT,
+        None => &[],
+    };
     let start = |_| {
+        if options.tls {
+            return Instance::start_quorate_with_tls(&program, &arguments, environment);
+        }
         let server = Instance::start_quorate_with(&program, &arguments, environment)?;
         options.layout.around(server, &program, &arguments)
     };

@@ -9,6 +9,7 @@ pub mod generate;
 pub mod grammar;
 pub mod interleavings;
 mod oracles;
+pub mod protocol;
 mod scripts;
 
 use std::sync::Mutex;
@@ -54,6 +55,9 @@ pub struct Options {
     /// files.
     #[arg(long, value_name = "MODE", group = "generator")]
     interleavings: Option<interleavings::Mode>,
+    /// Send random sequences of protocol messages, and compare the replies and when they arrive.
+    #[arg(long, group = "generator", conflicts_with_all = ["only", "postgres"])]
+    pub protocol: bool,
     /// With any generator but --random: print a short script that reproduces each difference.
     #[arg(long)]
     shrink: bool,

@@ -106,10 +106,38 @@ impl Instance {
         arguments: &[String],
         environment: &[(&str, &str)],
     ) -> Result<Instance, String> {
+        Instance::start_node(program, temporary_folder()?, "--insecure", arguments, environment)
+    }
+
+    /// Starts a server that offers TLS, but requires neither that nor a password.
+    pub fn start_quorate_with_tls(
+        program: &Path,
+        arguments: &[String],
+        environment: &[(&str, &str)],
+    ) -> Result<Instance, String> {
         let folder = temporary_folder()?;
+        let rules = folder.path().join("pg_hba.conf");
+        std::fs::write(&rules, "host all all 127.0.0.1/32 trust\n")
+            .map_err(|error| format!("{}: {error}", rules.display()))?;
+        let security = format!("--hba-file={}", rules.display());
+        Instance::start_node(program, folder, &security, arguments, environment)
+    }
+
+    /// The certificate of the CA of a Quorate server that this program started.
+    pub fn ca_file(&self) -> Option<PathBuf> {
+        self.started.as_ref().map(|(_, folder)| folder.path().join("data/certs/ca.crt"))
+    }
+
+    fn start_node(
+        program: &Path,
+        folder: TempDir,
+        security_option: &str,
+        arguments: &[String],
+        environment: &[(&str, &str)],
+    ) -> Result<Instance, String> {
         let addresses = Addresses::free();
         let mut command = node::command(program, &folder.path().join("data"));
-        command.arg("--insecure").args(addresses.options()).args(arguments);
+        command.arg(security_option).args(addresses.options()).args(arguments);
         command.env(VERIFY_PLANS, "true").envs(environment.iter().copied());
         let server = node::start(&mut command, &addresses, &folder.path().join("log"))?;
         let instance = Instance::of(server, addresses.sql.port(), folder)?;
@@ -165,6 +193,15 @@ impl Instance {
     /// Starts the PostgreSQL 16 that `tests/setup` finds or installs.
     pub fn start_postgres() -> Result<Instance, String> {
         Instance::start_postgres_with(&[])
+    }
+
+    /// Starts a PostgreSQL that also listens on a Unix socket, and returns the socket's path.
+    pub fn start_postgres_with_socket() -> Result<(Instance, PathBuf), String> {
+        // A server's working directory is its data directory.
+        let server = Instance::start_postgres_with(&["unix_socket_directories=."])?;
+        let (_, folder) = server.started.as_ref().expect("it was just started");
+        let socket = folder.path().join(format!("cluster/.s.PGSQL.{}", server.address.port));
+        Ok((server, socket))
     }
 
     /// Each of the further `settings` is `name=value`.
