@@ -1,8 +1,9 @@
 //! The rules for changing the isolation level and the access mode of an open transaction.
 
-use types::{SqlError, SqlResult, sqlstate};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
-use crate::settings::MODES;
+use crate::execution::session_cell::SessionCell;
+use crate::settings::{Concurrency, ISOLATION_NOTICE, MODES, Settings};
 use crate::transaction::Transaction;
 
 /// In a read-only transaction, rejects a plan that writes to permanent tables. The plan is rejected
@@ -55,4 +56,30 @@ pub fn change_transaction_mode(
         return Err(read_write_set_too_late());
     }
     Ok(MODES.contains(&name))
+}
+
+/// Called when the client gives the setting `name` a canonical `value`. The first time that a
+/// session asks optimistic mode for a level below REPEATABLE READ, it is told what it gets instead.
+pub fn note_requested_isolation(cell: &SessionCell, name: &str, value: &str) {
+    let is_due = |settings: &Settings| {
+        settings.concurrency() == Concurrency::Optimistic
+            && settings.shows(Severity::Notice)
+            && !settings.values().contains_key(ISOLATION_NOTICE)
+    };
+    if matches!(name, "transaction_isolation" | "default_transaction_isolation")
+        && matches!(value, "read committed" | "read uncommitted")
+        && cell.with_settings(is_due)
+    {
+        let level = value.to_ascii_uppercase();
+        let message = format!("a {level} transaction keeps one snapshot in optimistic mode");
+        let notice = SqlError::new(sqlstate::SUCCESSFUL_COMPLETION, message)
+            .severity(Severity::Notice)
+            .detail("Its statements do not see what others commit after its first query.")
+            .hint(
+                "Locking mode takes a snapshot for each statement. To turn it on, SET \
+                 quorate.concurrency = locking, or start the nodes with --concurrency locking.",
+            );
+        cell.put_setting(ISOLATION_NOTICE, Some("sent".to_owned()));
+        cell.notice_despite_retries(notice);
+    }
 }

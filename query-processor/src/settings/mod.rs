@@ -98,6 +98,15 @@ pub const IDENTITY: [&str; 4] = ["session_authorization", SESSION_USER_OID, "rol
 /// setting, because its name is neither that of a built-in setting nor a valid custom name.
 pub const SESSION_USER_OID: &str = "session_user_oid";
 
+/// The name of an internal setting that is present once the session has been told that optimistic
+/// mode keeps one snapshot under READ COMMITTED. As a setting, it moves with the session.
+pub const ISOLATION_NOTICE: &str = "isolation_notice";
+
+/// Whether `RESET ALL` and `DISCARD ALL` leave the setting alone.
+pub fn is_never_reset(name: &str) -> bool {
+    IDENTITY.contains(&name) || name == ISOLATION_NOTICE
+}
+
 /// `SET seed` acts like `setseed`. The value is not kept, and `pg_settings` omits it.
 pub const SEED: Setting = Setting {
     name: "seed",
@@ -250,7 +259,7 @@ impl Settings {
 
     /// Whether any custom setting has a value.
     pub fn has_custom(&self) -> bool {
-        let is_custom = |name: &String| find(name).is_none() && !IDENTITY.contains(&name.as_str());
+        let is_custom = |name: &String| find(name).is_none() && !is_never_reset(name);
         self.values.keys().chain(self.reset.keys()).any(is_custom)
     }
 

@@ -39,7 +39,7 @@ use crate::session::locking::lock_for_explain;
 use crate::session::portal::Portals;
 use crate::session::prepared::PreparedStatements;
 use crate::session::snapshot::{statement_environment, unpin_catalog};
-use crate::settings::{IDENTITY, find};
+use crate::settings::{find, is_never_reset};
 use crate::statements::arguments::{Arguments, create_table_with_arguments};
 use crate::statements::cursors::{close_cursor, declare_cursor, fetch_cursor};
 use crate::statements::ddl::run_ddl;
@@ -215,7 +215,7 @@ async fn discard(session: &mut Session, target: DiscardTarget) -> SqlResult<Util
             set_identity(session, "session_authorization", None, false)?;
             let names: Vec<String> =
                 session.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-            for name in names.into_iter().filter(|name| !IDENTITY.contains(&name.as_str())) {
+            for name in names.into_iter().filter(|name| !is_never_reset(name)) {
                 session.cell.set(&name, None, false);
             }
             tag("DISCARD ALL")

@@ -12,8 +12,9 @@ use crate::errors::{guarded, warning};
 use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::execution::session_cell::SessionCell;
+use crate::execution::transaction_modes::note_requested_isolation;
 use crate::session::Session;
-use crate::settings::{IDENTITY, MODES, Settings, find, table};
+use crate::settings::{MODES, Settings, find, is_never_reset, table};
 use crate::statements::transaction_control::{apply_modes, isolation_level};
 use crate::statements::{UtilityResult, tag};
 
@@ -32,9 +33,10 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
         SetValue::ResetAll => {
             let names: Vec<String> =
                 session.cell.with_settings(|settings| settings.values().keys().cloned().collect());
-            for name in names.into_iter().filter(|name| {
-                !MODES.contains(&name.as_str()) && !IDENTITY.contains(&name.as_str())
-            }) {
+            for name in names
+                .into_iter()
+                .filter(|name| !MODES.contains(&name.as_str()) && !is_never_reset(name))
+            {
                 session.cell.set(&name, None, false);
             }
             return tag("RESET");
@@ -95,6 +97,7 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                 Settings::check(name, &value, acts_as_superuser(session))
             })?;
             let local = local || MODES.contains(&canonical.as_str());
+            note_requested_isolation(&session.cell, &canonical, &value);
             session.cell.set_within_limits(&canonical, value, local)?;
         }
     }

@@ -4,6 +4,7 @@ use syntax::ast::{self, IsolationLevel, Transaction, TransactionMode};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors::{unsupported, warning};
+use crate::execution::transaction_modes::note_requested_isolation;
 use crate::session::Session;
 use crate::session::block::{Block, BlockKind};
 use crate::session::block_state::BlockState;
@@ -136,6 +137,7 @@ fn set_session_characteristics(
             .hint("Set quorate.max_staleness to allow stale reads.")),
     };
     for (name, value) in modes.iter().map(setting).collect::<SqlResult<Vec<_>>>()? {
+        note_requested_isolation(&session.cell, name, value);
         session.cell.set(name, Some(value.to_owned()), false);
     }
     // Changes to settings are transactional, so open a transaction block if there is none. First
@@ -153,12 +155,10 @@ pub fn apply_modes(session: &mut Session, modes: &[TransactionMode]) -> SqlResul
         let block = session.block.get_mut().expect("a block is open");
         match mode {
             TransactionMode::Isolation(level) => {
-                block.set_isolation(isolation_name(*level))?;
-                session.cell.set(
-                    "transaction_isolation",
-                    Some(isolation_name(*level).to_owned()),
-                    true,
-                );
+                let (name, level) = ("transaction_isolation", isolation_name(*level));
+                block.set_isolation(level)?;
+                note_requested_isolation(&session.cell, name, level);
+                session.cell.set(name, Some(level.to_owned()), true);
             }
             TransactionMode::AsOf(expression) => set_as_of(session, expression)?,
             TransactionMode::ReadOnly(on) => {

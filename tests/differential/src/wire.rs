@@ -147,6 +147,8 @@ impl Connection {
                 }
                 Message::CommandComplete(tag) => answer.tags.push(tag),
                 Message::EmptyQuery => answer.tags.push(String::new()),
+                // Quorate says once that optimistic mode has no READ COMMITTED of its own.
+                Message::Notice(notice) if notice.message.ends_with("in optimistic mode") => {}
                 Message::Notice(notice) => answer.notices.push(notice.into()),
                 Message::Error(error) => {
                     let is_fatal = error.is_fatal();

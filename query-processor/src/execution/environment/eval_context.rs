@@ -18,7 +18,7 @@ use crate::execution::locking::collection;
 use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::session_cell::CurrentRole;
-use crate::execution::transaction_modes::change_transaction_mode;
+use crate::execution::transaction_modes::{change_transaction_mode, note_requested_isolation};
 use crate::settings;
 
 /// The number of composite types whose field names each thread caches.
@@ -111,6 +111,7 @@ impl EvalContext for StatementEnvironment {
         let value = self.session.with_settings(|settings| settings.completed(name, value));
         let (name, value) = settings::Settings::check(name, &value, superuser)?;
         let is_mode = change_transaction_mode(&self.transaction, &name, &value)?;
+        note_requested_isolation(&self.session, &name, &value);
         self.session.set_within_limits(&name, value.clone(), is_local || is_mode)?;
         self.follow_settings();
         Ok(self.session.with_settings(|settings| settings.show(&name)).unwrap_or(value))
