@@ -10,7 +10,6 @@ use catalog::{Relation, RelationKind};
 use parking_lot::Mutex;
 use planner::plan::OutputColumn;
 use protocol::threshold::Threshold;
-use session::LiteralSettings;
 use session::state::Executions;
 use syntax::ast::Statement;
 use syntax::parameterize::Pattern;
@@ -21,7 +20,7 @@ use crate::admission::memory::{Charge, Kept, SessionMemory, TextCharge, UNCOUNTE
 use crate::errors::guarded;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::literals::read_alike;
+use crate::execution::literals::{Literals, literal_settings, read_alike};
 use crate::execution::lock_visibility::stale_schema;
 use crate::execution::plan_cache::templates::{Arguments, Template};
 use crate::execution::plan_cache::{self, OwnPlan, Parsed};
@@ -48,9 +47,8 @@ pub struct Prepared {
     pub columns: Option<Arc<[OutputColumn]>>,
     pub from_sql: bool,
     pub prepared_at: i64,
-    /// The settings that were in effect when the statement was prepared. Later plans use them, so
-    /// that literals are parsed to the same values.
-    pub literal_settings: Option<Arc<LiteralSettings>>,
+    /// The settings under which every plan parses the statement's literals.
+    pub literals: Mutex<Literals>,
     /// Without this, `statement` is planned for each execution.
     pub parsed: Option<Arc<Parsed>>,
     /// Whether `statement` may have been parsed from another text, to which its positions refer.
@@ -113,7 +111,7 @@ impl Prepared {
             columns: None,
             from_sql,
             prepared_at,
-            literal_settings: None,
+            literals: Mutex::default(),
             parsed: None,
             is_shared: false,
             arguments: None,
@@ -176,6 +174,21 @@ impl Prepared {
         (prepared.arguments, prepared.is_shared) = (Some(arguments), true);
         *prepared.next_plan.get_mut() = Some((Arc::downgrade(environment), Arc::clone(&generic)));
         Ok(Some((prepared, generic)))
+    }
+
+    /// Makes later plans give the literals the values that they have in `plan`.
+    pub fn keep_literals(
+        &mut self,
+        plan: &planner::plan::Statement,
+        environment: &StatementEnvironment,
+    ) {
+        let settings = literal_settings(&environment.formats, &environment.times);
+        let literals = self.literals.get_mut();
+        *literals = Literals::new(Some(Arc::new(settings)));
+        // The literals of a template's instance are its arguments, which are parsed only once.
+        if self.arguments.is_none() {
+            literals.note_plan(plan, environment);
+        }
     }
 
     /// The memory of everything but the plan and a shared text.
@@ -306,7 +319,7 @@ impl Prepared {
         };
         let types = type_oids(&self.parameters);
         let mut written = Prepared::new(Arc::clone(&self.text), Some(statement), types, false, 0);
-        written.literal_settings = self.literal_settings.clone();
+        *written.literals.get_mut() = Literals::new(self.literals.lock().settings.clone());
         Some(written)
     }
 
@@ -353,7 +366,13 @@ impl Prepared {
         let mut own = self.own_plan.lock().take();
         let bytes = |own: &Option<OwnPlan>| own.as_ref().map_or(0, |own| own.bytes);
         let before = bytes(&own);
+        if self.literals.lock().renew(environment) {
+            own = None;
+        }
         let found = self.find_generic_plan(&mut own, environment);
+        if let (Ok(generic), None) = (&found, &self.arguments) {
+            self.literals.lock().note_plan(&generic.plan, environment);
+        }
         if bytes(&own) == before || self.admit_plan(bytes(&own)) {
             *self.own_plan.lock() = own;
         }
@@ -371,7 +390,8 @@ impl Prepared {
         let Some(parsed) = &self.parsed else {
             return Ok(Arc::new(GenericPlan::of(make_own()?, environment)));
         };
-        let literals = self.literal_settings.as_deref();
+        let literals = self.literals.lock().settings.clone();
+        let literals = literals.as_deref();
         let now = literals.map_or(environment.times.transaction(), |literals| literals.now);
         if parsed.identity.is_some()
             && literals.is_none_or(|literals| read_alike(literals, &environment.formats))
@@ -419,7 +439,7 @@ impl Prepared {
             is_interleaved: self.is_interleaved,
             ..planner::PlanOptions::default()
         };
-        environment.literals.set(self.literal_settings.clone());
+        environment.literals.set(self.literals.lock().settings.clone());
         let planned = plan_with(statement, &options, environment);
         environment.literals.set(None);
         planned

@@ -17,6 +17,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 use crate::admission::memory::Kept;
 use crate::errors::{self, guarded, warning};
 use crate::execution::current_of::CursorPosition;
+use crate::execution::literals::Literals;
 use crate::execution::prepared::{Prepared, type_oids};
 use crate::services::Services;
 use crate::session::Session;
@@ -61,7 +62,7 @@ impl Prepared {
             prepared_at: self.prepared_at,
             parameters: self.parameters.iter().map(|ty| (ty.oid, ty.modifier)).collect(),
             columns: self.columns.as_ref().map(|columns| columns.iter().map(column).collect()),
-            literal_settings: self.literal_settings.as_deref().cloned(),
+            literal_settings: self.literals.lock().settings.as_deref().cloned(),
             executions: self.executions(),
         }
     }
@@ -92,7 +93,7 @@ impl Prepared {
         };
         let parameter = |(oid, modifier)| SqlType::with_modifier(oid, modifier);
         (self.position, self.prepared_at) = (position, prepared_at);
-        self.literal_settings = literal_settings.map(Arc::new);
+        *self.literals.get_mut() = Literals::new(literal_settings.map(Arc::new));
         self.parameters = parameters.into_iter().map(parameter).collect();
         self.described = Some(type_oids(&self.parameters));
         self.columns = columns.map(|columns| columns.into_iter().map(column).collect());

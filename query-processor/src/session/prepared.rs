@@ -96,7 +96,12 @@ impl PreparedStatements {
     /// Takes the prepared statements that have changed since they were last reported to the node,
     /// in serialized form. `None` marks a removed statement.
     pub(super) fn take_changed(&mut self) -> Vec<(String, Option<PreparedStatement>)> {
-        let changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
+        let mut changed = self.changed.as_mut().map(std::mem::take).unwrap_or_default();
+        let has_new_literals = |name: &&String| {
+            let prepared = self.by_name.get(*name);
+            prepared.is_some_and(|one| std::mem::take(&mut one.literals.lock().is_unreported))
+        };
+        changed.extend(self.executed.iter().filter(has_new_literals).cloned());
         let entry = |name: String| {
             let saved = self.by_name.get(&name).map(|prepared| prepared.saved());
             (name, saved)

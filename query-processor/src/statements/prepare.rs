@@ -8,7 +8,6 @@ use types::{Datum, SqlError, SqlResult, oid, sqlstate};
 use crate::admission::memory::Kept;
 use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::literals::literal_settings;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
 use crate::session::prepared::PreparedStatements;
@@ -26,8 +25,7 @@ pub fn describe(
     plan: &planner::plan::Statement,
     environment: &StatementEnvironment,
 ) {
-    prepared.literal_settings =
-        Some(Arc::new(literal_settings(&environment.formats, &environment.times)));
+    prepared.keep_literals(plan, environment);
     if plan.kind == planner::plan::StatementKind::Select || !plan.root.columns.is_empty() {
         prepared.columns = Some(wire::client_columns(&plan.root.columns, &environment.catalog));
     }

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use tests::wire::{PROTOCOL_3_0, Wire, errors, frontend, values};
+use tests::recycling::{self, recycle};
+use tests::wire::{Message, PROTOCOL_3_0, Wire, errors, frontend, values};
 use tests::{Options, Server};
 
 fn servers(arguments: &[&str]) -> impl Iterator<Item = Server> {
@@ -104,5 +105,93 @@ async fn unnamed_statement_reevaluates_the_now_literal_on_each_parse() {
     for _ in 0..3 {
         let found = client.query_typed("select 'now'::timestamptz = now()", &[]).await;
         assert!(found.expect("runs")[0].get::<_, bool>(0));
+    }
+}
+
+#[test]
+fn literals_that_were_converted_again_keep_their_new_values_through_recycles() {
+    for server in recycling::servers(&[]) {
+        let mut wire = Wire::start(&server);
+        wire.run("create table t (id int); insert into t values (1)");
+        wire.run("prepare p as select date '01/02/2024' from t");
+        // A session that has moved first needs an execution to know what the statement uses.
+        let changed = "set datestyle = dmy; execute p; alter table t add n int; execute p";
+        assert_eq!(values(&wire.run(changed)), ["2024-01-02", "2024-02-01"]);
+        wire.run("set datestyle = mdy");
+        recycle(&server);
+        assert_eq!(values(&wire.run("execute p")), ["2024-02-01"]);
+    }
+}
+
+const BEGIN_READ_COMMITTED: &str = "begin isolation level read committed";
+
+fn isolation_notices(messages: &[Message]) -> usize {
+    let notices = messages.iter().filter(|message| message.kind == 'N').map(Message::fields);
+    let is_complete = |fields: &std::collections::HashMap<char, String>| {
+        fields[&'M'].contains("one snapshot") && fields[&'H'].contains("concurrency = locking")
+    };
+    notices.filter(is_complete).count()
+}
+
+#[test]
+fn explicit_read_committed_in_optimistic_mode_gets_one_notice() {
+    let server = Server::start(Options::default());
+    for request in [
+        BEGIN_READ_COMMITTED,
+        "start transaction isolation level read uncommitted",
+        "begin; set transaction isolation level read committed",
+        "begin; set transaction_isolation = 'READ COMMITTED'",
+        "set session characteristics as transaction isolation level read committed",
+        "set default_transaction_isolation = 'read committed'",
+        "select set_config('default_transaction_isolation', 'read uncommitted', false)",
+    ] {
+        let mut wire = Wire::start(&server);
+        assert_eq!(isolation_notices(&wire.run(request)), 1, "{request}");
+        for next in ["rollback", "reset all", "discard all", request] {
+            assert_eq!(isolation_notices(&wire.run(next)), 0, "{next} after {request}");
+        }
+        let mut locking = Wire::start(&server);
+        locking.run("set quorate.concurrency = locking");
+        assert_eq!(isolation_notices(&locking.run(request)), 0, "{request}");
+    }
+    let extended = frontend::extended(BEGIN_READ_COMMITTED, &[]);
+    assert_eq!(isolation_notices(&Wire::start(&server).exchange(&[extended])), 1);
+
+    let level = r"-c default_transaction_isolation=read\ committed";
+    for (mode, expected) in [("optimistic", 1), ("locking", 0)] {
+        let options = format!("{level} -c quorate.concurrency={mode}");
+        let mut wire = Wire::open(&server);
+        let greeting = wire.start_up(PROTOCOL_3_0, &[("user", "admin"), ("options", &options)]);
+        assert_eq!(isolation_notices(&greeting), expected, "{mode}");
+        assert_eq!(isolation_notices(&wire.run(BEGIN_READ_COMMITTED)), 0, "{mode}");
+    }
+
+    Wire::start(&server)
+        .run("alter role admin set default_transaction_isolation = 'read committed'");
+    let mut wire = Wire::open(&server);
+    let mut replies = wire.start_up(PROTOCOL_3_0, &[("user", "admin")]);
+    replies.extend(wire.run("begin; commit and chain; commit; begin isolation level serializable"));
+    assert_eq!(isolation_notices(&replies), 0);
+}
+
+#[test]
+fn isolation_notice_stays_single_through_a_retry_and_recycles() {
+    for server in recycling::servers(&[]) {
+        let (mut wire, mut other) = (Wire::start(&server), Wire::start(&server));
+        other.run("create table t (id int primary key, n int); insert into t values (1, 0)");
+        other.run("select pg_advisory_lock(1)");
+        wire.send(&frontend::query(
+            "update t set n = n + 1 where (select pg_advisory_xact_lock(1)) is not null
+             returning n, set_config('default_transaction_isolation', 'read committed', true)",
+        ));
+        let waiting = "select count(*) from pg_locks where not granted";
+        let is_waiting = || (values(&other.run(waiting)) == ["1"]).then_some(());
+        tests::wait::poll(Duration::from_secs(20), is_waiting).expect("the update waits");
+        other.run("update t set n = 10");
+        other.run("select pg_advisory_unlock(1)");
+        assert_eq!(isolation_notices(&wire.until_ready()), 1);
+        assert_eq!(values(&other.run("select n from t")), ["11"]);
+        recycle(&server);
+        assert_eq!(isolation_notices(&wire.run(BEGIN_READ_COMMITTED)), 0);
     }
 }
