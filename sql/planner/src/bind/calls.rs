@@ -21,6 +21,7 @@ use super::overloads::resolve_overload;
 use super::qualified_name::QualifiedName;
 use super::stored::notes::note_call;
 use super::stored::qualify::note_function_name;
+use super::text_casts::add_text_cast;
 use super::window::bind_window_call;
 use super::{Binder, error, unsupported};
 use crate::CatalogView;
@@ -386,16 +387,16 @@ fn finish_call(
         FunctionKind::Procedure => {
             Err(procedure_in_expression(binder.catalog, &definition, location))
         }
-        FunctionKind::Aggregate | FunctionKind::Scalar => collate_call(
-            binder.catalog,
-            Call {
+        FunctionKind::Aggregate | FunctionKind::Scalar => {
+            let call = Call {
                 function: definition,
                 arguments: coerced.arguments,
                 argument_types: coerced.argument_types,
                 ty: coerced.resolved.result,
                 location,
-            },
-        ),
+            };
+            collate_call(binder.catalog, add_text_cast(binder, call)?)
+        }
     }
 }
 

@@ -32,6 +32,7 @@ pub const IGNORED: Oid = 1;
 /// Gives `expr`, which was bound from the stored `text`, the meaning that it had when it was stored.
 /// Returns whether that has changed it.
 pub(crate) fn keep_meaning(catalog: &dyn CatalogView, text: &str, expr: &mut Expr) -> bool {
+    super::text_casts::remove_address_casts(catalog, expr);
     !bound::inherits_collations(text) && ignore_collations(catalog, expr)
 }
 

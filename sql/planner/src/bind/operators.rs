@@ -26,6 +26,7 @@ use super::records::{
     check_comparable, coerce_like_record, compare_row_with_subquery, constructor_fields, fields_of,
 };
 use super::stored::qualify::{Object, note_name};
+use super::text_casts::add_text_cast;
 use super::tids::{resolve_tid, rewrite_xmin_comparison, selects_row_keys};
 use super::{Binder, error};
 use crate::CatalogView;
@@ -199,6 +200,7 @@ pub(super) fn apply_scalar_operator(
         .map(|operand| resolve_tid(binder.catalog, &binder.columns, name.name, operand))
         .collect();
     let call = Call { function, arguments, argument_types, ty: resolved.result, location };
+    let call = add_text_cast(binder, call)?;
     Ok(Expr::Call(Box::new(collate_operator(binder.catalog, name.name, call)?)))
 }
 
