@@ -6,6 +6,7 @@ use planner::plan::Plan;
 use types::{SqlError, SqlResult};
 
 use crate::context::{Context, internal};
+use crate::memory::row_bytes;
 use crate::node::Node;
 use crate::spill::RowBuffer;
 
@@ -15,11 +16,17 @@ use crate::spill::RowBuffer;
 /// so this limits the number of files.
 const EXACT_ROWS: u64 = 1024;
 
+/// In a statement that calls a volatile function, a row that is computed but not read may have
+/// effects. Its chunks stay single batches until they fill this fraction of the statement's memory.
+const EXACT_MEMORY_DIVISOR: usize = 8;
+
 /// The runtime state of a WITH query.
 #[derive(Default)]
 pub struct CteState {
     chunks: Vec<Arc<RowBuffer>>,
     rows: u64,
+    /// The memory of `chunks`, counted only while they are single batches.
+    bytes: usize,
     producer: Producer,
 }
 
@@ -43,14 +50,14 @@ impl Context {
             .ctes
             .get(id)
             .ok_or_else(|| internal("the plan names an unknown WITH query"))?;
-        let (mut node, rows) = {
+        let (mut node, rows, bytes) = {
             let state = &mut self.ctes.borrow_mut()[id];
             if number < state.chunks.len() || matches!(state.producer, Producer::Done) {
                 return Ok(state.chunks.get(number).cloned());
             }
             match std::mem::replace(&mut state.producer, Producer::Running) {
-                Producer::Unstarted => (Node::new(&cte.plan), 0),
-                Producer::Paused(node) => (node, state.rows),
+                Producer::Unstarted => (Node::new(&cte.plan), 0, 0),
+                Producer::Paused(node) => (node, state.rows, state.bytes),
                 Producer::Failed(error) => {
                     state.producer = Producer::Failed(error.clone());
                     return Err(error);
@@ -60,15 +67,26 @@ impl Context {
                 }
             }
         };
+        let may_stay_exact = self.statement().effects.calls_volatile
+            && bytes < self.env().memory_budget() / EXACT_MEMORY_DIVISOR;
+        let wanted = if rows < EXACT_ROWS || may_stay_exact { 1 } else { rows };
         self.cte_depth.set(self.cte_depth.get() + 1);
-        let filled =
-            self.fill_chunk(&mut node, &cte.plan, if rows < EXACT_ROWS { 1 } else { rows });
+        let filled = self.fill_chunk(&mut node, &cte.plan, wanted);
         self.cte_depth.set(self.cte_depth.get() - 1);
         let state = &mut self.ctes.borrow_mut()[id];
         let (chunk, has_more) =
             filled.inspect_err(|error| state.producer = Producer::Failed(error.clone()))?;
         state.producer = if has_more { Producer::Paused(node) } else { Producer::Done };
         state.rows += chunk.rows();
+        if may_stay_exact {
+            state.bytes = match chunk.in_memory() {
+                Some(rows) => {
+                    let values: usize = rows.iter().map(|row| row_bytes(row)).sum();
+                    bytes + 2 * size_of::<RowBuffer>() + values
+                }
+                None => usize::MAX,
+            };
+        }
         state.chunks.push(Arc::new(chunk));
         Ok(state.chunks.last().cloned())
     }

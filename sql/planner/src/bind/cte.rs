@@ -5,7 +5,7 @@ use std::rc::Rc;
 use syntax::ast;
 use types::{SqlResult, SqlType, sqlstate};
 
-use super::cte_buffers::{add_buffers, buffer_cte, read_buffer};
+use super::cte_buffers::{add_buffers, buffer_cte, may_be_endless, read_buffer};
 use super::from::{Source, query_as_source};
 use super::recursive_cte::{
     RecursiveTerm, bind_recursive_union, check_recursive_use, scan_working_table,
@@ -140,9 +140,9 @@ fn bind_common_table(
             let message = "a function is not inlined if a WITH query refers to an outer query";
             return Err(unsupported(message, table.location));
         }
-        if !recursive
-            && let Bound::Query { mut input, outputs } = bound
+        if let Bound::Query { mut input, outputs } = bound
             && crate::tree::is_volatile(&mut input)
+            && !(recursive && may_be_endless(&mut input))
         {
             let columns = outputs
                 .iter()
@@ -248,7 +248,11 @@ pub(super) fn bind_cte_reference(
     };
     let kind = binder.ctes.kind(position).clone();
     let query = match kind {
-        CteKind::Buffered(buffer) => read_buffer(binder, *buffer)?,
+        CteKind::Buffered(mut buffer) => {
+            buffer.is_read = true;
+            binder.ctes.set_kind(position, CteKind::Buffered(buffer.clone()));
+            read_buffer(binder, *buffer)?
+        }
         CteKind::Pending { .. } => {
             bind_pending(binder, position)?;
             return bind_cte_reference(binder, name, table);

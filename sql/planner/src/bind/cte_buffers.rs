@@ -26,6 +26,16 @@ pub struct CteBuffer {
     /// The query level that provides the array column, which holds the WITH query's rows.
     level: usize,
     columns: Vec<(String, SqlType)>,
+    /// A query without a reference is not computed.
+    pub is_read: bool,
+}
+
+/// Whether the rows come from a recursive query or from another WITH query. Only a reader's LIMIT may
+/// end them, so they cannot be collected first.
+pub(super) fn may_be_endless(node: &mut Logical) -> bool {
+    limits::check();
+    matches!(node, Logical::Recursive(_) | Logical::Cte { .. })
+        || node.inputs_mut().into_iter().any(may_be_endless)
 }
 
 pub(super) fn buffer_cte(
@@ -44,7 +54,8 @@ pub(super) fn buffer_cte(
         parameters,
         ty,
     );
-    CteBuffer { array: (plan_columns.add("rows", ty), value), level: scopes.depth() - 1, columns }
+    let array = (plan_columns.add("rows", ty), value);
+    CteBuffer { array, level: scopes.depth() - 1, columns, is_read: false }
 }
 
 pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResult<BoundQuery> {
@@ -79,12 +90,21 @@ pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
     // nodes, so that the optimizer does not merge it with other joins. In a merged join, the array
     // could be computed more than once.
     let apart = |input: Logical| Logical::Barrier { input: Box::new(input) };
-    for position in (first..ctes.count()).rev() {
-        if let CteKind::Buffered(buffer) = ctes.kind(position) {
-            let left = Logical::one_row().projected(vec![buffer.array.clone()]);
-            let right = apart(std::mem::replace(query, Logical::one_row()));
-            *query =
-                apart(Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new()))));
+    let mut arrays = Vec::new();
+    for position in first..ctes.count() {
+        if let CteKind::Buffered(buffer) = ctes.kind(position)
+            && buffer.is_read
+        {
+            arrays.push(buffer.array.clone());
         }
+    }
+    // Under WITH RECURSIVE, a query may read a later one. That one was then bound first, and so has
+    // the lower column id.
+    arrays.sort_by_key(|(column, _)| *column);
+    for array in arrays.into_iter().rev() {
+        let left = Logical::one_row().projected(vec![array]);
+        let right = apart(std::mem::replace(query, Logical::one_row()));
+        *query =
+            apart(Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new()))));
     }
 }
