@@ -2,6 +2,7 @@
 //! database's contents. This module also waits for a database's other sessions to end.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -64,7 +65,7 @@ pub fn sessions_in(
 /// Copies the definitions and rows of the database `template` into the new `database`. If the
 /// template has no definitions of its own, the new database gets only the standard schemas.
 pub fn copy_template(
-    environment: &StatementEnvironment,
+    environment: &Arc<StatementEnvironment>,
     database: Oid,
     template: Oid,
 ) -> SqlResult<()> {
@@ -81,11 +82,11 @@ pub fn copy_template(
     if descriptors.is_empty() {
         return first_rows(database).into_iter().try_for_each(|(key, value)| write(key, value));
     }
-    let descriptors: Vec<_> = descriptors.iter().map(|one| renumbered(one, &new)).collect();
+    let mut descriptors: Vec<_> = descriptors.iter().map(|one| renumbered(one, &new)).collect();
     let copy = Catalog::new(source.version, descriptors.iter().cloned());
-    for mut descriptor in descriptors {
-        catalog::bound::renumber(&mut descriptor, &new, &copy)?;
-        for (key, value) in rows_of(&descriptor, database) {
+    for descriptor in &mut descriptors {
+        catalog::bound::renumber(descriptor, &new, &copy)?;
+        for (key, value) in rows_of(descriptor, database) {
             write(key, value)?;
         }
     }
@@ -100,7 +101,7 @@ pub fn copy_template(
             copy_rows(environment, relation.table_id, TableId(new[&relation.table_id.0]))?;
         }
     }
-    Ok(())
+    super::regclass_values::renumber(environment, &source, descriptors, &new)
 }
 
 /// Allocates new OIDs for the copy of a database. Relations, table ids, indexes and constraints get

@@ -11,6 +11,7 @@ pub(crate) mod events;
 mod index_ids;
 pub(crate) mod job_record;
 pub(crate) mod job_view;
+mod regclass_values;
 pub(crate) mod rewrite_plan;
 pub(crate) mod row_work;
 pub(crate) mod session_dependence;

@@ -94,6 +94,43 @@ async fn create_database_copies_its_template() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn regclass_values_of_a_copied_database_refer_to_its_own_relations() {
+    let server = Server::start(Options::default());
+    let first = connect(&server).await;
+    run(&first, "create database model").await;
+    let model = connect_to(&server, "model", "admin").await.expect("connected");
+    run(
+        &model,
+        "create role keeper;
+         create table a (id serial primary key);
+         create domain relation as regclass;
+         create type watch as (note text, of relation[]);
+         create table watched (r regclass primary key, w watch, note text unique);
+         create table log (r relation references watched, n int, body text);
+         create index on log (r, n);
+         create unique index on log (n) where r = 'a'::regclass;
+         alter table log owner to keeper;
+         insert into watched values
+             ('a', ('x', '{a_pkey,NULL,a_id_seq}'), 'own'), ('pg_class', null, 'system');
+         insert into log select 'a', g, repeat(md5(g::text), case g when 7 then 9000 else 1 end)
+             from generate_series(1, 2500) g",
+    )
+    .await;
+    run(&first, "create database copy template model").await;
+    let copy = connect_to(&server, "copy", "admin").await.expect("connected");
+    for client in [&model, &copy] {
+        let watched = "select r, (w).of from watched order by note";
+        assert_eq!(rows(client, watched).await, ["a|{a_pkey,NULL,a_id_seq}", "pg_class|NULL"]);
+        let logged = "select count(*), max(length(body)) from log where r = 'a'::regclass";
+        assert_eq!(rows(client, logged).await, ["2500|288000"]);
+        let found = "select n from log join watched using (r) where r = 'a'::regclass and n = 9";
+        assert_eq!(rows(client, found).await, ["9"]);
+        assert_eq!(failure(client, "insert into log values ('a', 9)").await, "23505");
+        assert_eq!(failure(client, "delete from watched where note = 'own'").await, "23503");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn databases_enforce_ownership_and_connect_rules_and_support_forced_drop() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
