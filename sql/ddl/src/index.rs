@@ -2,7 +2,7 @@
 
 use catalog::{Index, IndexColumn, IndexKey, IndexState, Relation, RelationKind};
 use syntax::ast::{CreateIndex, Expr, IndexBuild, IndexElement, NullsOrder, SortDirection};
-use types::{Oid, SqlError, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::{DdlContext, Rows, Scope};
 use crate::display::{self, dotted_name};
@@ -77,7 +77,7 @@ fn define_index(
     let mut names: Vec<String> = Vec::new();
     for element in &create.elements {
         limits::check();
-        let (column, name) = resolve_key_column(scope, table, method, element)?;
+        let (column, name) = resolve_key_column(scope, table, method, element, create.unique)?;
         columns.push(column);
         names.push(unique_column_name(&names, name));
     }
@@ -146,11 +146,12 @@ pub(crate) fn resolve_key_column(
     table: &Relation,
     method: &str,
     element: &IndexElement,
+    is_unique: bool,
 ) -> SqlResult<(IndexColumn, String)> {
     if let Expr::Collate(collate) = &element.expr {
         let collation = element.collation.clone().or(Some(collate.collation.clone()));
         let inner = IndexElement { expr: collate.expr.clone(), collation, ..element.clone() };
-        return resolve_key_column(scope, table, method, &inner);
+        return resolve_key_column(scope, table, method, &inner, is_unique);
     }
     let (descending, nulls_first) = sort_order(method, element)?;
     let (key, value_type, name) = match &element.expr {
@@ -184,12 +185,44 @@ pub(crate) fn resolve_key_column(
         Some(vector_index::resolve_operator_class(scope, table, &key, method, named.as_deref())?)
     } else {
         constraints::require_ordered(scope, ty)?;
+        if is_unique {
+            require_own_equality(scope, element, ty, "a unique index")?;
+        }
         named
     };
     let collation = collation::resolve_for_key(scope, element.collation.as_ref(), value_type)?;
     let sort_key = crate::sort_keys::key_format(scope, collation.as_deref(), value_type)?;
     let column = IndexColumn { key, descending, nulls_first, collation, operator_class, sort_key };
     Ok((column, name))
+}
+
+/// Keys are always compared with the equality of their type. Fails for an operator class that has
+/// another one, under which PostgreSQL would accept or route other rows.
+pub(crate) fn require_own_equality(
+    scope: &Scope<'_>,
+    element: &IndexElement,
+    type_oid: Oid,
+    what: &str,
+) -> SqlResult<()> {
+    let Some(class) = &element.operator_class else { return Ok(()) };
+    let base = functions::type_catalog::base_type(scope.catalog(), type_oid);
+    let differs = match class.name() {
+        "text_ops" | "text_pattern_ops" | "varchar_ops" | "varchar_pattern_ops" => {
+            base == oid::CITEXT
+        }
+        "bpchar_ops" | "bpchar_pattern_ops" => {
+            matches!(base, oid::TEXT | oid::VARCHAR | oid::CITEXT)
+        }
+        name => name == "record_image_ops",
+    };
+    if !differs {
+        return Ok(());
+    }
+    let (class, ty) = (class.name(), display::type_name(scope, type_oid));
+    let message = format!("operator class \"{class}\" is not supported for type {ty} in {what}");
+    Err(unsupported(message)
+        .detail("The operator class and the type disagree on which values are equal.")
+        .hint("Omit the operator class, or cast the key to the type that the class compares."))
 }
 
 pub(crate) fn no_default_class_error(scope: &Scope<'_>, type_oid: Oid, method: &str) -> SqlError {

@@ -96,6 +96,7 @@ fn resolve_key(
     let ty = value_type.oid;
     type_names::require_storable(scope, ty, "partition key")?;
     require_partition_type(scope, ty, strategy)?;
+    crate::index::require_own_equality(scope, element, ty, "a partition key")?;
     if strategy == Strategy::Hash && !has_partition_hash(scope.catalog(), ty) {
         let name = display::type_name(scope, ty);
         return Err(unsupported(format!("hash partitioning is not supported for type {name}")));

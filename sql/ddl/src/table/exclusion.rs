@@ -48,7 +48,8 @@ pub(crate) fn add_exclusion(
             let message = format!("column \"{name}\" named in key does not exist");
             return Err(error(sqlstate::UNDEFINED_COLUMN, message));
         }
-        let (column, name) = index::resolve_key_column(ddl.scope(), table, "btree", element)?;
+        let (column, name) =
+            index::resolve_key_column(ddl.scope(), table, "btree", element, false)?;
         let operator = operator.name().to_owned();
         require_exclusion_operator(ddl.scope(), table, method, &column, &operator)?;
         elements.push(Element { column, name, operator });

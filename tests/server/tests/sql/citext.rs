@@ -68,3 +68,21 @@ async fn citext_index_is_case_insensitive_and_preserves_case() {
     run(&client, "insert into u values (9, 'BOB') on conflict (name) do update set id = 20").await;
     assert_eq!(rows(&client, "select id, name from u where name = 'Bob'").await, ["20|bob"]);
 }
+
+#[tokio::test]
+async fn key_is_refused_if_its_operator_class_has_another_equality_than_its_type() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    run(&client, "create extension citext; create type amount as (n numeric)").await;
+    run(&client, "create table t (c citext, s text, a amount)").await;
+    for key in ["c text_pattern_ops", "c varchar_ops", "s bpchar_pattern_ops", "a record_image_ops"]
+    {
+        assert_eq!(failure(&client, &format!("create unique index on t ({key})")).await, "0A000");
+        let partitioned = format!("create table p (like t) partition by list ({key})");
+        assert_eq!(failure(&client, &partitioned).await, "0A000");
+        run(&client, &format!("create index on t ({key})")).await;
+    }
+    for key in ["c citext_pattern_ops", "(c::text) text_pattern_ops", "s varchar_pattern_ops"] {
+        run(&client, &format!("create unique index on t ({key})")).await;
+    }
+}
