@@ -4,7 +4,8 @@
 //! not table rows, such as an aggregate, is left as it is and is not updatable.
 //!
 //! Under READ COMMITTED, the UPDATE or DELETE has a later snapshot than the cursor. By then the
-//! cursor's row may have been deleted and its key reused by another row.
+//! cursor's row may have been deleted and its key reused by another row. It may also have got another
+//! key, which storage cannot tell from a deletion. If that is possible, the statement fails with 40001.
 
 use bytes::Bytes;
 use catalog::RelationKind;
@@ -17,6 +18,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, no_cursor};
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::key_changes;
 
 /// The current row of a cursor.
 #[derive(Clone, Debug, Default)]
@@ -190,6 +192,16 @@ pub fn current_row(
             .map_err(errors::from_read)?;
     if is_deleted {
         transaction.note_unlisted_read();
+        let rekeyed = key_changes::tables(&environment.services.storage, interval)
+            .map_err(errors::from_read)?;
+        let catalog = &environment.catalog;
+        let tables = catalog.with_descendants(of).into_iter();
+        if tables.filter_map(|oid| catalog.relation(oid)).any(|one| rekeyed.contains(&one.table_id))
+        {
+            return Err(executor::locking::outdated()
+                .detail(format!("The row of cursor \"{cursor}\" may have a new primary key."))
+                .hint("Declare the cursor FOR UPDATE."));
+        }
     }
     Ok((!is_deleted).then_some(key))
 }

@@ -31,7 +31,7 @@ pub(super) fn marker(table: TableId) -> Check {
 
 /// The tables in which a primary key was updated during `interval`, which excludes its start and
 /// includes its end.
-pub(super) fn tables(
+pub fn tables(
     storage: &Arc<dyn ReadStorage>,
     interval: (Timestamp, Timestamp),
 ) -> Result<BTreeSet<TableId>, ReadError> {
