@@ -15,6 +15,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::tables::lock_sequence;
 use crate::execution::peers::ask_cluster;
 use crate::services::Services;
 use crate::services::peers::Request;
@@ -93,6 +94,7 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
     if environment.transaction.state.is_read_only() {
         return Err(read_only_error("nextval()"));
     }
+    lock_sequence(environment, oid)?;
     let restarted = with_restarted(&environment.transaction, oid, |counter| {
         let (value, _, after) =
             reserve(counter, definition, 1).ok_or_else(|| limit_error(definition, name))?;
@@ -133,6 +135,7 @@ pub fn set_sequence_value(
     if environment.transaction.state.is_read_only() {
         return Err(read_only_error("setval()"));
     }
+    lock_sequence(environment, oid)?;
     environment.session.fetched_values.forget(oid);
     with_restarted(&environment.transaction, oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
         let (services, newest) = (

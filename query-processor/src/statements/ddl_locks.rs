@@ -1,10 +1,10 @@
 //! Takes the locks of a DDL statement in locking mode: first of its tables, then of its names and its
 //! other objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
-use ddl::DdlEffects;
+use ddl::{DdlEffects, RowWork};
 use locks::{Mode, Wait};
 use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
@@ -13,7 +13,7 @@ use types::{Oid, SqlResult};
 use crate::execution::ddl::conflicts::{is_created, object_locks};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::objects::{ObjectLocks, send_names, try_together};
-use crate::execution::locking::tables::{Changes, is_lockable, table_mode};
+use crate::execution::locking::tables::{Changes, is_lockable, lock_table, table_mode};
 use crate::execution::locking::waits::acquire_locks;
 use crate::session::Session;
 use crate::session::locking::{catch_up_statement, lock_relations};
@@ -34,7 +34,9 @@ pub(super) async fn lock_for_ddl(
     effects: &DdlEffects,
     rounds: &mut usize,
 ) -> SqlResult<bool> {
-    let tables = table_modes(environment, effects);
+    let mut tables = table_modes(environment, effects);
+    let sequences = altered_sequences(&environment.catalog, statement, effects);
+    tables.extend(sequences.iter().map(|oid| (*oid, Mode::ShareRowExclusive)));
     let mut objects = match *rounds < OBJECT_LOCK_ROUNDS {
         true => object_locks(&environment.catalog, effects),
         false => ObjectLocks::new(),
@@ -48,6 +50,11 @@ pub(super) async fn lock_for_ddl(
     session.client.wait_for_lock(try_together(environment, &tables, &objects)).await?;
     if !lock_relations(session, environment, &tables, Wait::Queue).await? {
         return Ok(false);
+    }
+    // `lock_relations` skips sequences.
+    for sequence in sequences {
+        let locked = lock_table(environment, sequence, Mode::ShareRowExclusive, Wait::Queue);
+        session.client.wait_for_lock(locked).await?;
     }
     *rounds += 1;
     Ok(*rounds > OBJECT_LOCK_ROUNDS || lock_objects(session, environment, &objects).await?)
@@ -109,6 +116,28 @@ fn table_modes(environment: &StatementEnvironment, effects: &DdlEffects) -> Vec<
     relations.retain(|(oid, _)| catalog.relation(*oid).is_some_and(|one| is_lockable(one)));
     effects.locks.sort(catalog, &mut relations);
     relations
+}
+
+/// The sequences from which other transactions must not draw until this one ends.
+fn altered_sequences(
+    catalog: &Catalog,
+    statement: &Statement,
+    effects: &DdlEffects,
+) -> BTreeSet<Oid> {
+    let mut altered = BTreeSet::new();
+    if matches!(statement, Statement::AlterSequence(_)) {
+        altered.extend(effects.locks.modes.keys());
+    }
+    for work in &effects.work {
+        if let RowWork::SetSequence { sequence, .. } = work {
+            altered.insert(*sequence);
+        }
+    }
+    let is_shared = |one: &Relation| one.sequence.is_some() && !one.is_temporary();
+    altered.retain(|oid| {
+        catalog.relation(*oid).is_some_and(|one| is_shared(one)) && !is_created(catalog, *oid)
+    });
+    altered
 }
 
 /// Returns `false` if the catalog changed meanwhile.

@@ -40,8 +40,8 @@ pub fn table_mode(mode: LockMode) -> Mode {
     }
 }
 
-/// Whether the relation needs table locks. Temporary tables, virtual relations and sequences do
-/// not, because no other session's lock can conflict.
+/// Whether a statement that names the relation locks it. No other session's lock can conflict on a
+/// temporary table or a virtual relation. A sequence has [its own rule](lock_sequence).
 pub fn is_lockable(relation: &Relation) -> bool {
     !relation.is_temporary() && !relation.is_virtual() && relation.sequence.is_none()
 }
@@ -121,6 +121,17 @@ pub(crate) fn lock_table_in_place(
     if let Changes::Definitions(oid) = check_locked_table(environment, relation.oid, mode)? {
         environment.attempt.note_outdated(false);
         return Err(relation_changed(environment, oid));
+    }
+    Ok(())
+}
+
+/// Takes the lock under which a transaction draws or sets the values of a sequence. Only ALTER
+/// SEQUENCE and a restart conflict with it: they could otherwise make the sequence repeat the values
+/// that others draw before they commit.
+pub fn lock_sequence(environment: &StatementEnvironment, sequence: Oid) -> SqlResult<()> {
+    let mode = Mode::RowExclusive;
+    if environment.transaction.is_locking() && lacks_lock(environment, sequence, mode) {
+        acquire_in_place(environment, &[lock_key(sequence)], mode, mode)?;
     }
     Ok(())
 }
