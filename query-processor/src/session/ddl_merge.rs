@@ -7,7 +7,8 @@
 //! ```text
 //!  1. probe    commit the request's checks, except those of the tables' definitions, without writes
 //!  2. merge    apply the own changes to the catalog as of the probe; see `ddl::rebase`
-//!  3. submit   the merged descriptors, with all checks, and the probe's timestamp as the snapshot
+//!  3. compare  what the own rows were checked against, before and after the merge; see `RowRules`
+//!  4. submit   the merged descriptors, with all checks, and the probe's timestamp as the snapshot
 //! ```
 //!
 //! A probe that leaves out a table lock checks everything that the transaction has read instead. The
@@ -22,18 +23,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Catalog, ConstraintKind, Descriptor, IndexState, Relation, own_changes};
+use catalog::{Catalog, Descriptor, IndexState, Relation, own_changes};
 use commit::claim::data_conflict;
 use commit::lock_log::{self, Lock};
 use commit::revalidation::{Invalid, depends_on_rows};
 use commit::{CommitFailure, SessionCommit, new_commit_id, request_at};
-use ddl::rebase::{Conflict, is_additive, rebase, table_of};
+use ddl::rebase::{Conflict, RowRules, is_additive, rebase, table_of};
 use protocol::run::RunWrite;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
 use protocol::{Feature, TableId, Timestamp};
 use types::{Oid, SqlResult};
 
 use crate::errors;
+use crate::execution::ddl::conflicts::is_created;
 use crate::services::Services;
 use crate::services::commit::relation_of;
 use crate::session::Session;
@@ -225,17 +227,21 @@ impl Merge {
         let then = self.services.catalog_of(self.catalog.database, self.request.tau_start)?;
         let now = self.services.catalog_of(self.catalog.database, tau)?;
         for oid in unlocked.iter().copied() {
-            if !self.commutes_on(oid, &then, &now)? {
+            if !self.commutes_on(oid, &then, &now) {
                 return Ok(Err(Refusal::Schema { table: TableId(oid) }));
             }
         }
         if let Err(invalid) = self.check_new_dependents(tau) {
             return Ok(Err(invalid.into_refusal()));
         }
-        self.catalog = match rebase(&self.catalog, &now) {
-            Ok(merged) => Arc::new(merged),
+        let merged = match rebase(&self.catalog, &now) {
+            Ok(merged) => merged,
             Err(Conflict(oid)) => return Ok(Err(Refusal::Schema { table: TableId(oid) })),
         };
+        if let Some(oid) = self.table_with_unchecked_rows(&merged)? {
+            return Ok(Err(Refusal::Schema { table: TableId(oid) }));
+        }
+        self.catalog = Arc::new(merged);
         let mut values = BTreeMap::new();
         for (key, oid) in &self.descriptors {
             now.check_writable(*oid, None)?;
@@ -276,45 +282,52 @@ impl Merge {
         })
     }
 
-    /// Whether the transaction would have used the table `oid` in the same way, had it seen the
-    /// catalog `now` instead of `then`.
-    fn commutes_on(&self, oid: Oid, then: &Catalog, now: &Catalog) -> SqlResult<bool> {
-        let Some((old, new)) = then.relation(oid).zip(now.relation(oid)) else { return Ok(false) };
-        let tables = &self.transaction.tables;
+    /// Whether the transaction would have read and changed the table `oid` in the same way, had it seen
+    /// the catalog `now` instead of `then`.
+    fn commutes_on(&self, oid: Oid, then: &Catalog, now: &Catalog) -> bool {
+        let Some((old, new)) = then.relation(oid).zip(now.relation(oid)) else { return false };
         // DDL reads rows too: a new partition scans the default partition, which may be partitioned.
         let is_queried = then.with_ancestors(oid).into_iter().any(|one| {
-            tables.has_queried(one)
+            self.transaction.tables.has_queried(one)
                 || self.uses.contains(&SchemaUse::DefinitionAndRows(TableId(one)))
         });
         let is_claimed = self.request.schema.iter().any(|used| used.table() == TableId(oid));
-        let keeps_partitions =
-            self.catalog.relation(oid).is_none_or(|own| own.partitions == old.partitions);
         // Only a transaction that changes the partitions itself is known not to need all of them.
         let needs_all_children =
-            !old.is_partitioned() || is_queried || is_claimed && keeps_partitions;
-        if !is_additive(old, new)
-            || then.row_security(oid) != now.row_security(oid)
-            || needs_all_children && !old.children().eq(new.children())
-        {
-            return Ok(false);
+            !old.is_partitioned() || is_queried || is_claimed && !self.changes_partitions(oid);
+        is_additive(old, new)
+            && then.row_security(oid) == now.row_security(oid)
+            && (!needs_all_children || old.children().eq(new.children()))
+    }
+
+    fn changes_partitions(&self, oid: Oid) -> bool {
+        own_changes::get(&self.catalog, oid)
+            .and_then(|one| table_of(one.before.as_deref()).zip(table_of(one.after.as_ref())))
+            .is_some_and(|(old, new)| old.partitions != new.partitions)
+    }
+
+    /// Finds a table whose rows the transaction has added or removed without a check that `merged`
+    /// requires. Attaching or detaching a partition adds or removes rows of its parent.
+    fn table_with_unchecked_rows(&self, merged: &Catalog) -> SqlResult<Option<Oid>> {
+        let own = &*self.catalog;
+        let used: BTreeSet<Oid> = self.request.schema.iter().map(|used| used.table().0).collect();
+        let written = self.transaction.tables.written().into_iter();
+        let written = written.filter(|oid| used.contains(oid) || is_created(own, *oid));
+        let parents = self.descriptors.values().filter(|oid| self.changes_partitions(**oid));
+        for oid in BTreeSet::from_iter(written.chain(parents.copied())) {
+            let Some(table) = own.relation(oid) else { continue };
+            let has_valid_rows = merged.relation(oid).is_some_and(|later| {
+                RowRules::of(own, table).hold_under(&RowRules::of(merged, later))
+            });
+            let keys_in =
+                |catalog: &Catalog| catalog.foreign_keys_into(oid).into_iter().map(|key| key.1);
+            let may_leave_orphans = !keys_in(own).eq(keys_in(merged))
+                && (self.changes_partitions(oid) || self.removes_keys_of(table)?);
+            if !has_valid_rows || may_leave_orphans {
+                return Ok(Some(oid));
+            }
         }
-        // The table's descriptor shows neither a second foreign key from the same table, nor a foreign
-        // key or a new bound at one of its ancestors.
-        let keys_in =
-            |catalog: &Catalog| catalog.foreign_keys_into(oid).into_iter().map(|found| found.1);
-        let has_same_references = keys_in(then).eq(keys_in(now));
-        let has_same_bound = then.with_ancestors(oid).into_iter().skip(1).all(|above| {
-            then.relation(above).map(|one| &one.partitions)
-                == now.relation(above).map(|one| &one.partitions)
-        });
-        if !(keeps_partitions || has_same_references && has_same_bound) {
-            return Ok(false);
-        }
-        if !is_claimed || !tables.has_written(oid) {
-            return Ok(true);
-        }
-        Ok(has_same_write_rules(old, new, (then, now))
-            && (has_same_references || !self.removes_keys_of(old)?))
+        Ok(None)
     }
 
     /// Whether the request deletes a row of `table` or changes a key, which a new foreign key may
@@ -329,28 +342,4 @@ impl Merge {
         let stored = self.services.storage.multi_get(&keys, self.request.tau_start);
         Ok(stored.map_err(errors::from_read)?.iter().any(Option::is_some))
     }
-}
-
-/// Whether a row that was written to `old` is complete and valid in `new`, an additive change of it.
-/// That also depends on other descriptors. For a partition, it depends on all its siblings.
-fn has_same_write_rules(old: &Relation, new: &Relation, (then, now): (&Catalog, &Catalog)) -> bool {
-    let parents = old.constraints.iter().filter_map(|constraint| {
-        let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
-        Some(key.parent)
-    });
-    let keeps_rows = |oid: Oid| {
-        let versions = then.relation(oid).zip(now.relation(oid));
-        versions.is_some_and(|(old, new)| old.partitions == new.partitions && is_additive(old, new))
-    };
-    let is_rule = |oid: Oid| {
-        then.user_type(oid).is_some_and(|old| now.user_type(oid) != Some(old))
-            || then.publication(oid) != now.publication(oid)
-            || catalog::publications::member_by_oid(then, oid)
-                != catalog::publications::member_by_oid(now, oid)
-    };
-    old.partition.is_none()
-        && old.indexes.iter().map(|index| index.oid).eq(new.indexes.iter().map(|index| index.oid))
-        && old.constraints == new.constraints
-        && parents.flat_map(|parent| then.with_descendants(parent)).all(keeps_rows)
-        && !own_changes::changed_by_others(then, now).into_iter().any(is_rule)
 }

@@ -17,7 +17,7 @@ use syntax::ast::LockMode::{
 use syntax::ast::{AlterColumnAction, AlterTableAction, ConstraintKind, Statement};
 use types::Oid;
 
-use crate::{DdlEffects, rebase, storage_parameters};
+use crate::{DdlEffects, rebase, storage_parameters, type_names};
 
 /// The locks and dependencies that order a DDL statement against concurrent transactions.
 #[derive(Debug, Default)]
@@ -297,6 +297,8 @@ pub fn dependencies(catalog: &Catalog, oids: BTreeSet<Oid>) -> BTreeSet<Oid> {
             None => {
                 let table = catalog.relation_of_row_type(oid).or(catalog.table_of_index(oid));
                 pending.extend(table.map(|table| table.oid));
+                let fields = type_names::composite_fields(catalog, oid).into_iter().flatten();
+                pending.extend(fields.map(|field| field.1.oid));
                 pending.extend(catalog.facts(oid).map(|facts| facts.element));
             }
         }

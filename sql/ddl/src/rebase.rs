@@ -7,8 +7,9 @@
 //! | both, otherwise | a conflict |
 //!
 //! A conflict between two different descriptors, such as a DROP against a new dependent, is left to
-//! the checks of the commit.
+//! the checks of the commit. So is a conflict with the transaction's rows; see [`RowRules`].
 
+mod row_rules;
 mod tables;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use types::Oid;
 
 use crate::partition::bounds;
 
+pub use row_rules::RowRules;
 pub use tables::is_additive;
 
 /// The object that both sides have changed, or whose name both have taken.

@@ -92,8 +92,8 @@ impl TableAccess {
         self.0.lock().queried.contains(&partitioned)
     }
 
-    pub fn has_written(&self, table: Oid) -> bool {
-        self.0.lock().written.contains(&table)
+    pub fn written(&self) -> Vec<Oid> {
+        self.0.lock().written.to_vec()
     }
 
     pub fn note_relation(&self, relation: &Relation) {

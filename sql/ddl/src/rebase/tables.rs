@@ -38,7 +38,7 @@ pub fn is_additive(old: &Relation, new: &Relation) -> bool {
 
 /// The table without the indexes and constraints in `parts`, and without the other fields that
 /// [`merge`] combines.
-fn fixed_part(table: &Relation, parts: &BTreeSet<Oid>) -> Relation {
+pub(super) fn fixed_part(table: &Relation, parts: &BTreeSet<Oid>) -> Relation {
     let mut table = table.clone();
     table.indexes.retain(|index| !parts.contains(&index.oid));
     table.index_builds.retain(|build| !parts.contains(&build.index));

@@ -87,6 +87,14 @@ fn keeps_values(scope: &Scope<'_>, old: &Column, new: &Column, using: Option<&Ex
 
 /// Whether values of `outer` are or contain values of `inner`.
 pub(crate) fn contains_type(catalog: &Catalog, outer: Oid, inner: Oid) -> bool {
+    contained_types(catalog, outer).contains(&inner)
+}
+
+/// The user-defined types whose values occur in those of `outer`, including `outer` itself.
+pub(crate) fn contained_types(catalog: &Catalog, outer: Oid) -> Vec<Oid> {
+    if outer < oid::FIRST_USER_OID {
+        return Vec::new();
+    }
     let parts = |ty: Oid| {
         let fields = type_names::composite_fields(catalog, ty)
             .into_iter()
@@ -97,7 +105,7 @@ pub(crate) fn contains_type(catalog: &Catalog, outer: Oid, inner: Oid) -> bool {
         let bounds = functions::TypeCatalog::range_row(catalog, ty).map(|range| range.1);
         fields.chain(below).chain(bounds).filter(|ty| *ty >= oid::FIRST_USER_OID).collect()
     };
-    outer >= oid::FIRST_USER_OID && catalog::inheritance::closure(outer, parts).contains(&inner)
+    catalog::inheritance::closure(outer, parts)
 }
 
 /// The tables that may have a column whose type is or contains `ty`.
