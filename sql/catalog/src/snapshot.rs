@@ -21,7 +21,7 @@ use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use types::{Oid, oid};
 
 pub use self::bootstrap::bootstrap_descriptors;
-pub use self::encoding::descriptor_key;
+pub use self::encoding::{descriptor_key, membership_key};
 use crate::collations::Collation;
 use crate::databases::{DATABASE_OWNER, key_in};
 use crate::descriptor::{

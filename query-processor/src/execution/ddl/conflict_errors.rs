@@ -1,6 +1,6 @@
 //! Names the object and the cause of a conflict between schema changes.
 
-use catalog::databases::own_rows;
+use catalog::databases::{key_in, own_rows};
 use catalog::{Catalog, Descriptor, own_changes};
 use planner::plan::Statement;
 use protocol::TableId;
@@ -83,7 +83,9 @@ pub fn describe_relation_conflict(catalog: &Catalog, oid: Oid, is_locked: bool) 
 /// The DETAIL of a conflict on `key`, a key of the system table `table`.
 pub fn describe_system_key(catalog: &Catalog, table: TableId, key: &[u8]) -> String {
     let oid = key.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid));
-    let cause = if table == NAME_TABLE {
+    let cause = if let Some(member) = member_in(catalog, key) {
+        format!("added {} to an extension", object_label(catalog, member))
+    } else if table == NAME_TABLE {
         format!("created, renamed or dropped {}", name_label(catalog, key))
     } else if table == DESCRIPTOR_TABLE && own_changes::get(catalog, oid).is_some() {
         format!("changed {}, or made an object depend on it", object_label(catalog, oid))
@@ -97,6 +99,12 @@ pub fn describe_system_key(catalog: &Catalog, table: TableId, key: &[u8]) -> Str
         format!("changed the same row of system table {}", table.0)
     };
     format!("Another transaction {cause}.")
+}
+
+/// The object whose [`catalog::membership_key`] is `key`.
+fn member_in(catalog: &Catalog, key: &[u8]) -> Option<Oid> {
+    let member = Oid::from_be_bytes(*key.last_chunk()?);
+    (*key_in(catalog.database, catalog::membership_key(member)) == *key).then_some(member)
 }
 
 /// Describes the name in a key of the table of names.

@@ -11,7 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Catalog, Descriptor, DescriptorChange, Relation, own_changes};
+use catalog::databases::key_in;
+use catalog::{
+    Catalog, Descriptor, DescriptorChange, Extension, Relation, extensions, own_changes,
+};
 use ddl::DdlEffects;
 use ddl::locks::Locks;
 use locks::Mode;
@@ -51,14 +54,35 @@ pub fn record(environment: &StatementEnvironment, effects: &DdlEffects) {
         transaction.guard(key.clone(), [&key[..], &[0]].concat().into());
     }
     for change in &effects.changes {
-        let DescriptorChange::Put(Descriptor::Relation(new)) = change else { continue };
-        if catalog.relation(new.oid).is_none() {
-            transaction.tables.note_created(new.oid);
+        let DescriptorChange::Put(new) = change else { continue };
+        if matches!(new, Descriptor::Relation(_)) && catalog.relation(new.oid()).is_none() {
+            transaction.tables.note_created(new.oid());
         }
-        for key in new_row_type_names(catalog, new) {
+        for key in new_unstored_keys(catalog, new) {
             transaction.check(Check { key, class: ConflictClass::Exclusive });
         }
     }
+}
+
+/// The keys that `new` takes under the uniqueness rules that have no entries in the catalog's name
+/// index. Two transactions that take one key would otherwise write different rows, and not conflict.
+fn new_unstored_keys(catalog: &Catalog, new: &Descriptor) -> Vec<Bytes> {
+    if let Descriptor::Relation(new) = new {
+        new_row_type_names(catalog, new)
+    } else if let Descriptor::Extension(new) = new {
+        new_memberships(catalog, new)
+    } else {
+        Vec::new()
+    }
+}
+
+/// An object belongs to at most one extension.
+fn new_memberships(catalog: &Catalog, new: &Extension) -> Vec<Bytes> {
+    let old = extensions::by_oid(catalog, new.oid).and_then(|old| old.sql.as_ref());
+    let is_added = |oid: &&Oid| old.is_none_or(|old| !old.members.contains(oid));
+    let added = new.sql.iter().flat_map(|sql| &sql.members).filter(is_added);
+    let shared = added.filter(|oid| !is_created(catalog, **oid) && !catalog.is_temporary(**oid));
+    shared.map(|oid| key_in(catalog.database, catalog::membership_key(*oid))).collect()
 }
 
 /// A table's row type has no entry of its own in the catalog's name index. Returns the key that such
@@ -99,9 +123,7 @@ pub fn object_locks(catalog: &Catalog, effects: &DdlEffects) -> BTreeMap<Bytes, 
             DescriptorChange::Remove(_) => None,
         };
         let mut names = &names_of(catalog.descriptor(change.oid()).as_ref()) ^ &names_of(after);
-        if let Some(Descriptor::Relation(new)) = after {
-            names.extend(new_row_type_names(catalog, new));
-        }
+        names.extend(after.into_iter().flat_map(|new| new_unstored_keys(catalog, new)));
         locks.extend(names.into_iter().map(|key| (key, Mode::Update)));
     }
     locks

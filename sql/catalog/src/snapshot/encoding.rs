@@ -115,6 +115,12 @@ pub(super) fn name_key(kind: u8, parent: Oid, name: &str) -> Bytes {
     [&prefix[..], &[kind], &parent.to_be_bytes(), name.as_bytes()].concat().into()
 }
 
+/// The key on which two transactions conflict if both add the object to an extension. Nothing is
+/// stored under it, because the extension's descriptor lists the members.
+pub fn membership_key(member: Oid) -> Bytes {
+    name_key(b'E', member, "")
+}
+
 /// Returns the storage key of a descriptor. Use it only for objects that all databases share, such
 /// as roles, and for objects of the database `postgres`. See [`crate::databases`].
 pub fn descriptor_key(oid: Oid) -> Bytes {

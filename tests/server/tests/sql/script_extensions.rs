@@ -1,6 +1,8 @@
 //! Tests extensions that are written in SQL.
 
 use tests::connect::connect;
+use tests::script::Protocol;
+use tests::waits::deviations;
 use tests::{Options, Server};
 
 use crate::cases::{Case, check_cases};
@@ -89,4 +91,40 @@ async fn extension_is_created_updated_moved_and_dropped_as_a_whole() {
     check_cases(&client, CASES).await;
     check_cases(&client, &[("set quorate.concurrency = locking", "")]).await;
     check_cases(&client, CASES).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn object_joins_only_one_of_two_extensions_that_add_it_at_once() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for name in ["north", "south"] {
+        let path = |suffix| folder.path().join(format!("{name}{suffix}"));
+        std::fs::write(path(".control"), "default_version = 1").expect("writable");
+        std::fs::write(path("--1.sql"), "").expect("writable");
+    }
+    let options = Options::default().with(&["--extension-dir", &folder.path().to_string_lossy()]);
+    let servers = [Server::start(options)];
+    let setup = "create extension north; create extension south";
+    check_cases(&connect(&servers[0]).await, &[(setup, "")]).await;
+    let cases = "Two sessions add one table.
+
+# optimistic mode, also if the two changes of the table could be merged
+1 begin
+1 create sequence first1
+2 alter extension south add table t
+2 create index on t (n)
+1 alter extension north add table t
+1 comment on table t is 'a member'
+1 commit => 40001
+
+# locking mode
+1 set quorate.concurrency = locking
+2 set quorate.concurrency = locking
+1 begin
+1 alter extension north add table t
+2 alter extension south add table t => waits
+1 commit
+2 ... => 55000
+";
+    let found = deviations(&servers, cases, Protocol::Simple).await;
+    assert!(found.is_empty(), "{found:#?}");
 }
