@@ -2,15 +2,15 @@
 
 use catalog::built_in_functions::{Changes, grants, signature};
 use catalog::{BOOTSTRAP_ROLE, Catalog, Descriptor, PG_CATALOG};
-use functions::extensions::of_function;
+use functions::extensions::{is_usable, of_function};
 use functions::{FunctionDef, Volatility, tables};
 use protocol::Feature;
-use syntax::ast::{self, AlterFunction, FunctionOption, Grant, ObjectReference};
-use types::{Oid, SqlResult};
+use syntax::ast::{self, AlterFunction, FunctionOption, Grant, ObjectReference, SetVariable};
+use types::{Oid, SqlError, SqlResult, oid};
 
 use crate::context::{DdlContext, Scope};
 use crate::errors::{must_be_owner, unsupported};
-use crate::{extension, grant, lookup, privileges, routine_alter};
+use crate::{extension, grant, lookup, privileges, routine_alter, settings};
 
 /// The built-in function that a statement names. A name without arguments must be unique.
 pub(crate) fn find(
@@ -90,31 +90,74 @@ pub(crate) fn grant_or_revoke(
     })
 }
 
-/// ALTER FUNCTION on a built-in function. Only a STABLE function can be changed, to IMMUTABLE and
-/// back.
+/// The built-in function that ALTER FUNCTION names, among those that PostgreSQL would have there.
+pub(crate) fn find_to_alter(
+    scope: &Scope<'_>,
+    reference: &ObjectReference,
+) -> SqlResult<Option<&'static FunctionDef>> {
+    let ObjectReference::Routine { name, arguments, .. } = reference else { return Ok(None) };
+    let mut found = match arguments {
+        Some(_) => Vec::from_iter(find(scope, reference)?),
+        None => tables::functions_named(name.name()).to_vec(),
+    };
+    found.retain(|function| {
+        let (catalog, extension) = (scope.catalog(), extension_of(function));
+        match name.schema() {
+            None => is_usable(catalog, extension),
+            Some("pg_catalog" | "sys") => true,
+            Some(schema) => extension.is_some_and(|one| catalog.has_extension(schema, one)),
+        }
+    });
+    match found[..] {
+        [] => Ok(None),
+        [only] => Ok(Some(only)),
+        _ => Err(routine_alter::ambiguous_name_error("function", name)),
+    }
+}
+
+/// pgcrypto repeats one function of `pg_catalog`.
+fn extension_of(function: &FunctionDef) -> Option<&'static str> {
+    of_function(function.oid).or((function.name == "gen_random_uuid").then_some("pgcrypto"))
+}
+
+/// ALTER FUNCTION on a built-in function.
 pub(crate) fn alter(
     ddl: &mut DdlContext<'_>,
     alter: &AlterFunction,
     function: &FunctionDef,
 ) -> SqlResult<()> {
-    match of_function(function.oid) {
+    match extension_of(function) {
         Some(name) => extension::require_extension_owner(ddl.scope(), name)?,
         None if privileges::is_superuser(ddl.scope()) => {}
         None => return Err(must_be_owner("function", &function.name)),
     }
-    let wanted = match alter.options.as_slice() {
-        [FunctionOption::Volatility(word)] => word.as_str(),
-        _ => "",
-    };
-    let is_immutable = match (wanted, function.volatility) {
+    for option in &alter.options {
+        limits::check();
+        if let FunctionOption::Volatility(word) = option {
+            set_volatility(ddl, function, word)?;
+        } else if let FunctionOption::Set(setting) = option {
+            require_no_effect(ddl.scope(), function, setting)?;
+        } else {
+            return Err(cannot_alter(function, "Only its volatility and search path can be set."));
+        }
+    }
+    Ok(())
+}
+
+fn cannot_alter(function: &FunctionDef, detail: &str) -> SqlError {
+    unsupported(format!("cannot alter built-in function {}", function.name))
+        .detail(detail.to_owned())
+}
+
+fn set_volatility(ddl: &mut DdlContext<'_>, function: &FunctionDef, word: &str) -> SqlResult<()> {
+    let is_immutable = match (word, function.volatility) {
         ("immutable", Volatility::Immutable) => return Ok(()),
         ("immutable", Volatility::Stable) => true,
         ("stable", Volatility::Stable) => false,
         _ => {
-            return Err(unsupported(format!("cannot alter built-in function {}", function.name))
-                .detail(
-                    "A built-in function can only be changed from STABLE to IMMUTABLE and back.",
-                ));
+            let detail =
+                "A built-in function can only be changed from STABLE to IMMUTABLE and back.";
+            return Err(cannot_alter(function, detail));
         }
     };
     ddl.environment()
@@ -122,5 +165,35 @@ pub(crate) fn alter(
     update(ddl, |_, changes| {
         changes.entry(signature(function)).or_default().is_immutable = is_immutable;
         Ok(())
+    })
+}
+
+/// A built-in function always runs with its caller's settings, and stores none. So SET is accepted
+/// only where it cannot change a result, and RESET has nothing to remove.
+fn require_no_effect(
+    scope: &Scope<'_>,
+    function: &FunctionDef,
+    setting: &SetVariable,
+) -> SqlResult<()> {
+    let mut wanted = Vec::new();
+    settings::apply_setting(scope.environment(), &mut wanted, setting)?;
+    settings::check_settings(scope.environment(), &mut wanted)?;
+    match wanted.iter().find(|(name, _)| name != "search_path" || may_resolve_names(function)) {
+        Some((name, _)) => {
+            Err(cannot_alter(function, &format!("It cannot have its own value of \"{name}\".")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether the result may depend on the search path. Of the extensions' functions, that holds for
+/// those that take a query or the name of a table, and those that convert the fields of any record,
+/// such as a `regclass`.
+fn may_resolve_names(function: &FunctionDef) -> bool {
+    let takes = |ty: Oid| function.arguments.contains(&ty);
+    extension_of(function).is_none_or(|extension| {
+        takes(oid::RECORD)
+            || takes(oid::ANYELEMENT)
+            || takes(oid::TEXT) && matches!(extension, "tablefunc" | "pgstattuple")
     })
 }

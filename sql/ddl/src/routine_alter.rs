@@ -171,11 +171,7 @@ fn find_routine(
         found.retain(|known| fits(known));
     }
     if found.len() > 1 {
-        return Err(error(
-            sqlstate::AMBIGUOUS_FUNCTION,
-            format!("{word} name \"{shown}\" is not unique"),
-        )
-        .hint(format!("Specify the argument list to select the {word} unambiguously.")));
+        return Err(ambiguous_name_error(word, name));
     }
     if let Some(found) = found.pop() {
         if !fits(found) {
@@ -199,6 +195,12 @@ fn find_routine(
             format!("{word} {shown}({}) does not exist", types.join(", "))
         }
     }))
+}
+
+pub(crate) fn ambiguous_name_error(word: &str, name: &ObjectName) -> SqlError {
+    let message = format!("{word} name \"{}\" is not unique", dotted_name(name));
+    error(sqlstate::AMBIGUOUS_FUNCTION, message)
+        .hint(format!("Specify the argument list to select the {word} unambiguously."))
 }
 
 fn schemas_to_search(scope: &Scope<'_>, name: &ObjectName) -> SqlResult<Vec<Oid>> {
@@ -309,8 +311,9 @@ pub(crate) fn set_routine_owner(
 pub(crate) fn alter_function(ddl: &mut DdlContext<'_>, alter: &AlterFunction) -> SqlResult<()> {
     ddl.effects_mut()
         .set_tag(&format!("ALTER {}", display::object_type_name(alter.object_type).to_uppercase()));
-    if is_built_in(ddl.scope(), &alter.function)?
-        && let Some(function) = built_in_functions::find(ddl.scope(), &alter.function)?
+    if alter.object_type != ObjectType::Procedure
+        && is_built_in(ddl.scope(), &alter.function)?
+        && let Some(function) = built_in_functions::find_to_alter(ddl.scope(), &alter.function)?
     {
         return built_in_functions::alter(ddl, alter, function);
     }

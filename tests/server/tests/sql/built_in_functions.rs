@@ -60,6 +60,36 @@ async fn stable_function_of_an_extension_can_be_declared_immutable() {
 }
 
 #[tokio::test]
+async fn function_of_an_extension_takes_only_a_setting_that_cannot_change_its_result() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    assert_eq!(failure(&client, "alter function ll_to_earth reset all").await, "42883");
+    for name in ["cube", "earthdistance", "unaccent", "pg_trgm", "tablefunc", "hstore"] {
+        rows(&client, &format!("create extension {name}")).await;
+    }
+    for accepted in [
+        "ll_to_earth set search_path = public",
+        "public.earth_box(earth, float8) set search_path from current",
+        "unaccent(text) immutable set search_path = ''",
+        "ll_to_earth reset search_path",
+        "crosstab(text) reset all",
+    ] {
+        rows(&client, &format!("alter function {accepted}")).await;
+    }
+    for (refused, code) in [
+        ("unaccent set search_path = public", "42725"),
+        ("information_schema.ll_to_earth set search_path = public", "42883"),
+        ("ll_to_earth set nothing = 1", "42704"),
+        ("crosstab(text) set search_path = public", "0A000"),
+        ("hstore(record) set search_path = public", "0A000"),
+        ("to_regclass set search_path = public", "0A000"),
+        ("similarity_op set pg_trgm.similarity_threshold = 0.9", "0A000"),
+    ] {
+        assert_eq!(failure(&client, &format!("alter function {refused}")).await, code, "{refused}");
+    }
+}
+
+#[tokio::test]
 async fn definition_keeps_its_built_in_function_and_check_warns_of_it() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
