@@ -121,6 +121,7 @@ pub(crate) fn execute(
     run_statement(&mut ddl, statement)?;
     extension::record_script_changes(ddl.scope(), statement)?;
     composite_type::rewrite_row_types(&mut ddl)?;
+    table::composite_keys::refuse_new_unenforced_keys(ddl.scope())?;
     crate::placement::place_changed_tables(&mut ddl)?;
     refresh::refresh_definitions(&mut ddl, statement);
     Ok(ddl.finish(statement))

@@ -2,6 +2,7 @@
 //! constraints, then foreign keys.
 
 pub(crate) mod columns;
+pub(crate) mod composite_keys;
 pub(crate) mod constraints;
 mod exclusion;
 pub(crate) mod foreign_keys;

@@ -196,6 +196,12 @@ async fn nondeterministic_collation_decides_equality_everywhere() {
 }
 
 #[tokio::test]
+async fn key_over_a_composite_type_is_unique_under_its_equality_or_refused() {
+    let server = Server::start(Options::default());
+    check_script(&connect(&server).await, include_str!("collations/composite_keys.txt")).await;
+}
+
+#[tokio::test]
 async fn indexes_serve_language_order_after_a_restart() {
     let mut server = Server::start(Options::default());
     let client = new_database(&server, "english", "locale 'en_US.UTF-8'").await;
