@@ -72,13 +72,9 @@ pub(super) fn bind_assignments(
                         bind_default(binder, relation, position)?
                     }
                 }
-                Some(value) if target.indirection.is_empty() => coerce_for_assignment(
-                    binder,
-                    value,
-                    column_type(column),
-                    &column.name,
-                    given.location,
-                )?,
+                Some(value) if target.indirection.is_empty() => {
+                    coerce_to_column(binder, value, column, given.location)?
+                }
                 Some(value) => {
                     let base = earlier.unwrap_or_else(|| binder.columns.column(old + position));
                     let steps = (target.indirection.as_slice(), target.location);
@@ -177,6 +173,21 @@ fn is_assigned(column: &catalog::Column, given: &ColumnValue) -> SqlResult<bool>
     let message = format!("column \"{name}\" can only be updated to DEFAULT");
     Err(error(sqlstate::GENERATED_ALWAYS, message, 0)
         .detail(format!("Column \"{name}\" is {kind}.")))
+}
+
+/// Coerces the value that a statement assigns to a whole column. A mismatch names PostgreSQL's
+/// routine, by which drivers know to prepare the statement again after the column's type has changed.
+pub(super) fn coerce_to_column(
+    binder: &mut Binder<'_>,
+    value: Expr,
+    column: &catalog::Column,
+    location: u32,
+) -> SqlResult<Expr> {
+    let coerced = coerce_for_assignment(binder, value, column_type(column), &column.name, location);
+    coerced.map_err(|failure| match failure.sqlstate() == sqlstate::DATATYPE_MISMATCH {
+        true => failure.routine("transformAssignedExpr"),
+        false => failure,
+    })
 }
 
 pub fn assigned_twice(column: &str) -> SqlError {

@@ -7,8 +7,7 @@ use catalog::{Generated, Relation};
 use syntax::ast;
 use types::{SqlResult, sqlstate};
 
-use super::assignments::{assigned_twice, reject_partial_default};
-use super::coerce::coerce_for_assignment;
+use super::assignments::{assigned_twice, coerce_to_column, reject_partial_default};
 use super::expressions::location_of;
 use super::from::null_of;
 use super::insert::target_columns;
@@ -266,7 +265,7 @@ fn coerce_values(
         };
         let ty = column_type(column);
         let (place, value) = match part {
-            None => (place, coerce_for_assignment(binder, value, ty, &column.name, location)?),
+            None => (place, coerce_to_column(binder, value, column, location)?),
             Some(target) => {
                 let first = mapping.place_of(position).unwrap_or(place);
                 let base = values[first].take().unwrap_or_else(|| null_of(ty));

@@ -26,6 +26,22 @@ fn error_for_a_stale_prepared_statement_names_the_same_routine_as_postgresql() {
     wire.run("create table t (a int); prepare s as select * from t; alter table t add b int");
     assert_eq!(wire.query("execute s")[0].fields()[&'R'], "RevalidateCachedQuery");
     assert_eq!(wire.query("execute gone")[0].fields()[&'R'], "FetchPreparedStatement");
+    wire.run("create table u (id int primary key, w text)");
+    let assignments = [
+        "insert into u values (1, $1)",
+        "update u set w = $1",
+        "insert into u values (1) on conflict (id) do update set w = $1",
+        "merge into u using t on true when matched then update set w = $1",
+        "merge into u using t on true when not matched then insert values (1, $1)",
+    ];
+    for (number, sql) in assignments.iter().enumerate() {
+        wire.run(&format!("prepare s{number} as {sql}"));
+    }
+    wire.run("alter table u alter w type int using w::int");
+    for (number, sql) in assignments.iter().enumerate() {
+        let fields = wire.query(&format!("execute s{number} ('1')"))[0].fields();
+        assert_eq!([&fields[&'C'], &fields[&'R']], ["42804", "transformAssignedExpr"], "{sql}");
+    }
 }
 
 #[test]
