@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
 use super::client::{Client, PATIENCE, TICK, Transport};
-use super::replies::Reply;
+use super::replies::{Reply, Streams};
 use super::sequence::{Lock, Request, Sequence, Step};
 use crate::wire::{Address, Connection, Row};
 
@@ -227,28 +227,38 @@ impl<'a> Database<'a> {
     ) -> io::Result<Option<String>> {
         let process = client.transcript.process_id;
         let sql = format!("select unnest(pg_blocking_pids({process}))");
+        let expected = Streams::of(&record.replies);
+        let arrived = Streams::of(&record.replies[..pause.arrived]);
+        let mut due = Streams::of(&record.replies[..pause.due]);
+        // The notices of a waiting statement may have overtaken the results before them.
+        while pause.awaited.is_some()
+            && due.notices.last().is_some_and(|(place, _)| *place >= due.others.len())
+            && due.others.pop_if(|last| last.is_result()).is_some()
+        {}
+        let wrong_reply = |client: &Client| {
+            let actual = Streams::of(&client.transcript.replies);
+            let early = actual.first_beyond(&arrived).filter(|_| !pause.has_overflowed);
+            actual
+                .difference(&expected)
+                .or(early.map(|reply| format!("too early: {}", reply.name())))
+        };
+        let missing = |client: &Client| due.first_beyond(&Streams::of(&client.transcript.replies));
         let has_settled = poll(patience, || {
             client.receive()?;
-            let actual = &client.transcript.replies;
-            if record.wrong_reply(pause, actual).is_some() {
-                return Ok(Some(()));
-            }
-            let has_settled = actual.len() >= pause.due
-                && (pause.awaited.is_none() || !run(&mut self.observer, &sql)?.is_empty());
+            let has_settled = wrong_reply(client).is_some()
+                || missing(client).is_none()
+                    && (pause.awaited.is_none() || !run(&mut self.observer, &sql)?.is_empty());
             Ok(has_settled.then_some(()))
         })?;
+        if has_settled.is_none() {
+            let late = missing(client).map(|reply| format!("too late: {}", reply.name()));
+            return Ok(late.or(Some("the session does not wait for the lock".to_owned())));
+        }
         if !pause.is_idle {
             sleep(GRACE);
             client.receive()?;
         }
-        let actual = &client.transcript.replies;
-        Ok(record.wrong_reply(pause, actual).or_else(|| match has_settled {
-            Some(()) => None,
-            None if actual.len() < pause.due => {
-                Some(format!("too late: {}", record.replies[pause.due - 1].name()))
-            }
-            None => Some("the session does not wait for the lock".to_owned()),
-        }))
+        Ok(wrong_reply(client))
     }
 }
 
@@ -265,29 +275,10 @@ impl Record<'_> {
         self.replies.len()
     }
 
-    /// The number of Quorate's first replies that agree with PostgreSQL's.
-    fn agreeing(&self, actual: &[Reply]) -> usize {
-        let pairs = actual.iter().zip(&self.replies);
-        pairs.take_while(|(actual, expected)| actual.agrees_with(expected)).count()
-    }
-
-    /// Describes the first of Quorate's replies that differs, or has arrived before its time.
-    fn wrong_reply(&self, pause: &Pause<'_>, actual: &[Reply]) -> Option<String> {
-        let agreeing = self.agreeing(actual);
-        if agreeing > pause.arrived && !pause.has_overflowed {
-            return Some(format!("too early: {}", actual[pause.arrived].name()));
-        }
-        let brief = |reply: &Reply| match reply.kind {
-            b'C' | b'E' | b'Z' => format!("{} {}", reply.name(), reply.text),
-            _ => reply.name().to_owned(),
-        };
-        let expected = self.replies.get(agreeing).map_or("nothing".to_owned(), brief);
-        actual.get(agreeing).map(|wrong| format!("{} instead of {expected}", brief(wrong)))
-    }
-
     /// The actions up to the pause `last`, with the replies of both servers.
     fn log(&self, last: usize, actual: &[Reply]) -> String {
-        let agreeing = self.agreeing(actual).min(self.pauses[last].arrived);
+        let pairs = actual.iter().zip(&self.replies[..self.pauses[last].arrived]);
+        let agreeing = pairs.take_while(|(actual, expected)| actual.agrees_with(expected)).count();
         let (mut lines, mut shown) = (Vec::new(), 0);
         for pause in &self.pauses[..=last] {
             lines.push(pause.action.to_string());

@@ -1,9 +1,10 @@
 //! The backend messages that a client has received, in the form in which they are compared.
 //!
-//! Three differences are accepted here:
+//! Four differences are accepted here:
 //!
-//! - Quorate computes rows in batches. So a notice may come before earlier rows of its statement,
-//!   and the last rows before an error may be missing.
+//! - Quorate computes rows in batches. So the last rows before an error may be missing.
+//! - A notice may overtake results that Quorate has not sent: the rows of its batch, and the
+//!   results of a query string that may be retried.
 //! - Quorate's output buffer is larger. What PostgreSQL sent only because its buffer was full need
 //!   not have arrived.
 //! - Consecutive ParameterStatus messages may come in any order.
@@ -54,6 +55,18 @@ impl Reply {
     pub fn agrees_with(&self, postgres: &Reply) -> bool {
         (self.kind, &self.text) == (postgres.kind, &postgres.text)
             && postgres.rows.starts_with(&self.rows)
+    }
+
+    /// Whether a notice may overtake this reply.
+    pub fn is_result(&self) -> bool {
+        b"TDCHdc".contains(&self.kind)
+    }
+
+    fn brief(&self) -> String {
+        match self.kind {
+            b'C' | b'E' | b'Z' => format!("{} {}", self.name(), self.text),
+            _ => self.name().to_owned(),
+        }
     }
 
     pub fn name(&self) -> &'static str {
@@ -133,6 +146,58 @@ fn columns(body: &[u8]) -> Option<String> {
     Some(text)
 }
 
+/// Replies, with the notices apart.
+pub struct Streams<'a> {
+    pub others: Vec<&'a Reply>,
+    /// Each notice, with the number of other replies before it.
+    pub notices: Vec<(usize, &'a Reply)>,
+}
+
+impl<'a> Streams<'a> {
+    pub fn of(replies: &'a [Reply]) -> Streams<'a> {
+        let (mut others, mut notices) = (Vec::new(), Vec::new());
+        for reply in replies {
+            match reply.kind {
+                b'N' => notices.push((others.len(), reply)),
+                _ => others.push(reply),
+            }
+        }
+        Streams { others, notices }
+    }
+
+    /// Describes a difference between these replies of Quorate and the start of PostgreSQL's.
+    pub fn difference(&self, postgres: &Streams<'_>) -> Option<String> {
+        let instead = |actual: &Reply, expected: Option<&&Reply>| {
+            let expected = expected.map_or("nothing".to_owned(), |reply| reply.brief());
+            Some(format!("{} instead of {expected}", actual.brief()))
+        };
+        for (index, actual) in self.others.iter().enumerate() {
+            let expected = postgres.others.get(index);
+            if !expected.is_some_and(|expected| actual.agrees_with(expected)) {
+                return instead(actual, expected);
+            }
+        }
+        for (index, (place, expected)) in postgres.notices.iter().enumerate() {
+            let actual = self.notices.get(index);
+            if actual.map_or(self.others.len(), |(place, _)| *place) > *place {
+                return instead(self.others[*place], Some(expected));
+            }
+            let (earlier, actual) = actual?;
+            let overtaken = postgres.others[*earlier..*place].iter().find(|it| !it.is_result());
+            if overtaken.is_some() || !actual.agrees_with(expected) {
+                return instead(actual, overtaken.or(Some(expected)));
+            }
+        }
+        instead(self.notices.get(postgres.notices.len())?.1, None)
+    }
+
+    /// A reply among these that `other` does not have yet.
+    pub fn first_beyond(&self, other: &Streams<'_>) -> Option<&'a Reply> {
+        let notice = self.notices.get(other.notices.len()).map(|(_, notice)| notice);
+        self.others.get(other.others.len()).or(notice).copied()
+    }
+}
+
 #[derive(Default)]
 pub struct Transcript {
     pub replies: Vec<Reply>,
@@ -204,16 +269,15 @@ mod tests {
 
     fn agree(postgres: &str, quorate: &str) -> bool {
         let (postgres, quorate) = (replies(postgres), replies(quorate));
-        postgres.len() == quorate.len()
-            && quorate
-                .iter()
-                .zip(&postgres)
-                .all(|(quorate, postgres)| quorate.agrees_with(postgres))
+        let (postgres, quorate) = (Streams::of(&postgres), Streams::of(&quorate));
+        quorate.difference(&postgres).is_none() && postgres.first_beyond(&quorate).is_none()
     }
 
     #[test]
-    fn protocol_comparison_accepts_batches_but_no_other_rows() {
+    fn protocol_comparison_accepts_early_notices_and_unsent_rows_before_an_error() {
         assert!(agree("N1N2C", "NN12C"));
+        assert!(agree("T1CNCZ", "TN1CCZ"));
+        assert!(!agree("CZNC", "NCZC"));
         assert!(agree("12E", "1E"));
         assert!(!agree("12E", "2E"));
         assert!(!agree("1E", "12E"));
