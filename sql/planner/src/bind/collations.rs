@@ -14,7 +14,8 @@ use super::calls::CoercedCall;
 use super::coerce::{display_type, unknown_to_text};
 use super::expressions::{bind_expr, constant, location_of};
 use super::key_formats::{
-    collation_of, compared_type, equality_format, has_field_collations, key_format, text_format,
+    collation_of, compared_type, equality_format, has_field_collations, key_format, scalar_type,
+    text_format,
 };
 use super::keyed_calls::use_sort_keys;
 use super::locales::{locale_variant, text_search_comparison, text_search_key};
@@ -68,11 +69,7 @@ pub(super) fn check_collatable(
 
 /// Whether the type, or its element type, is a string type.
 pub(super) fn is_collatable(catalog: &dyn CatalogView, ty: Oid) -> bool {
-    let types = catalog.types();
-    let base = functions::type_catalog::base_type(types, ty);
-    let element = functions::type_catalog::element_type(types, base);
-    let base = if element == 0 { base } else { element };
-    functions::type_catalog::category(types, base) == 'S'
+    functions::type_catalog::category(catalog.types(), scalar_type(catalog, ty)) == 'S'
 }
 
 /// Derives the collation of a result from its operands.

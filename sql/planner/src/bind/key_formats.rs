@@ -60,6 +60,14 @@ pub(super) fn collation_of(catalog: &dyn CatalogView, ty: SqlType) -> Collation 
     }
 }
 
+/// The type below all domains and arrays. The elements of an array are arrays again if their type is a
+/// domain over one.
+pub(super) fn scalar_type(catalog: &dyn CatalogView, ty: Oid) -> Oid {
+    let types = catalog.types();
+    let inner = |outer: &Oid| Some(element_type(types, *outer)).filter(|inner| *inner != 0);
+    base_type(types, std::iter::successors(Some(ty), inner).last().unwrap_or(ty))
+}
+
 /// The types of the fields of a record, or of the records in an array. Empty for any other type.
 pub(super) fn field_types(catalog: &dyn CatalogView, ty: SqlType) -> Vec<SqlType> {
     limits::check();
@@ -121,7 +129,7 @@ pub fn stored_key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Op
     }
     let types = catalog.types();
     let element = element_type(types, ty.oid);
-    let scalar = base_type(types, if element == 0 { ty.oid } else { element });
+    let scalar = scalar_type(catalog, ty.oid);
     let is_string =
         matches!(scalar, oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::NAME | oid::CITEXT);
     let applied = if is_string {
