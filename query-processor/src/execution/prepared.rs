@@ -324,15 +324,17 @@ impl Prepared {
     }
 
     /// The statement to run instead if other statements may run between its rows. `None` if the
-    /// usual plan follows their changes of settings.
+    /// usual plan follows their changes of settings and of locked rows.
     pub fn interleaved(
         &self,
         values: &[Datum],
         environment: &StatementEnvironment,
     ) -> SqlResult<Option<Prepared>> {
         let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
-        if !is_query || !self.choose_again(values, environment)?.plan.effects.assumes_fixed_settings
-        {
+        let is_affected = |plan: &planner::plan::Statement| {
+            plan.effects.assumes_fixed_settings || plan.has_locking_clause() && !plan.is_trivial
+        };
+        if !is_query || !is_affected(&self.choose_again(values, environment)?.plan) {
             return Ok(None);
         }
         let Some(mut written) = self.as_written() else { return Ok(None) };

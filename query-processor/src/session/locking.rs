@@ -7,6 +7,7 @@ use std::time::Instant;
 use commit::CommitFailure;
 use commit::revalidation::Invalid;
 use commit::snapshots::Age;
+use executor::lock_pass;
 use locks::{Mode, Wait};
 use protocol::threshold::Threshold;
 use protocol::transaction::Refusal;
@@ -33,10 +34,11 @@ use crate::governor::Governor;
 use crate::services::distance::counted;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
+use crate::session::admission::count_writes;
 use crate::session::block_state::BlockState;
 use crate::session::ddl_merge::{mergeable_tables, stored_descriptor};
 use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
-use crate::session::portal::Running;
+use crate::session::portal::{Running, Source};
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::session::table_probes::check_unwritten;
 use crate::transaction::Transaction;
@@ -225,10 +227,11 @@ pub async fn lock_for_explain(
 }
 
 /// Runs one attempt of a statement to completion, so that no row is sent to the client until all
-/// rows are locked. If `collects` is set, it may request its row locks together at its end.
+/// rows are locked. A cursor's query runs only its [lock pass](lock_pass). If `collects` is set, the
+/// attempt may request its row locks together at its end.
 async fn run_attempt(
     session: &mut Session,
-    bound: BoundPlan,
+    mut bound: BoundPlan,
     collects: bool,
 ) -> SqlResult<Result<Box<Running>, Restart>> {
     let environment = Arc::clone(&bound.environment);
@@ -237,11 +240,16 @@ async fn run_attempt(
     // a restart of the query undoes only the query's writes.
     let _caller =
         session.functions.is_active().then(|| environment.transaction.suspend_statement());
+    let locks_first = bound.plan.effects.is_interleaved && lock_pass::is_possible(&bound.plan);
+    if locks_first {
+        bound.leave_connection_thread();
+    }
     let is_inline = bound.is_inline();
     let start =
         begin_attempt(&environment, if is_inline { Runner::Connection } else { Runner::Thread });
     let collection = collects.then(|| Collection::begin(&environment)).flatten();
     let result = match run_bound(session, bound).await {
+        Ok(running) if locks_first => Box::pin(lock_rows_first(session, running)).await,
         Ok(running) => Box::pin(run_to_end(session, running)).await,
         Err(error) => Err(error),
     };
@@ -260,6 +268,20 @@ async fn run_attempt(
         answer.try_recv().map_err(|_| not_repeatable())??;
     }
     Ok(Err(restart))
+}
+
+async fn lock_rows_first(
+    session: &mut Session,
+    mut running: Box<Running>,
+) -> SqlResult<Box<Running>> {
+    let lock = move || {
+        if let Source::Plan { execution, .. } = &mut running.source {
+            execution.get_mut().lock_rows_first()?;
+        }
+        Ok(running)
+    };
+    let running = run_blocking(session, lock).await?;
+    count_writes(session).map(|()| running)
 }
 
 /// Takes table locks for a utility statement. Returns `false` if the catalog changed meanwhile:

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use types::Oid;
+use types::{Oid, SqlResult};
 
 use super::Transaction;
 use crate::write_set::Step;
@@ -108,6 +108,19 @@ impl Transaction {
         // this statement began, there was no nested statement.
         let start = inner.frames.start();
         inner.step > start && inner.written_since(&*self.storage, key, start, |depth| depth > own)
+    }
+
+    /// The step that the next write belongs to.
+    pub fn current_step(&self) -> Step {
+        self.inner.lock().step
+    }
+
+    /// Whether the row at `key` was updated or deleted in step `since` or later. Without `since`, the
+    /// writes that the running statement does not see count. Only new rows are committed ahead, so
+    /// the write set decides.
+    pub fn has_changed(&self, key: &[u8], since: Option<Step>) -> SqlResult<bool> {
+        let inner = self.inner.lock();
+        inner.writes.was_written(key, since.unwrap_or(inner.frames.start()), |_| true)
     }
 
     /// Lets the running statement see what its nested statements have written so far. It must not have

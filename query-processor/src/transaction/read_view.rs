@@ -31,7 +31,7 @@ impl ReadView {
     }
 
     /// The first step (like PostgreSQL's command id) whose writes this view does not see.
-    pub(super) fn step(&self) -> Step {
+    pub(crate) fn step(&self) -> Step {
         self.step
     }
 }

@@ -16,9 +16,11 @@ use crate::environment::Environment;
 use crate::evaluate::subplan::SubPlanState;
 use crate::evaluate::{Caches, InSet, Scope};
 use crate::keys::FastMap;
+use crate::lock_pass::LockPass;
 use crate::memory::MemoryAccount;
 use crate::modify::foreign_keys::EventQueue;
 use crate::node::Node;
+use crate::pace::Pace;
 use crate::rows::RowCodec;
 use crate::spill::RowBuffer;
 
@@ -68,6 +70,9 @@ pub struct Context {
     /// while this is positive do not count towards the statement's affected rows.
     pub(crate) cte_depth: Cell<u32>,
     pub(crate) events: RefCell<EventQueue>,
+    /// The pace of the plan node that is currently running.
+    pace: Cell<Pace>,
+    pub(crate) lock_pass: LockPass,
 }
 
 impl Context {
@@ -83,6 +88,8 @@ impl Context {
         Context {
             caches: Arc::new(Caches::new(Arc::clone(&env))),
             env,
+            pace: Cell::new(Pace::within(&statement)),
+            lock_pass: LockPass::default(),
             statement,
             parameters: parameters.into(),
             exec_parameters: RefCell::new(exec_parameters),
@@ -102,6 +109,24 @@ impl Context {
             cte_depth: Cell::new(0),
             events: RefCell::default(),
         }
+    }
+
+    /// A context for another run of the same statement, within the same memory budget.
+    pub(crate) fn again(&self) -> Context {
+        let (env, statement) = (Arc::clone(&self.env), Arc::clone(&self.statement));
+        let fresh = Context::new(env, statement, self.parameters.to_vec(), self.instrumented);
+        Context { memory: Arc::clone(&self.memory), ..fresh }
+    }
+
+    pub(crate) fn pace(&self) -> Pace {
+        self.pace.get()
+    }
+
+    pub(crate) fn at_pace<T>(&self, pace: Pace, work: impl FnOnce() -> T) -> T {
+        let around = self.pace.replace(pace);
+        let result = work();
+        self.pace.set(around);
+        result
     }
 
     pub fn env(&self) -> &dyn Environment {

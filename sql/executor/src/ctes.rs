@@ -5,6 +5,7 @@ use std::sync::Arc;
 use planner::plan::Plan;
 use types::{SqlError, SqlResult};
 
+use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::memory::row_bytes;
 use crate::node::Node;
@@ -27,6 +28,8 @@ pub struct CteState {
     rows: u64,
     /// The memory of `chunks`, counted only while they are single batches.
     bytes: usize,
+    /// The first rows of the next chunk, which a reader has taken batch by batch.
+    open: Option<RowBuffer>,
     producer: Producer,
 }
 
@@ -45,38 +48,32 @@ impl Context {
     /// Returns chunk `number` of a WITH query's rows; `None` after the last. Each reader requests
     /// the chunks in order.
     pub(crate) fn cte_chunk(&self, id: usize, number: usize) -> SqlResult<Option<Arc<RowBuffer>>> {
-        let cte = self
-            .statement()
-            .ctes
-            .get(id)
-            .ok_or_else(|| internal("the plan names an unknown WITH query"))?;
-        let (mut node, rows, bytes) = {
-            let state = &mut self.ctes.borrow_mut()[id];
+        let (rows, bytes) = {
+            let ctes = self.ctes.borrow();
+            let state = ctes.get(id).ok_or_else(unknown_query)?;
             if number < state.chunks.len() || matches!(state.producer, Producer::Done) {
                 return Ok(state.chunks.get(number).cloned());
             }
-            match std::mem::replace(&mut state.producer, Producer::Running) {
-                Producer::Unstarted => (Node::new(&cte.plan), 0, 0),
-                Producer::Paused(node) => (node, state.rows, state.bytes),
-                Producer::Failed(error) => {
-                    state.producer = Producer::Failed(error.clone());
-                    return Err(error);
-                }
-                Producer::Running | Producer::Done => {
-                    return Err(internal("a WITH query reads itself"));
-                }
-            }
+            (state.rows, state.bytes)
         };
         let may_stay_exact = self.statement().effects.calls_volatile
             && bytes < self.env().memory_budget() / EXACT_MEMORY_DIVISOR;
         let wanted = if rows < EXACT_ROWS || may_stay_exact { 1 } else { rows };
-        self.cte_depth.set(self.cte_depth.get() + 1);
-        let filled = self.fill_chunk(&mut node, &cte.plan, wanted);
-        self.cte_depth.set(self.cte_depth.get() - 1);
+        let (chunk, has_more) = self.produce(id, |node, plan, open| {
+            let mut chunk = open.take().unwrap_or_else(|| RowBuffer::new(self));
+            while chunk.rows() < wanted
+                && let Some(batch) = node.next(plan, self)?
+            {
+                batch.into_iter().try_for_each(|row| chunk.push(self, row))?;
+            }
+            chunk.finish()?;
+            let has_more = chunk.rows() >= wanted;
+            Ok((chunk, has_more))
+        })?;
         let state = &mut self.ctes.borrow_mut()[id];
-        let (chunk, has_more) =
-            filled.inspect_err(|error| state.producer = Producer::Failed(error.clone()))?;
-        state.producer = if has_more { Producer::Paused(node) } else { Producer::Done };
+        if !has_more {
+            state.producer = Producer::Done;
+        }
         state.rows += chunk.rows();
         if may_stay_exact {
             state.bytes = match chunk.in_memory() {
@@ -91,26 +88,61 @@ impl Context {
         Ok(state.chunks.last().cloned())
     }
 
-    /// Reads at least `wanted` rows unless the input ends. Also returns whether more rows may
-    /// follow.
-    fn fill_chunk(
+    /// Computes one batch for a reader that has the first `taken` rows of chunk `number`, if no other
+    /// reader is further. Returns `None` if the reader must continue with [`Context::cte_chunk`].
+    pub(crate) fn cte_batch(
         &self,
-        node: &mut Node,
-        plan: &Plan,
-        wanted: u64,
-    ) -> SqlResult<(RowBuffer, bool)> {
-        let mut chunk = RowBuffer::new(self);
-        let mut rows = 0;
-        while rows < wanted
-            && let Some(batch) = node.next(plan, self)?
-        {
-            rows += batch.len() as u64;
-            for row in batch {
-                chunk.push(self, row)?;
-            }
+        id: usize,
+        number: usize,
+        taken: usize,
+    ) -> SqlResult<Option<Batch>> {
+        let is_first = self.ctes.borrow().get(id).is_some_and(|state| {
+            number == state.chunks.len()
+                && taken as u64 == state.open.as_ref().map_or(0, RowBuffer::rows)
+                && !matches!(state.producer, Producer::Done)
+        });
+        if !is_first {
+            return Ok(None);
         }
-        chunk.finish()?;
-        Ok((chunk, rows >= wanted))
+        self.produce(id, |node, plan, open| {
+            let (batch, open) =
+                (node.next(plan, self)?, open.get_or_insert_with(|| RowBuffer::new(self)));
+            batch.iter().flatten().try_for_each(|row| open.push(self, row.to_vec()))?;
+            Ok(batch)
+        })
+    }
+
+    /// Runs `work` with the root node, the plan and the open chunk of an unfinished WITH query.
+    fn produce<T>(
+        &self,
+        id: usize,
+        work: impl FnOnce(&mut Node, &Plan, &mut Option<RowBuffer>) -> SqlResult<T>,
+    ) -> SqlResult<T> {
+        let cte = self.statement().ctes.get(id).ok_or_else(unknown_query)?;
+        let (mut node, mut open) = {
+            let state = &mut self.ctes.borrow_mut()[id];
+            match std::mem::replace(&mut state.producer, Producer::Running) {
+                Producer::Unstarted => (Node::new(&cte.plan), None),
+                Producer::Paused(node) => (node, state.open.take()),
+                Producer::Failed(error) => {
+                    state.producer = Producer::Failed(error.clone());
+                    return Err(error);
+                }
+                Producer::Running | Producer::Done => {
+                    return Err(internal("a WITH query reads itself"));
+                }
+            }
+        };
+        self.cte_depth.set(self.cte_depth.get() + 1);
+        let result = work(&mut node, &cte.plan, &mut open);
+        self.cte_depth.set(self.cte_depth.get() - 1);
+        let state = &mut self.ctes.borrow_mut()[id];
+        state.open = open;
+        state.producer = match &result {
+            Ok(_) => Producer::Paused(node),
+            Err(error) => Producer::Failed(error.clone()),
+        };
+        result
     }
 
     /// Discards the results of the given WITH queries, and all cached subquery results, which may
@@ -121,4 +153,8 @@ impl Context {
             self.subplans.borrow_mut().clear();
         }
     }
+}
+
+fn unknown_query() -> SqlError {
+    internal("the plan names an unknown WITH query")
 }

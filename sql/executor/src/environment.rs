@@ -168,6 +168,13 @@ pub trait Environment: EvalContext {
     /// Whether a trigger or function that this statement called has written `key`.
     fn written_by_nested_statement(&self, key: &[u8]) -> bool;
 
+    /// The step, like PostgreSQL's command id, that the transaction's next write belongs to.
+    fn current_step(&self) -> u64;
+
+    /// Whether the transaction has updated or deleted the row at `key`, which this statement has read,
+    /// in step `since` or later. Without `since`, the writes that the statement does not see count.
+    fn changed_by_transaction(&self, key: &[u8], since: Option<u64>) -> SqlResult<bool>;
+
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
     /// transaction, and with 54000 if the transaction exceeds its size limits.
     fn write(&self, write: Write) -> SqlResult<()>;

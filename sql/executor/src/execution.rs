@@ -15,6 +15,7 @@ use crate::environment::Environment;
 use crate::evaluate::subplan::discard_kept_rows;
 use crate::modify::foreign_keys::run_events;
 use crate::node::{BATCH_ROWS, Node};
+use crate::pace::Pace;
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// [`Execution::gather`] adds no further batch to rows of this size.
@@ -29,6 +30,8 @@ pub struct Execution {
     /// An error that followed the rows that [`Execution::gather`] has returned.
     error: Option<SqlError>,
     has_begun: bool,
+    /// Whether other statements may run between two fetches.
+    is_interleaved: bool,
     finished: bool,
     /// The version of the settings when the last rows were computed.
     settings_version: u64,
@@ -80,6 +83,7 @@ impl Execution {
         Ok(Execution {
             settings_version: env.settings_version(),
             context: Context::new(env, Arc::clone(&statement), parameters, instrumented),
+            is_interleaved: statement.effects.is_interleaved,
             statement,
             source,
             pending: BatchReader::default(),
@@ -87,6 +91,12 @@ impl Execution {
             has_begun: false,
             finished: false,
         })
+    }
+
+    /// Runs the [lock pass](crate::lock_pass), which must be possible. Call this before the first
+    /// fetch.
+    pub fn lock_rows_first(&mut self) -> SqlResult<()> {
+        limits::catch(|| crate::lock_pass::run(&mut self.context))
     }
 
     /// The memory that the statement's operators hold.
@@ -113,6 +123,7 @@ impl Execution {
         if let (false, Source::Live(node)) = (self.has_begun, &mut self.source)
             && max_rows < BATCH_ROWS.get()
         {
+            self.is_interleaved = true;
             limits::catch(|| {
                 node.expect_rows(&self.statement.root, max_rows);
                 SqlResult::Ok(())
@@ -170,6 +181,11 @@ impl Execution {
             discard_kept_rows(&self.context);
         }
         let batch = match &mut self.source {
+            Source::Live(node) if self.is_interleaved => {
+                let (context, statement) = (&self.context, &self.statement);
+                let pace = Pace::interleaved(statement);
+                context.at_pace(pace, || node.next(&statement.root, context))?
+            }
             Source::Live(node) => node.next(&self.statement.root, &self.context)?,
             Source::Returning(node, first) => match first.take() {
                 None => node.next(&self.statement.root, &self.context)?,

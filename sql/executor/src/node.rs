@@ -14,6 +14,7 @@ use crate::batch::{Batch, BatchReader, RowSlices};
 use crate::context::{Context, internal};
 use crate::evaluate::evaluate;
 use crate::inspect::{calls_routine, is_pure};
+use crate::lock_pass::LockRowsNode;
 use crate::lookahead;
 use crate::memory::Reservation;
 use crate::modify::prefetch::COMPUTED_BYTES_MAX;
@@ -25,7 +26,6 @@ use crate::operators::index_join::IndexJoinState;
 use crate::operators::kept_join::KeptJoinState;
 use crate::operators::key_filter::JoinFilter;
 use crate::operators::limit::LimitState;
-use crate::operators::lock_rows::LockRowsState;
 use crate::operators::merge_append::MergeAppendState;
 use crate::operators::merge_join::MergeJoinState;
 use crate::operators::nested_loop::NestedLoopState;
@@ -39,6 +39,7 @@ use crate::operators::sort::SortState;
 use crate::operators::top_n::TopNState;
 use crate::operators::virtual_scan::VirtualScanState;
 use crate::operators::window::WindowState;
+use crate::pace::{Pace, reads_input_first};
 use crate::sequence_demand;
 
 /// The number of rows in a full batch, the unit in which operators pass rows to each other.
@@ -100,7 +101,7 @@ pub(crate) enum State {
     Recursive(Box<RecursiveState>),
     BufferScan(BufferScanState),
     Materialize(Box<MaterializeState>),
-    LockRows(Box<LockRowsState>),
+    LockRows(Box<LockRowsNode>),
     Modify(Box<crate::modify::ModifyState>),
 }
 
@@ -166,9 +167,7 @@ impl Node {
             Operator::Materialize { input } => {
                 State::Materialize(Box::new(MaterializeState::new(input)))
             }
-            Operator::LockRows { input, .. } => {
-                State::LockRows(Box::new(LockRowsState::new(input)))
-            }
+            Operator::LockRows { input, .. } => State::LockRows(Box::new(LockRowsNode::new(input))),
             Operator::Insert(_)
             | Operator::Update(_)
             | Operator::Delete(_)
@@ -228,7 +227,16 @@ impl Node {
         result
     }
 
+    #[inline]
     fn advance(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
+        if context.pace() != Pace::Batches && reads_input_first(plan) {
+            let pace = Pace::within(context.statement()).min(context.pace());
+            return context.at_pace(pace, || self.dispatch(plan, context));
+        }
+        self.dispatch(plan, context)
+    }
+
+    fn dispatch(&mut self, plan: &Plan, context: &Context) -> SqlResult<Option<Batch>> {
         match (&mut self.state, &plan.operator) {
             (State::Values(state), Operator::Values { rows }) => state.next(rows, context),
             (State::Scan(state), Operator::Scan(scan)) => state.next(scan, context),
@@ -300,7 +308,7 @@ impl Node {
                 state.next(input, context)
             }
             (State::LockRows(state), Operator::LockRows { input, tables, is_limited }) => {
-                state.next(input, tables, *is_limited, context)
+                state.next((plan, input), tables, *is_limited, context)
             }
             (State::Modify(state), operator) => state.next(operator, context),
             _ => Err(internal("plan node does not match its operator")),
@@ -349,8 +357,8 @@ impl Node {
             (State::MergeAppend(state), Operator::Append { inputs, .. }) => {
                 state.expect_rows(inputs, rows)
             }
-            (State::LockRows(state), Operator::LockRows { input, .. }) => {
-                state.expect_rows(input, rows)
+            (State::LockRows(node), Operator::LockRows { input, .. }) => {
+                node.state.expect_rows(input, rows)
             }
             // Other operators have no use for the expected number of rows.
             _ => {}
@@ -574,7 +582,7 @@ impl Input {
     }
 
     /// Returns the next rows to evaluate `expressions` over. Rows are returned one at a time if a
-    /// user could tell that rows beyond a LIMIT were evaluated.
+    /// user could tell that rows beyond a LIMIT or a fetch were evaluated.
     pub fn next_for(
         &mut self,
         expressions: &[Expr],
@@ -593,6 +601,7 @@ impl Input {
                 planner::walk::is_volatile(expr)
                     || planner::walk::has_correlated_subplan(expr)
                     || may_stop && calls_routine(expr, |_| true)
+                    || context.pace().defers(expr)
             };
             let batch = self.node.next(plan, context)?;
             // The input may itself return its rows one at a time, if it calls a volatile function.
@@ -615,6 +624,7 @@ impl Input {
                         |part: &Expr| matches!(part, Expr::SubPlan(plan) if plan.may_fail);
                     let statement = context.statement();
                     let runs_ahead = !may_stop
+                        && context.pace() == Pace::Batches
                         && statement.kind == StatementKind::Select
                         && !statement.effects.is_volatile
                         && statement.routines.is_empty()

@@ -73,6 +73,8 @@ pub struct PlanOptions<'a> {
     pub without_parameters: bool,
     /// Only the first rows may be read, as from a cursor, so the planner favors a low start-up cost.
     pub is_cursor: bool,
+    /// With `is_cursor`: a FOR loop reads the query, and PostgreSQL would plan it for all its rows.
+    pub is_loop: bool,
     /// Other statements may run between two rows, and change settings. `is_cursor` implies this.
     pub is_interleaved: bool,
     /// The values of the parameters `$1`, `$2` and so on, if a custom plan is requested. The plan

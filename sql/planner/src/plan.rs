@@ -226,6 +226,15 @@ pub struct Effects {
     pub waits_for_rows: bool,
     /// The plan may reuse a result that would differ after a change of a setting.
     pub assumes_fixed_settings: bool,
+    /// Other statements may run between two rows of the result, as for a cursor or a FOR loop.
+    pub is_interleaved: bool,
+}
+
+impl Statement {
+    /// Whether the statement has a locking clause, such as FOR UPDATE.
+    pub fn has_locking_clause(&self) -> bool {
+        self.relations.iter().any(|used| used.access == Access::Lock)
+    }
 }
 
 pub struct Cte {

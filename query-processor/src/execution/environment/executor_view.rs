@@ -128,6 +128,14 @@ impl Environment for StatementEnvironment {
         self.transaction.written_by_statement(key)
     }
 
+    fn current_step(&self) -> u64 {
+        self.transaction.current_step()
+    }
+
+    fn changed_by_transaction(&self, key: &[u8], since: Option<u64>) -> SqlResult<bool> {
+        self.transaction.has_changed(key, since.or_else(|| self.view().map(|view| view.step())))
+    }
+
     fn write(&self, write: Write) -> SqlResult<()> {
         if self.modes.is_read_only() && !is_temporary(&write.key) {
             return Err(transaction::read_only_error("a write"));

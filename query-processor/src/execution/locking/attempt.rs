@@ -119,6 +119,15 @@ impl Attempt {
         ended.restart
     }
 
+    /// Runs `work`, a part of this statement that uses the environment of `other`.
+    pub fn lend_to<T>(&self, other: &Attempt, work: impl FnOnce() -> T) -> T {
+        let swap = || std::mem::swap(&mut *self.state.lock(), &mut *other.state.lock());
+        swap();
+        let result = work();
+        swap();
+        result
+    }
+
     /// Clears the restart state, such as a pending restart and the matched rows, that an earlier
     /// statement in the same environment has left.
     pub fn forget(&self) {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use executor::{Environment, Execution};
+use executor::{Environment, Execution, lock_pass};
 use parking_lot::Mutex;
 use planner::plan::{Statement, StatementKind};
 use procedures::{Binding, Command, NewCursor, Reader, RowLimit, RowSource, Rows};
@@ -37,8 +37,10 @@ pub enum Goal {
     AllRows,
     /// All rows, with other statements between them.
     Interleaved,
-    /// Fetching may stop at any row.
+    /// A loop may stop at any row.
     FastStart,
+    /// As `FastStart`, for a cursor.
+    Cursor,
     /// At most [`FIRST_ROWS`] rows are fetched.
     FirstRows,
 }
@@ -82,32 +84,45 @@ impl Fetching {
         match self {
             Fetching::Now(RowLimit::StopAfter(..=FIRST_ROWS)) => Goal::FirstRows,
             Fetching::InCall(Reader::Loop { may_stop: false }) => Goal::Interleaved,
-            Fetching::InCall(Reader::Loop { may_stop: true }) | Fetching::ByCursor => {
-                Goal::FastStart
-            }
+            Fetching::InCall(Reader::Loop { may_stop: true }) => Goal::FastStart,
+            Fetching::ByCursor => Goal::Cursor,
             Fetching::Now(_) | Fetching::InCall(Reader::ReturnQuery) => Goal::AllRows,
         }
     }
 
-    /// Whether the rows of `plan` are computed as they are fetched.
-    fn is_lazy(self, plan: &Statement, environment: &StatementEnvironment) -> bool {
+    fn start_of(self, plan: &Statement, environment: &StatementEnvironment) -> Start {
         let is_query =
             plan.kind == StatementKind::Select && plan.ctes.iter().all(|cte| !cte.modifies);
+        if !is_query || matches!(self, Fetching::Now(_)) {
+            return Start::Complete;
+        }
         // A query that waits for a row may have to be restarted, so no row of it can be used before
         // all are locked.
         let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
-        match self {
-            Fetching::Now(_) => false,
-            Fetching::InCall(_) => is_query && !may_restart,
-            // The functions in the query of a SECURITY DEFINER function must not run under the
-            // settings of whoever fetches from the cursor.
-            Fetching::ByCursor => {
-                let may_call = !environment.role.is_fixed()
-                    && environment.calls.routine_depth() <= MAXIMUM_CURSOR_DEPTH;
-                is_query && !may_restart && (plan.routines.is_empty() || may_call)
-            }
+        // The functions in the query of a SECURITY DEFINER function must not run under the
+        // settings of whoever fetches from the cursor.
+        let calls_at_open = self == Fetching::ByCursor
+            && !plan.routines.is_empty()
+            && (environment.role.is_fixed()
+                || environment.calls.routine_depth() > MAXIMUM_CURSOR_DEPTH);
+        if !may_restart && !calls_at_open {
+            return Start::Lazy;
         }
+        let locks_first = self.goal() != Goal::AllRows
+            && lock_pass::is_possible(plan)
+            && (!calls_at_open || lock_pass::makes_all_calls(plan));
+        if locks_first { Start::LocksFirst } else { Start::Complete }
     }
+}
+
+/// How much of a statement runs when it is started.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    /// Rows are computed as they are fetched.
+    Lazy,
+    /// As `Lazy`, after a [lock pass](lock_pass).
+    LocksFirst,
+    Complete,
 }
 
 /// A statement that a function has started.
@@ -142,7 +157,8 @@ impl Query {
             let (rows, count) = run_as_owner::write(&environment, owner, plan, parameters)?;
             return Ok(Query { rows: rows.into(), count, ..query });
         }
-        if fetching.is_lazy(&plan, &environment) {
+        let start = fetching.start_of(&plan, &environment);
+        if start != Start::Complete {
             let mut own = environment.again();
             own.modes.set_may_commit(false);
             if fetching == Fetching::ByCursor {
@@ -151,7 +167,10 @@ impl Query {
             own.catalog_pin.set_free(false);
             own.freeze();
             let own = Arc::new(own);
-            let execution = Execution::start(plan, parameters, Arc::clone(&own) as Arc<_>)?;
+            let mut execution = Execution::start(plan, parameters, Arc::clone(&own) as Arc<_>)?;
+            if start == Start::LocksFirst {
+                environment.attempt.lend_to(&own.attempt, || execution.lock_rows_first())?;
+            }
             return Ok(Query { running: Some((execution, own)), ..query });
         }
         let _pinned = environment.catalog_pin.hold_for(&plan);

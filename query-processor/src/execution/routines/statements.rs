@@ -338,7 +338,8 @@ impl Call {
             prefers_variables: self.compiled.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
             is_stored: self.is_stored(),
-            is_cursor: goal == Goal::FastStart,
+            is_cursor: matches!(goal, Goal::FastStart | Goal::Cursor),
+            is_loop: goal == Goal::FastStart,
             is_interleaved: goal == Goal::Interleaved,
             ..planner::PlanOptions::default()
         };

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::evaluate::evaluate;
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Input};
+use crate::pace::Pace;
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// Calls the function and passes each result row to `take`, until `take` returns `false`.
@@ -292,10 +293,15 @@ impl ProjectSetState {
         items: &[ProjectSetItem],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        let mut output = Batch::new();
-        while output.has_room(BATCH_ROWS.get()) {
+        let (mut output, pace) = (Batch::new(), context.pace());
+        let is_deferred = |item: &ProjectSetItem| match item {
+            ProjectSetItem::Plain(value) => pace.defers(value),
+            ProjectSetItem::Set(_) => false,
+        };
+        let size = if items.iter().any(is_deferred) { 1 } else { BATCH_ROWS.get() };
+        while output.has_room(size) {
             let Some(current) = &mut self.current else {
-                if !output.is_empty() && items.iter().any(has_effects) {
+                if !output.is_empty() && (pace != Pace::Batches || items.iter().any(has_effects)) {
                     break;
                 }
                 let Some(row) = self.input.next_row(input, context)? else {

@@ -373,7 +373,7 @@ impl HashJoinState {
     fn probe(&mut self, join: &HashJoin, context: &Context) -> SqlResult<()> {
         let scope = context.scope();
         let (mut output, mut left) = (Batch::new(), Row::new());
-        let (mut probed, size) = (0usize, self.size.take());
+        let (mut probed, size) = (0usize, context.pace().batch_rows(self.size.take()));
         while output.has_room(size) {
             probed += 1;
             if probed.is_multiple_of(1024) {

@@ -165,7 +165,7 @@ impl IndexJoinState {
             reservation: Reservation::new(context.memory()),
             is_full: false,
         };
-        let size = self.size.take();
+        let size = context.pace().batch_rows(self.size.take());
         let resumed = usize::from(self.unfinished.is_some());
         let first_has_matched = self.unfinished.as_ref().is_some_and(|probe| probe.has_matched);
         match point_of(&join.scan, &codec) {

@@ -190,7 +190,8 @@ impl KeptJoinState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let needs_match = needs_match(join, context);
-        let (mut output, size, mut steps) = (Batch::new(), self.size.take(), 0usize);
+        let size = context.pace().batch_rows(self.size.take());
+        let (mut output, mut steps) = (Batch::new(), 0usize);
         while output.has_room(size) {
             steps += 1;
             if steps.is_multiple_of(1024) {

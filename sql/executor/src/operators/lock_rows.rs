@@ -1,21 +1,27 @@
 //! The LockRows operator, which implements SELECT … FOR UPDATE and FOR SHARE.
+//!
+//! As in PostgreSQL, it skips a row that its own transaction has updated or deleted since the statement
+//! began. Rows are locked in batches, so this is tested again when a row is returned.
 
 use bytes::Bytes;
 use planner::plan::{LockStrength, LockTarget, LockWait, Operator, Plan};
 use protocol::transaction::{Check, ConflictClass};
 use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 
-use crate::batch::Batch;
+use crate::batch::{Batch, BatchReader};
 use crate::candidates;
 use crate::context::{Context, internal};
 use crate::locking::{CandidatesEnd, Locked, Locks, Mode, OfferedKeys, outdated};
 use crate::node::{BATCH_ROWS, Input};
+use crate::pace::Pace;
 
 /// How many rows beyond a LIMIT a restart may use in place of those that no longer match.
 const SPARE_ROWS: usize = 64;
 
 pub struct LockRowsState {
     input: Input,
+    /// The rows that are locked and not yet returned.
+    locked: BatchReader,
     /// The number of rows to lock in the next batch. It doubles with each batch, so that a client
     /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
@@ -37,6 +43,7 @@ impl LockRowsState {
     pub fn new(input: &Plan) -> LockRowsState {
         LockRowsState {
             input: Input::new(input),
+            locked: BatchReader::default(),
             batch_rows: 1,
             expected_rows: 0,
             may_stop: false,
@@ -53,9 +60,37 @@ impl LockRowsState {
         self.input.node.expect_rows(input, rows.saturating_add(3));
     }
 
+    /// Records that the statement can no longer be restarted, so that it needs no candidates.
+    pub(crate) fn end_candidates(&mut self) {
+        self.has_candidates = Some(false);
+    }
+
     /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), the rows beyond the
     /// limit stay unlocked.
     pub fn next(
+        &mut self,
+        input: &Plan,
+        tables: &[LockTarget],
+        is_limited: bool,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        let pace = context.pace();
+        loop {
+            while let Some(mut batch) = self.locked.next_batch(pace.batch_rows(usize::MAX)) {
+                batch.retain(|row| Ok(!is_changed(row, tables, None, context)?))?;
+                if !batch.is_empty() {
+                    return Ok(Some(batch));
+                }
+            }
+            let lock = || self.lock_batch(input, tables, is_limited, context);
+            let Some(batch) = context.at_pace(pace.min(Pace::LazyExpressions), lock)? else {
+                return Ok(None);
+            };
+            self.locked = batch.into_iter();
+        }
+    }
+
+    fn lock_batch(
         &mut self,
         input: &Plan,
         tables: &[LockTarget],
@@ -212,6 +247,9 @@ impl LockRowsState {
         let may_batch = !is_limited && matches!(tables, [only] if only.wait == LockWait::Block);
         let mut is_outdated = false;
         while let Some(first) = source.next(&mut self.input)? {
+            if is_changed(&first, tables, None, source.context)? {
+                continue;
+            }
             match self.choose(&first, source, is_limited)? {
                 Some(rows) if rows.is_empty() => continue,
                 Some(rows) => return Ok(Some(Batch::from_iter(rows))),
@@ -226,7 +264,10 @@ impl LockRowsState {
             let mut rows = vec![first];
             if may_batch {
                 while rows.len() < self.batch_rows && self.input.buffered().len() > 0 {
-                    rows.extend(source.next(&mut self.input)?);
+                    let Some(row) = source.next(&mut self.input)? else { break };
+                    if !is_changed(&row, tables, None, source.context)? {
+                        rows.push(row);
+                    }
                 }
                 self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
@@ -307,6 +348,24 @@ fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Loc
     }
     checks.into_iter().try_for_each(|check| env.check(check))?;
     Ok(result)
+}
+
+/// Whether the statement's own transaction has changed a part of `row`. For `since`, see
+/// [`Environment::changed_by_transaction`](crate::Environment::changed_by_transaction).
+pub(crate) fn is_changed(
+    row: &[Datum],
+    tables: &[LockTarget],
+    since: Option<u64>,
+    context: &Context,
+) -> SqlResult<bool> {
+    for table in tables {
+        if let Some(Datum::Bytea(key)) = row.get(table.key_column)
+            && context.env().changed_by_transaction(key, since)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the row keys to lock. A NULL key, as from an outer join, is skipped.

@@ -97,7 +97,7 @@ impl MergeJoinState {
             return Err(internal("unsupported join type for a merge join"));
         }
         let mut output = Batch::new();
-        while output.has_room(BATCH_ROWS.get()) {
+        while output.has_room(context.pace().batch_rows(BATCH_ROWS.get())) {
             let is_past_right = self.right_is_done && self.group.key.is_none();
             if self.group.is_passed {
                 self.leave_group(join, context, &mut output)?;

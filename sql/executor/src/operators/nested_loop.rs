@@ -359,7 +359,7 @@ impl NestedLoopState {
         context: &Context,
     ) -> SqlResult<()> {
         let width = join.right.columns.len();
-        let (mut steps, size) = (0usize, self.size.take());
+        let (mut steps, size) = (0usize, context.pace().batch_rows(self.size.take()));
         // A match takes the values of the left row, and `moved` is then their number. They are copied
         // back from the output only if the row is needed again.
         let (mut moved, mut spare) = (None, Row::new());

@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::keys::{HashKey, KeySet, normalize};
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Node};
+use crate::pace::Pace;
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// WITH RECURSIVE: runs the recursive step over the previous iteration's rows, until an iteration
@@ -122,6 +123,8 @@ pub struct BufferScanState {
     /// For a WITH query, whose result is buffered in numbered chunks: the number of the chunk to
     /// read when `buffer` is exhausted.
     next_chunk: usize,
+    /// The number of rows of that chunk that were already returned as they were computed.
+    taken: usize,
 }
 
 impl BufferScanState {
@@ -137,12 +140,22 @@ impl BufferScanState {
             if let Some(batch) = self.read()? {
                 return Ok(Some(batch));
             }
-            self.buffer = context.cte_chunk(id, self.next_chunk)?;
-            if self.buffer.is_none() {
-                return Ok(None);
+            if context.pace() != Pace::Batches
+                && let Some(batch) = context.cte_batch(id, self.next_chunk, self.taken)?
+            {
+                self.taken += batch.len();
+                return Ok(Some(batch));
             }
+            self.buffer = context.cte_chunk(id, self.next_chunk)?;
+            let Some(chunk) = &self.buffer else { return Ok(None) };
             self.cursor = BufferCursor::default();
             self.next_chunk += 1;
+            while self.taken > 0
+                && let Some(skipped) =
+                    chunk.read(&mut self.cursor, self.taken.min(BATCH_ROWS.get()))?
+            {
+                self.taken -= skipped.len();
+            }
         }
     }
 

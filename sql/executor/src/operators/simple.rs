@@ -50,7 +50,9 @@ impl ValuesState {
         };
         for expressions in &rows[self.position..end] {
             // If the consumer may stop, only constants are computed ahead.
-            let is_computed = |expression: &Expr| self.may_stop && !is_constant(expression);
+            let is_computed = |expression: &Expr| {
+                self.may_stop && !is_constant(expression) || context.pace().defers(expression)
+            };
             if !batch.is_empty()
                 && (!batch.has_room(usize::MAX)
                     || expressions.iter().any(|one| is_computed(one) || sees_earlier_rows(one)))

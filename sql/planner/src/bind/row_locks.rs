@@ -13,6 +13,7 @@ use catalog::{Relation, RelationKind};
 use syntax::ast::{self, LockStrength, LockWait};
 use types::{SqlResult, sqlstate};
 
+use super::output::Postponed;
 use super::row_security::apply_target_policies;
 use super::state::Enclosing;
 use super::{Binder, error, unsupported};
@@ -137,10 +138,21 @@ impl RowLocks {
     /// BY and before LIMIT. No node is added for a subquery without a LIMIT, OFFSET or locking
     /// clause of its own. The outer query locks that subquery's rows instead, so that the rows that
     /// the outer query filters out stay unlocked.
-    pub fn apply(&mut self, input: Logical, query: &ast::Query) -> Logical {
+    ///
+    /// As in PostgreSQL, the select list is computed before its row is locked. A row that one of its
+    /// functions changes is therefore skipped.
+    pub fn apply(
+        &mut self,
+        mut input: Logical,
+        postponed: &mut Postponed,
+        query: &ast::Query,
+    ) -> Logical {
         let is_limited = query.limit.is_some() || query.offset.is_some();
         if self.tables.is_empty() || (self.clauses.is_empty() && !is_limited) {
             return input;
+        }
+        if !postponed.has_sets() {
+            input = std::mem::take(postponed).over(input);
         }
         Logical::Lock { input: Box::new(input), tables: std::mem::take(&mut self.tables) }
     }

@@ -173,7 +173,7 @@ fn add_sort_and_limit(
     if !keys.is_empty() {
         input = Logical::Sort { input: Box::new(input), keys: keys.clone() };
     }
-    let input = binder.row_locks.apply(input, query);
+    let input = binder.row_locks.apply(input, &mut postponed, query);
     let (count, with_ties) = match &query.limit {
         Some(limit) => (limit.count.as_ref(), limit.with_ties),
         None => (None, false),

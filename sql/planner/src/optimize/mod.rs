@@ -178,7 +178,8 @@ define_rules! {
     ///
     /// Before: `SELECT n FROM users JOIN (SELECT id, total * 2 AS n FROM orders) o ON o.id = age WHERE name = 'u7'`
     /// After:  `SELECT total * 2 FROM users JOIN orders o ON o.id = age WHERE name = 'u7'`
-    PostponeProjections "postpone_projections" => |_, tree, _| postpone::projections(tree);
+    PostponeProjections "postpone_projections"
+        => |planner, tree, _| postpone::projections(tree, planner.columns.effects.is_interleaved);
 
     /// Tests EXISTS and IN before an outer join whose nullable side they do not read.
     ///

@@ -35,10 +35,10 @@ pub fn plan_statement(
     let assumptions =
         reusable_for.map(|values| Assumptions::apply(&mut bound, &mut columns, values, catalog));
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
+    columns.effects.is_interleaved = options.is_cursor || options.is_interleaved;
     let mut planner = Planner::new(catalog, columns);
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);
-    planner.settings_may_change = options.is_cursor
-        || options.is_interleaved
+    planner.settings_may_change = planner.columns.effects.is_interleaved
         || planner.columns.effects.is_volatile
         || write_runs_volatile_code(&bound)
         || planner.columns.ctes.iter().any(|cte| write_runs_volatile_code(&cte.bound));
@@ -59,6 +59,12 @@ pub fn plan_statement(
         Bound::Delete(_) => StatementKind::Delete,
         Bound::Merge(_) => StatementKind::Merge,
     };
+    if let Bound::Query { input, .. } = &mut bound
+        && options.is_cursor
+        && !options.is_loop
+    {
+        super::postpone::past_cursor_sort(input);
+    }
     let root = plan_bound(&mut planner, bound, options.is_cursor)?;
     planner.columns.effects.assumes_fixed_settings = planner.assumes_fixed_settings.get();
     // Drop the SELECT privilege checks that name no column. The target of a write needs no SELECT
@@ -69,7 +75,8 @@ pub fn plan_statement(
     let (facts, values) = (planner.columns.facts, planner.parameters);
     let assumptions = planner.assumptions.map(|made| Box::new(made.finish(facts, values, catalog)));
     let mut statement = Statement {
-        is_trivial: effort == Effort::Trivial,
+        // A trivial statement computes all its rows when it starts.
+        is_trivial: effort == Effort::Trivial && !options.is_interleaved,
         is_self_contained: effort <= Effort::SelfContained,
         root,
         ctes,

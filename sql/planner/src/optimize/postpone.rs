@@ -5,9 +5,11 @@
 //! that a join above it drops. As in PostgreSQL, this applies only to simple subqueries. A subquery
 //! that groups, sorts or limits its rows computes its columns in place.
 
+use functions::Volatility;
+
 use super::failures::Failure;
 use super::push::substituted;
-use crate::expression::Expr;
+use crate::expression::{Expr, SortKey};
 use crate::logical::{ColumnId, Join, Logical};
 use crate::plan::JoinKind;
 use crate::{tree, walk};
@@ -17,25 +19,28 @@ pub type Items = Vec<(ColumnId, Expr)>;
 
 /// Moves projections that may raise an error above joins and filters, so that they are not
 /// evaluated for rows that are dropped. Works from the bottom of the tree up.
-pub fn projections(node: &mut Logical) {
+///
+/// If other statements may run between two rows (`is_interleaved`), they may change settings. A stable
+/// expression then moves up even if it reads no column.
+pub fn projections(node: &mut Logical, is_interleaved: bool) {
     for input in node.inputs_mut() {
-        projections(input);
+        projections(input, is_interleaved);
     }
-    let mut lift = Lift { lifted: Vec::new() };
+    let mut lift = Lift { lifted: Vec::new(), is_interleaved };
     if let Logical::Filter { input, conditions } = node {
-        if has_fallible_projection(input) {
+        if has_late_projection(input, is_interleaved) {
             lift.take(input, conditions, Vec::new(), false);
         }
     } else if let Logical::Join(join) = node {
         let Join { kind, left, right, on, .. } = &mut **join;
-        if has_fallible_projection(left) {
+        if has_late_projection(left, is_interleaved) {
             let mut lateral = Vec::new();
             tree::used_columns(right, &mut lateral);
             lift.take(left, on, lateral, matches!(kind, JoinKind::Right | JoinKind::Full));
         }
         let yields_right =
             !matches!(kind, JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti);
-        if yields_right && has_fallible_projection(right) {
+        if yields_right && has_late_projection(right, is_interleaved) {
             lift.take(right, on, Vec::new(), matches!(kind, JoinKind::Left | JoinKind::Full));
         }
     }
@@ -52,21 +57,45 @@ pub fn past_limits(node: &mut Logical) {
     }
     if let Logical::Limit(limit) = node
         && limit.limit.is_some()
-        && let Logical::Sort { input, keys: sorted } = &mut limit.input
-        && let Logical::Project { input: below, items } = &mut **input
+        && let Some(late) =
+            take_unsorted(&mut limit.input, limit.with_ties.as_deref().unwrap_or(&[]), is_costly)
     {
-        let keys = || sorted.iter().chain(limit.with_ties.iter().flatten());
-        let is_late = |(id, value): &mut (ColumnId, Expr)| {
-            is_costly(value)
-                && !walk::has_effects(value)
-                && keys().all(|key| walk::all_columns(&key.expression, &|used| used != *id))
-        };
-        let late: Items = items.extract_if(.., is_late).collect();
-        if items.is_empty() {
-            **input = std::mem::replace(&mut **below, Logical::one_row());
-        }
         *node = std::mem::replace(node, Logical::one_row()).projected(late);
     }
+}
+
+/// Moves the calls of user-defined functions in a cursor's select list above its ORDER BY. As in
+/// PostgreSQL, they are then made only for the rows that are fetched.
+pub fn past_cursor_sort(mut node: &mut Logical) {
+    while let Logical::Project { input, .. } | Logical::Lock { input, .. } = node {
+        node = input;
+    }
+    let is_user_call = |part: &Expr| matches!(part, Expr::Call(call) if call.function.oid >= types::oid::FIRST_USER_OID);
+    if let Some(late) = take_unsorted(node, &[], |value| walk::any(value, &is_user_call)) {
+        *node = std::mem::replace(node, Logical::one_row()).projected(late);
+    }
+}
+
+/// If `node` sorts a select list, removes and returns its items that `is_wanted` accepts and that
+/// neither the sort nor `other_keys` need.
+fn take_unsorted(
+    node: &mut Logical,
+    other_keys: &[SortKey],
+    is_wanted: impl Fn(&Expr) -> bool,
+) -> Option<Items> {
+    let Logical::Sort { input, keys: sorted } = node else { return None };
+    let Logical::Project { input: below, items } = &mut **input else { return None };
+    let keys = || sorted.iter().chain(other_keys);
+    let is_late = |(id, value): &mut (ColumnId, Expr)| {
+        is_wanted(value)
+            && !walk::has_effects(value)
+            && keys().all(|key| walk::all_columns(&key.expression, &|used| used != *id))
+    };
+    let late = items.extract_if(.., is_late).collect();
+    if items.is_empty() {
+        **input = std::mem::replace(&mut **below, Logical::one_row());
+    }
+    Some(late)
 }
 
 /// Whether the expression runs a subquery for each row, calls a user-defined function or parses a
@@ -82,9 +111,9 @@ fn is_costly(value: &Expr) -> bool {
 /// Detaches the projections at the top of the tree if one of them may raise an error, so that the
 /// caller can evaluate them later. Returns the items of each detached projection, outermost first.
 pub fn detach(node: &mut Logical) -> Vec<Items> {
-    projections(node);
+    projections(node, false);
     let mut detached = Vec::new();
-    if has_fallible_projection(node) {
+    if has_late_projection(node, false) {
         while let Logical::Project { input, items } = node {
             detached.push(std::mem::take(items));
             *node = std::mem::replace(&mut **input, Logical::one_row());
@@ -95,9 +124,10 @@ pub fn detach(node: &mut Logical) -> Vec<Items> {
 
 /// Removes from the right side of a join the expressions that [`projections`] would move above it.
 pub fn remove_postponed(right: &mut Logical, is_null_extended: bool) {
-    projections(right);
-    if has_fallible_projection(right) {
-        Lift { lifted: Vec::new() }.take(right, &mut [], Vec::new(), is_null_extended);
+    projections(right, false);
+    if has_late_projection(right, false) {
+        let mut lift = Lift { lifted: Vec::new(), is_interleaved: false };
+        lift.take(right, &mut [], Vec::new(), is_null_extended);
     }
 }
 
@@ -110,11 +140,16 @@ pub fn inline(expr: &mut Expr, projections: &[Items]) {
 }
 
 /// Whether the tree starts with projections that are worth moving up. At least one of them must be
-/// able to raise an error, and the node below them must satisfy `is_plain`.
-fn has_fallible_projection(mut node: &Logical) -> bool {
+/// able to raise an error, or with `is_interleaved` be stable. The node below them must satisfy
+/// `is_plain`.
+fn has_late_projection(mut node: &Logical, is_interleaved: bool) -> bool {
+    let is_late = |(_, value): &(ColumnId, Expr)| {
+        Failure::of(value) > Failure::Never
+            || is_interleaved && walk::volatility(value) == Volatility::Stable
+    };
     let mut found = false;
     while let Logical::Project { input, items } = node {
-        found = found || items.iter().any(|item| Failure::of(&item.1) > Failure::Never);
+        found = found || items.iter().any(is_late);
         node = input;
     }
     found && is_plain(node)
@@ -158,6 +193,7 @@ struct Lift {
     /// The projections that were removed from the inputs of a join or filter, and that will be
     /// placed above it instead. The outermost comes first.
     lifted: Vec<Items>,
+    is_interleaved: bool,
 }
 
 impl Lift {
@@ -178,8 +214,15 @@ impl Lift {
         for (id, value) in std::mem::take(items) {
             let is_tested =
                 || conditions.iter().any(|term| !walk::all_columns(term, &|used| used != id));
+            let follows_settings = || {
+                self.is_interleaved
+                    && !is_null_extended
+                    && walk::volatility(&value) == Volatility::Stable
+                    && !walk::has_subplan(&value)
+                    && !is_tested()
+            };
             let stays = pinned.contains(&id)
-                || walk::all_columns(&value, &|_| false)
+                || walk::all_columns(&value, &|_| false) && !follows_settings()
                 || !walk::all_columns(&value, &|used| input.makes(used))
                 || walk::has_effects(&value)
                 || is_null_extended && !is_strict(&value)

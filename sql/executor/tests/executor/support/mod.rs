@@ -271,6 +271,14 @@ impl Environment for MemoryEnv {
         type_oid
     }
 
+    fn current_step(&self) -> u64 {
+        0
+    }
+
+    fn changed_by_transaction(&self, key: &[u8], _since: Option<u64>) -> SqlResult<bool> {
+        Ok(self.written_by_statement(key))
+    }
+
     fn written_by_nested_statement(&self, _key: &[u8]) -> bool {
         false
     }
