@@ -14,6 +14,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use launch::workspace;
+use tempfile::TempDir;
 
 use self::oracles::Verdict;
 use self::play::{Client, Database};
@@ -24,6 +25,9 @@ use crate::servers::{Instance, VERIFY_PLANS};
 const VACUUM_SCHEDULES: u64 = 50;
 /// A run of at least this many schedules fails if over a tenth of them cannot be compared.
 const SCHEDULES_FOR_A_SHARE: u64 = 100;
+/// The extensions that the schedules give members. PostgreSQL ships these, and Quorate has not built
+/// them in.
+const EXTENSIONS: [&str; 2] = ["tcn", "sslinfo"];
 
 #[derive(Args)]
 pub struct Options {
@@ -33,6 +37,9 @@ pub struct Options {
     /// The number of schedules.
     #[arg(long, default_value_t = 100)]
     rounds: u64,
+    /// Draw most statements about the objects with this word in `concurrent-ddl.txt`, such as `tree`.
+    #[arg(long)]
+    subject: Option<String>,
     /// Start three nodes, and connect the two sessions to different ones.
     #[arg(long)]
     cluster: bool,
@@ -44,11 +51,25 @@ pub struct Options {
     program: Option<PathBuf>,
 }
 
+/// An extension directory in which each of [`EXTENSIONS`] has an empty script.
+fn empty_extensions() -> std::io::Result<TempDir> {
+    let folder = tempfile::tempdir()?;
+    for name in EXTENSIONS {
+        let control = "default_version = '1'\nrelocatable = true\n";
+        std::fs::write(folder.path().join(format!("{name}.control")), control)?;
+        std::fs::write(folder.path().join(format!("{name}--1.sql")), "")?;
+    }
+    Ok(folder)
+}
+
 pub fn run(options: &Options) -> Result<(), String> {
     let vocabulary = Vocabulary::read()?;
     let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
+    let extensions = empty_extensions().map_err(|error| error.to_string())?;
+    let directory = format!("--extension-dir={}", extensions.path().display());
     let arguments =
-        ["--ddl-lease=2s", "--lock-lease=1min", "--min-election-timeout=1min"].map(str::to_owned);
+        ["--ddl-lease=2s", "--lock-lease=1min", "--min-election-timeout=1min", &directory]
+            .map(str::to_owned);
     let mut nodes =
         vec![Instance::start_quorate_with(&program, &arguments, &[(VERIFY_PLANS, "false")])?];
     while options.cluster && nodes.len() < 3 {
@@ -64,9 +85,12 @@ pub fn run(options: &Options) -> Result<(), String> {
     while rounds < options.rounds && findings < options.findings {
         let seed = options.seed.wrapping_add(rounds);
         let layout = if options.cluster { " --cluster" } else { "" };
-        let replay = format!("replay: cargo xtask concurrent-ddl --seed {seed} --rounds 1{layout}");
+        let subject = options.subject.as_deref();
+        let focus = subject.map(|word| format!(" --subject {word}")).unwrap_or_default();
+        let replay =
+            format!("replay: cargo xtask concurrent-ddl --seed {seed} --rounds 1{layout}{focus}");
         let failed = |error: String| format!("{error}\n{replay}");
-        let schedule = Schedule::draw(&vocabulary, seed);
+        let schedule = Schedule::draw(&vocabulary, seed, subject);
         let history = play::run(&schedule, &mut quorate, &mut clients).map_err(failed)?;
         let verdict =
             match quorate.state().and_then(|state| nodes[0].check(&program).map(|()| state)) {

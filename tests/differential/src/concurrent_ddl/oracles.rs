@@ -50,7 +50,8 @@ fn forbidden_error(schedule: &Schedule, event: &Event) -> Option<&'static str> {
     } else if schedule.is_independent {
         Some("an independent change has failed")
     } else {
-        let has_name = error.detail.as_ref().is_some_and(|detail| detail.contains("\"s"));
+        let detail = error.detail.as_deref().unwrap_or_default();
+        let has_name = detail.contains("\"s") || detail.contains("extension \"");
         (event.is_conflict() && !has_name).then_some("40001 names no object")
     }
 }

@@ -64,18 +64,27 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub fn draw(vocabulary: &Vocabulary, seed: u64) -> Schedule {
+    /// Most operations have the word `subject`. Without one, it is drawn too.
+    pub fn draw(vocabulary: &Vocabulary, seed: u64, subject: Option<&str>) -> Schedule {
         let mode = if seed % 2 == 1 { Mode::Locking } else { Mode::Optimistic };
         let mut random = StdRng::seed_from_u64(seed);
         let is_independent = random.random_bool(0.3);
         let objects = vocabulary.setup();
-        let (subject, _) = objects[random.random_range(0..objects.len())];
+        let subject = subject.unwrap_or(objects[random.random_range(0..objects.len())].0);
         let mut generator =
             Generator { vocabulary, subject, random, is_independent, operations: 0 };
-        let statements = [generator.block(0), generator.transactions(1)];
+        let mut statements = [generator.block(0), generator.transactions(1)];
         // The first session's block has begun and taken its snapshot before the second starts.
         let mut turns = [vec![0; statements[0].len()], vec![1; statements[1].len()]].concat();
-        turns[2..].shuffle(&mut generator.random);
+        if mode == Mode::Optimistic && generator.random.random_bool(0.5) {
+            // A write fixes that snapshot, and the second session ends before the first goes on. So
+            // no lease orders the two, and the first can commit only by a merge.
+            statements[0].insert(1, "create sequence first".to_owned());
+            turns.insert(0, 0);
+            turns[2..].reverse();
+        } else {
+            turns[2..].shuffle(&mut generator.random);
+        }
         let mut setup = vec!["drop schema if exists s cascade; create schema s"];
         let is_used = |word| statements.iter().flatten().any(|sql| has_word(sql, word));
         setup.extend(objects.iter().filter(|(word, _)| is_used(*word)).map(|(_, sql)| *sql));
