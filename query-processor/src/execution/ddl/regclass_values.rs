@@ -9,6 +9,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
 use executor::Environment;
 use executor::bulk::RowCopier;
 use functions::type_catalog::{base_type, element_type};
+use planner::plan::Target;
 use types::{Datum, Oid, SqlResult, oid};
 
 use crate::execution::ddl::conversion::Conversion;
@@ -20,7 +21,7 @@ use crate::execution::privileges::table_owner::as_owner;
 /// `copies` are the descriptors of the new database, and `new` has the new OID for each old one.
 pub fn renumber(
     environment: &Arc<StatementEnvironment>,
-    template: &Catalog,
+    template: &Arc<Catalog>,
     copies: Vec<Descriptor>,
     new: &HashMap<Oid, Oid>,
 ) -> SqlResult<()> {
@@ -36,13 +37,21 @@ pub fn renumber(
     }
     let removals = own().map(|relation| DescriptorChange::Remove(relation.oid));
     let changes: Vec<_> = removals.chain(copies.into_iter().map(DescriptorChange::Put)).collect();
-    let mut in_copy = environment.again();
-    in_copy.catalog = Arc::new(template.with_changes(&changes));
-    let in_copy = Arc::new(in_copy);
+    let with_catalog = |catalog| {
+        let mut other = environment.again();
+        other.catalog = catalog;
+        Arc::new(other)
+    };
+    let in_template = with_catalog(Arc::clone(template));
+    let in_copy = with_catalog(Arc::new(template.with_changes(&changes)));
     for table in tables {
         let copy = in_copy.catalog.relation(new[&table.oid]).expect("every table was copied");
         let conversion = Conversion::new(&in_copy, table, copy, &[])?;
+        // The copied index entries follow the template's expressions, which may name a relation.
+        let copied = as_owner(&in_template, table, |owner| owner.target(table.oid))?;
+        let copied = Target { relation: Arc::clone(copy), ..Target::clone(&copied) };
         as_owner(&in_copy, copy, |owner| {
+            let remover = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &copied);
             let target = owner.target(copy.oid)?;
             let mut copier = RowCopier::new(Arc::clone(owner) as Arc<dyn Environment>, &target);
             copier.generate_only(&[]);
@@ -60,7 +69,7 @@ pub fn renumber(
                         inserted.push(after);
                     }
                 }
-                copier.remove(removed)?;
+                remover.remove(removed)?;
                 copier.insert(inserted)
             })
         })?;

@@ -119,8 +119,8 @@ async fn regclass_values_of_a_copied_database_refer_to_its_own_relations() {
     run(&first, "create database copy template model").await;
     let copy = connect_to(&server, "copy", "admin").await.expect("connected");
     for client in [&model, &copy] {
-        let watched = "select r, (w).of from watched order by note";
-        assert_eq!(rows(client, watched).await, ["a|{a_pkey,NULL,a_id_seq}", "pg_class|NULL"]);
+        let watched = "select r, (w).of::regclass[] from watched order by note";
+        assert_eq!(rows(client, watched).await, ["a|{a_pkey,NULL,a_id_seq}", "pg_class|"]);
         let logged = "select count(*), max(length(body)) from log where r = 'a'::regclass";
         assert_eq!(rows(client, logged).await, ["2500|288000"]);
         let found = "select n from log join watched using (r) where r = 'a'::regclass and n = 9";
