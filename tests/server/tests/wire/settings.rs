@@ -154,8 +154,8 @@ fn explicit_read_committed_in_optimistic_mode_gets_one_notice() {
         locking.run("set quorate.concurrency = locking");
         assert_eq!(isolation_notices(&locking.run(request)), 0, "{request}");
     }
-    let extended = frontend::extended(BEGIN_READ_COMMITTED, &[]);
-    assert_eq!(isolation_notices(&Wire::start(&server).exchange(&[extended])), 1);
+    let extended = [frontend::extended(BEGIN_READ_COMMITTED, &[]), frontend::sync()];
+    assert_eq!(isolation_notices(&Wire::start(&server).exchange(&extended)), 1);
 
     let level = r"-c default_transaction_isolation=read\ committed";
     for (mode, expected) in [("optimistic", 1), ("locking", 0)] {
