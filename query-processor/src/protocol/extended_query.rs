@@ -1,23 +1,20 @@
-//! The extended query protocol after [Parse](super::parse): Bind, Describe, Execute and Close.
+//! The extended query protocol after [Parse](super::parse) and [Bind](super::bind): Execute and
+//! Close.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use pgwire::messages::data::{NoData, ParameterDescription};
-use pgwire::messages::extendedquery::{BindComplete, CloseComplete, PortalSuspended};
+use pgwire::messages::extendedquery::{CloseComplete, PortalSuspended};
 use pgwire::messages::response::EmptyQueryResponse;
-use syntax::ast::{self, Statement};
-use types::{Datum, SqlError, SqlResult, sqlstate};
+use syntax::ast::{self, Statement, Transaction};
+use types::{SqlError, SqlResult, sqlstate};
 
-use crate::errors::{self, guarded};
+use crate::errors;
 use crate::execution::current_of::visible_columns;
-use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, BATCH_ROWS, Prepared};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::protocol::simple_query::begin_statement;
 use crate::session::Session;
-use crate::session::client::Client;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{
     count_planned, count_utility, next_batch, start_planned, start_planned_in,
@@ -29,144 +26,10 @@ use crate::session::retry::{
     RETRY_BUDGET, RetryableStatement, may_retry_after, remember_for_retry,
 };
 use crate::session::snapshot::{may_retry_statement, reused_environment, statement_environment};
-use crate::session::stale_reads::choose_age;
 use crate::statements::arguments::Arguments;
 use crate::statements::cursors::fetch_cursor;
-use crate::statements::{UtilityResult, allowed_when_failed, run_utility_with};
-use crate::wire::{self, Format};
-
-pub async fn bind_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
-    let portal_name = body.string()?;
-    let statement_name = body.string()?;
-    let (formats, values, results) = (body.formats()?, body.values()?, body.formats()?);
-    body.end()?;
-    let prepared = session.prepared.for_execution(&statement_name)?;
-    let text = Arc::clone(&prepared.text);
-    let result =
-        bind_portal(session, portal_name, statement_name, prepared, formats, values, results).await;
-    session.extended_query.locate_error(result, &text)
-}
-
-async fn bind_portal(
-    session: &mut Session,
-    portal_name: String,
-    statement_name: String,
-    prepared: Arc<Prepared>,
-    formats: Vec<i16>,
-    values: Vec<Option<BytesMut>>,
-    results: Vec<i16>,
-) -> SqlResult<()> {
-    if let Some(statement) = &prepared.statement
-        && !allowed_when_failed(statement)
-    {
-        session.block.check_not_failed()?;
-    }
-    if !portal_name.is_empty() && session.portals.contains(&portal_name) {
-        return Err(SqlError::new(
-            sqlstate::DUPLICATE_CURSOR,
-            format!("cursor \"{portal_name}\" already exists"),
-        ));
-    }
-    if values.len() != prepared.parameters.len() {
-        return Err(protocol_violation(format!(
-            "bind message supplies {} parameters, but prepared statement \"{statement_name}\" requires {}",
-            values.len(),
-            prepared.parameters.len()
-        )));
-    }
-    if let Some(statement) = &prepared.statement {
-        choose_age(session, statement).await?;
-    }
-    let parameters = if values.is_empty() {
-        wire::expand_formats(&formats, 0, "parameter")?;
-        Vec::new()
-    } else {
-        let environment = reused_environment(session).await?;
-        session.extended_query.keep_environment(Some(Arc::clone(&environment)));
-        decode_parameters(&session.client, &environment, &prepared, &formats, &values)?
-    };
-    if let Some(columns) = prepared.columns.as_ref().filter(|_| results != [0]) {
-        wire::expand_formats(&results, columns.len(), "result")?;
-    }
-    let mut portal = Box::new(Portal {
-        prepared,
-        parameters,
-        formats: results,
-        state: PortalState::Ready,
-        created_at: session.statement_time(),
-        is_cursor: false,
-        position: 0,
-        buffer: None,
-        tables: Vec::new(),
-        savepoint_depth: session.block.savepoint_depth(),
-        charge: None,
-    });
-    session.portals.admit(&portal_name, &mut portal)?;
-    session.portals.insert(portal_name, portal);
-    wire::put(session.client.output(), &BindComplete::new());
-    Ok(())
-}
-
-pub(super) fn decode_parameters(
-    client: &Client,
-    environment: &StatementEnvironment,
-    prepared: &Prepared,
-    formats: &[i16],
-    values: &[Option<BytesMut>],
-) -> SqlResult<Vec<Datum>> {
-    let formats = wire::expand_formats(formats, values.len(), "parameter")?;
-    let codec = environment.codec(client.charset());
-    let decode = |(index, value): (usize, &Option<BytesMut>)| {
-        let Some(bytes) = value else { return Ok(Datum::Null) };
-        codec.read(prepared.parameters[index], formats[index], bytes).map_err(|mut error| {
-            let context = || format!("unnamed portal parameter ${}", index + 1);
-            error.fields_mut().context.get_or_insert_with(context);
-            error
-        })
-    };
-    guarded(|| {
-        let mut decoded = Vec::with_capacity(values.len());
-        for value in values.iter().enumerate() {
-            decoded.push(decode(value)?);
-        }
-        Ok(decoded)
-    })
-}
-
-pub async fn describe_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
-    let kind = body.byte()?;
-    let name = body.string()?;
-    body.end()?;
-    match kind {
-        b'S' => {
-            let prepared = session.prepared.require(&name)?;
-            let types = prepared.parameters.iter().map(|ty| ty.oid).collect();
-            wire::put(session.client.output(), &ParameterDescription::new(types));
-            match &prepared.columns {
-                Some(columns) if prepared.returns_rows() => {
-                    let formats = vec![Format::Text; columns.len()];
-                    session.client.send_row_description(columns, &formats)?;
-                }
-                _ => wire::put(session.client.output(), &NoData::new()),
-            }
-        }
-        b'P' => {
-            let portal = session.portals.get(&name).ok_or_else(|| no_portal(&name))?;
-            match &portal.prepared.columns {
-                Some(columns) if portal.prepared.returns_rows() => {
-                    let columns = visible_columns(columns, &portal.tables);
-                    let formats = wire::expand_formats(&portal.formats, columns.len(), "result")?;
-                    session.client.send_row_description(columns, &formats)?;
-                }
-                _ => wire::put(session.client.output(), &NoData::new()),
-            }
-        }
-        other => {
-            return Err(protocol_violation(format!("invalid DESCRIBE message subtype {other}")));
-        }
-    }
-    Ok(())
-}
+use crate::statements::{UtilityResult, run_utility_with};
+use crate::wire;
 
 pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     let name = body.string()?;
@@ -186,14 +49,11 @@ pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult
     }
     let mut portal = session.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
     let text = Arc::clone(&portal.prepared.text);
-    let was_in_block = session.block.is_open();
+    session.portals.set_active(Some(&name));
     let result = execute_portal(session, &mut portal, limit, !name.is_empty()).await;
+    session.portals.set_active(None);
     match &result {
-        // Put the portal back, unless its statement ended the transaction, which closes all
-        // portals.
-        Ok(()) if session.block.is_open() || !was_in_block => {
-            session.portals.insert(name, portal);
-        }
+        Ok(()) => put_back(session, name, portal),
         Err(_) if session.block.is_explicit() => {
             if !session.block.is_failed() {
                 portal.state = PortalState::Failed;
@@ -203,6 +63,24 @@ pub async fn execute_message(session: &mut Session, mut body: Body) -> SqlResult
         _ => {}
     }
     session.extended_query.locate_error(result, &text)
+}
+
+/// Keeps a portal after its Execute, unless its statement has ended the transaction or the
+/// savepoint that the portal belongs to.
+fn put_back(session: &mut Session, name: String, mut portal: Box<Portal>) {
+    let depth = session.block.savepoint_depth();
+    match portal.prepared.statement.as_deref() {
+        Some(Statement::Transaction(Transaction::Commit { .. } | Transaction::Rollback { .. })) => {
+            // Portals can be bound before a block is open.
+            session.portals.end_transaction(false, &session.cell);
+        }
+        Some(Statement::Transaction(Transaction::RollbackTo { .. }))
+            if portal.savepoint_depth >= depth => {}
+        _ => {
+            portal.savepoint_depth = portal.savepoint_depth.min(depth);
+            session.portals.insert(name, portal);
+        }
+    }
 }
 
 /// Handles an Execute message for a cursor that DECLARE has created, by running it as a FETCH.
@@ -286,7 +164,8 @@ async fn run_statement(
     limit: Option<usize>,
     is_interleaved: bool,
 ) -> SqlResult<()> {
-    let state = std::mem::replace(&mut portal.state, PortalState::Finished);
+    // The portal stays in this state unless its statement returns rows.
+    let state = std::mem::replace(&mut portal.state, PortalState::Failed);
     let running = match state {
         PortalState::Running(running) => {
             if prepared::is_planned(statement) {
@@ -296,16 +175,16 @@ async fn run_statement(
         }
         PortalState::Finished | PortalState::Failed => {
             wire::command_complete(session.client.output(), "SELECT 0");
+            portal.state = PortalState::Finished;
+            return Ok(());
+        }
+        PortalState::Completed(tag) => {
+            wire::command_complete(session.client.output(), &with_count(tag.clone(), 0));
+            portal.state = PortalState::Completed(tag);
             return Ok(());
         }
         PortalState::Ready if is_interleaved && prepared::is_planned(statement) => {
-            let parameters = std::mem::take(&mut portal.parameters);
-            let environment = reused_environment(session).await?;
-            let own = errors::guarded(|| prepared.interleaved(&parameters, &environment))?;
-            let own = own.map(Arc::new);
-            let prepared = own.as_ref().unwrap_or(prepared);
-            Box::pin(start_planned_in(session, environment, prepared, parameters, &portal.formats))
-                .await?
+            Box::pin(start_interleaved(session, portal)).await?
         }
         PortalState::Ready => {
             let parameters = std::mem::take(&mut portal.parameters);
@@ -320,6 +199,32 @@ async fn run_statement(
         running.columns = visible_columns(&running.columns, &portal.tables).into();
     }
     run_portal(session, portal, running, limit).await
+}
+
+/// Starts a portal's planned statement, between whose rows other statements may run.
+async fn start_interleaved(session: &mut Session, portal: &mut Portal) -> SqlResult<Box<Running>> {
+    let parameters = std::mem::take(&mut portal.parameters);
+    let environment = reused_environment(session).await?;
+    let own = errors::guarded(|| portal.prepared.interleaved(&parameters, &environment))?;
+    let own = own.map(Arc::new);
+    let prepared = own.as_ref().unwrap_or(&portal.prepared);
+    start_planned_in(session, environment, prepared, parameters, &portal.formats).await
+}
+
+/// Starts the queries that are bound but not yet executed. This precedes any other statement,
+/// because they must not see its writes.
+pub(super) async fn start_bound_queries(session: &mut Session) -> SqlResult<()> {
+    let names: Vec<String> = session.portals.bound_queries().map(str::to_owned).collect();
+    for name in names {
+        let Some(mut portal) = session.portals.remove(&name) else { continue };
+        let running = start_interleaved(session, &mut portal).await?;
+        session.statement_succeeded();
+        running.environment.freeze();
+        portal.state = PortalState::Running(running);
+        session.portals.admit(&name, &mut portal)?;
+        session.portals.insert(name, portal);
+    }
+    Ok(())
 }
 
 /// Starts a portal's statement. Returns `None` if it has completed without rows.
@@ -381,6 +286,9 @@ async fn run_portal(
             session.client.send_notices();
             let tag = if first == 0 { tag } else { with_count(tag, portal.position - first) };
             wire::command_complete(session.client.output(), &tag);
+            if portal.prepared.columns.is_some() {
+                portal.state = PortalState::Completed(tag);
+            }
             return Ok(());
         }
         if let Some(remaining) = &mut remaining {
@@ -469,6 +377,6 @@ async fn run_again(session: &mut Session, retryable: &RetryableStatement) -> Sql
     }
 }
 
-fn no_portal(name: &str) -> SqlError {
+pub(super) fn no_portal(name: &str) -> SqlError {
     SqlError::new(sqlstate::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }

@@ -5,6 +5,7 @@
 //! Replies leave [when PostgreSQL's do](crate::session::replies), however the client's messages were
 //! divided into packets.
 
+mod bind;
 mod body;
 mod extended_query;
 mod function_call;
@@ -25,10 +26,9 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, panicked};
 use crate::execution::session_cell::SessionCell;
+use crate::protocol::bind::{bind_message, describe_message};
 use crate::protocol::body::{Body, protocol_violation};
-use crate::protocol::extended_query::{
-    bind_message, close_message, describe_message, execute_message, retry_at_sync,
-};
+use crate::protocol::extended_query::{close_message, execute_message, retry_at_sync};
 use crate::protocol::function_call::function_call_message;
 use crate::protocol::moving::{Pipeline, hand_over, may_move};
 use crate::protocol::parse::parse_message;
@@ -40,6 +40,7 @@ use crate::session::handover::{is_at_boundary, is_isolated, restored_idle_since}
 use crate::session::locking::settle_locks;
 use crate::session::output::{send_due, send_error, send_notifications, send_reports};
 use crate::session::state_sync::{release_reason, report_state};
+use crate::statements::transaction_control::undo_failed_settings;
 use crate::statistics::database::Counter;
 use crate::wire;
 
@@ -368,7 +369,12 @@ fn finish_query(session: &mut Session) {
         return;
     }
     session.extended_query.keep_environment(None);
+    if !session.block.is_open() {
+        // A portal can be bound without opening a block, but does not outlive its Sync.
+        session.portals.end_transaction(false, &session.cell);
+    }
     session.client.send_notices();
+    undo_failed_settings(session);
     send_reports(session);
     send_notifications(session);
     // A cancel request ends one statement, and not those that the client has pipelined after it.

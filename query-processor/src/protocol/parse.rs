@@ -39,11 +39,8 @@ async fn parse_statement(
     text: &Arc<str>,
     types: Vec<Oid>,
 ) -> SqlResult<()> {
-    if !name.is_empty() && session.prepared.contains_key(&name) {
-        return Err(SqlError::new(
-            sqlstate::DUPLICATE_PREPARED_STATEMENT,
-            format!("prepared statement \"{name}\" already exists"),
-        ));
+    if name.is_empty() {
+        session.prepared.remove("");
     }
     let shared = match name.is_empty() {
         true => from_template(session, text, &types).await?,
@@ -51,12 +48,20 @@ async fn parse_statement(
     };
     let mut prepared = match shared {
         Some(prepared) => prepared,
-        None => Box::pin(from_own_text(session, &name, text, types)).await?,
+        None => Box::pin(from_own_text(session, text, types)).await?,
     };
+    if session.prepared.contains_key(&name) {
+        return Err(SqlError::new(
+            sqlstate::DUPLICATE_PREPARED_STATEMENT,
+            format!("prepared statement \"{name}\" already exists"),
+        ));
+    }
     prepared.syntax_bytes += name.len();
     let kept = if name.is_empty() { Kept::Transient } else { Kept::Lasting };
     prepared.keep(&session.cell.resources.memory, kept)?;
-    session.prepared.insert(name, Arc::new(prepared));
+    let prepared = Arc::new(prepared);
+    session.extended_query.note_parsed(&prepared);
+    session.prepared.insert(name, prepared);
     wire::put(session.client.output(), &ParseComplete::new());
     Ok(())
 }
@@ -73,7 +78,6 @@ async fn from_template(
     };
     let Some((template, pattern)) = guarded(|| Ok(find()))? else { return Ok(None) };
     session.block.check_not_failed()?;
-    session.prepared.remove("");
     choose_age(session, &template.parsed.syntax).await?;
     let environment = statement_environment(session).await?;
     let instance = Prepared::instance(text, (&template, &pattern), types, &environment)?;
@@ -101,7 +105,6 @@ async fn from_shared_text(
 
 async fn from_own_text(
     session: &mut Session,
-    name: &str,
     text: &Arc<str>,
     types: Vec<Oid>,
 ) -> SqlResult<Prepared> {
@@ -109,9 +112,10 @@ async fn from_own_text(
     if prepared.statement.as_ref().is_some_and(|statement| !allowed_when_failed(statement)) {
         session.block.check_not_failed()?;
     }
-    if name.is_empty() {
-        session.prepared.remove("");
+    // The cursor of a FETCH and the statement of an EXECUTE need not exist yet.
+    let missing = [sqlstate::INVALID_CURSOR_NAME, sqlstate::INVALID_SQL_STATEMENT_NAME];
+    match analyze(session, &mut prepared).await {
+        Err(error) if !missing.contains(&error.sqlstate()) => Err(error),
+        _ => Ok(prepared),
     }
-    analyze(session, &mut prepared).await?;
-    Ok(prepared)
 }

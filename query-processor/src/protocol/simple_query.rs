@@ -12,6 +12,7 @@ use crate::errors::{self, guarded};
 use crate::execution::plan_cache::templates::Template;
 use crate::execution::prepared::parsing::parse_single;
 use crate::execution::prepared::{self, Prepared};
+use crate::protocol::extended_query::start_bound_queries;
 use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
@@ -31,6 +32,7 @@ use crate::wire::{self, Format};
 /// transaction control.
 pub async fn query_message(session: &mut Session, text: Arc<str>) {
     session.portals.remove("");
+    session.prepared.remove("");
     if session.is_replication() && Box::pin(super::replication::run_command(session, &text)).await {
         return;
     }
@@ -179,6 +181,12 @@ pub async fn begin_statement(
     statement: &Statement,
     text: &Arc<str>,
 ) -> SqlResult<()> {
+    if session.portals.bound_queries().next().is_some()
+        && !session.block.is_failed()
+        && !matches!(statement, Statement::Transaction(_))
+    {
+        Box::pin(start_bound_queries(session)).await?;
+    }
     session.cell.trace.begin_statement();
     let query = &session.simple_query;
     session.cell.audit.begin_statement(text, query.range_in(text), query.position());
@@ -241,5 +249,9 @@ async fn run_planned(
     };
     prepared.position = session.simple_query.position();
     let running = start_planned_in(session, environment, &prepared, Vec::new(), &[]).await?;
+    // A statement that writes has already run, so its notices precede its RowDescription.
+    if !running.is_query() {
+        session.client.send_notices();
+    }
     stream_all(session, running).await
 }

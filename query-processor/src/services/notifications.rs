@@ -149,7 +149,10 @@ impl Mailbox {
             .severity(types::Severity::Fatal)
             .hint("Notifications are delivered only between transactions."));
         }
-        Ok(waiting.take_queue())
+        // The transaction during which a notification arrived may have run UNLISTEN.
+        let mut queue = waiting.take_queue();
+        queue.retain(|notification| waiting.channels.contains_key(&notification.channel));
+        Ok(queue)
     }
 
     fn put(&self, database: Oid, notification: &Notification, tau: Timestamp) {

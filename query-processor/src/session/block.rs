@@ -370,6 +370,11 @@ impl Block {
         });
     }
 
+    /// The setting mark of the innermost savepoint, or of the block's start.
+    pub fn setting_mark(&self) -> usize {
+        self.savepoints.last().map_or(0, |savepoint| savepoint.setting_mark)
+    }
+
     fn position(&self, name: &str) -> SqlResult<usize> {
         self.savepoints.iter().rposition(|savepoint| savepoint.name == name).ok_or_else(|| {
             SqlError::new(

@@ -87,7 +87,7 @@ fn split_values(mapped: Option<Vec<Datum>>, given: Vec<Datum>) -> (Vec<Datum>, O
 }
 
 /// The plan's result columns. Fails if they differ from those described to the client.
-fn result_columns(
+pub fn result_columns(
     prepared: &Prepared,
     plan: &planner::plan::Statement,
     environment: &StatementEnvironment,

@@ -9,6 +9,7 @@ use executor::{Batch, Execution};
 use parking_lot::Mutex;
 use planner::plan::{OutputColumn, StatementKind};
 use protocol::Timestamp;
+use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};
 
 use crate::admission::memory::{Charge, Kept, SessionMemory, UNCOUNTED_BYTES};
@@ -18,6 +19,7 @@ use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
 use crate::session::placement::Placement;
 use crate::session::plan_log::WatchedPlan;
+use crate::session::stale_reads::only_reads;
 use crate::wire::Format;
 
 /// The memory of a started plan's operators and scans, beside the rows that they hold.
@@ -52,7 +54,7 @@ impl Portal {
     fn bytes(&self) -> usize {
         let running = match &self.state {
             PortalState::Running(running) => running.source.bytes(),
-            PortalState::Ready | PortalState::Finished | PortalState::Failed => 0,
+            _ => 0,
         };
         let rows = self.buffer.as_ref().map_or(0, |buffer| buffer.bytes);
         size_of::<Portal>()
@@ -80,12 +82,15 @@ pub struct Portals {
     memory: Arc<SessionMemory>,
     unnamed: Option<Box<Portal>>,
     named: BTreeMap<String, Box<Portal>>,
+    /// The name of the portal that an Execute message has taken out to run it, unless that is the
+    /// unnamed one.
+    active: Option<String>,
     generated_names: u64,
 }
 
 impl Portals {
     pub fn new(memory: Arc<SessionMemory>) -> Portals {
-        Portals { memory, unnamed: None, named: BTreeMap::new(), generated_names: 0 }
+        Portals { memory, unnamed: None, named: BTreeMap::new(), active: None, generated_names: 0 }
     }
 
     /// Counts a new or grown portal against the session's memory. Fails with 53200 if the session's
@@ -99,7 +104,16 @@ impl Portals {
     }
 
     pub fn contains(&self, name: &str) -> bool {
-        self.get(name).is_some()
+        self.get(name).is_some() || self.is_active(name)
+    }
+
+    /// Reserves the name of a portal while it runs.
+    pub fn set_active(&mut self, name: Option<&str>) {
+        self.active = name.filter(|name| !name.is_empty()).map(str::to_owned);
+    }
+
+    pub fn is_active(&self, name: &str) -> bool {
+        self.active.as_deref() == Some(name)
     }
 
     /// Adds a portal, replacing any of the same name. Its memory is counted regardless of limits.
@@ -143,6 +157,17 @@ impl Portals {
     /// Whether a suspended portal still reads from the transaction's snapshot.
     pub fn has_running(&self) -> bool {
         self.iter().any(|(_, portal)| matches!(portal.state, PortalState::Running(_)))
+    }
+
+    /// The names of the portals whose query only reads, and has not started.
+    pub fn bound_queries(&self) -> impl Iterator<Item = &str> {
+        let is_bound = |portal: &Portal| match portal.prepared.statement.as_deref() {
+            Some(Statement::Query(query)) => {
+                matches!(portal.state, PortalState::Ready) && only_reads(query)
+            }
+            _ => false,
+        };
+        self.iter().filter(move |(_, portal)| is_bound(portal)).map(|(name, _)| name)
     }
 
     pub fn close(&mut self, name: &str, cell: &SessionCell) {
@@ -277,7 +302,9 @@ pub enum PortalState {
     Running(Box<Running>),
     /// All rows have been returned.
     Finished,
-    /// The portal's statement has raised an error.
+    /// An Execute message has returned the last rows, with this command tag.
+    Completed(String),
+    /// The portal cannot be run: its statement has raised an error, or has ended without a result.
     Failed,
 }
 

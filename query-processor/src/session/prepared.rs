@@ -38,13 +38,11 @@ impl PreparedStatements {
 
     /// Finds a statement, or fails with 26000.
     pub fn require(&self, name: &str) -> SqlResult<Arc<Prepared>> {
-        self.by_name.get(name).cloned().ok_or_else(|| {
-            let message = match name {
-                "" => "unnamed prepared statement does not exist".to_owned(),
-                name => format!("prepared statement \"{name}\" does not exist"),
-            };
-            SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message)
-                .routine("FetchPreparedStatement")
+        let missing = |message: &str| SqlError::new(sqlstate::INVALID_SQL_STATEMENT_NAME, message);
+        self.by_name.get(name).cloned().ok_or_else(|| match name {
+            "" => missing("unnamed prepared statement does not exist"),
+            name => missing(&format!("prepared statement \"{name}\" does not exist"))
+                .routine("FetchPreparedStatement"),
         })
     }
 
@@ -78,8 +76,10 @@ impl PreparedStatements {
         removed
     }
 
+    /// Removes the named statements.
     pub fn clear(&mut self) {
-        for (name, _) in std::mem::take(&mut self.by_name) {
+        let unnamed = self.by_name.remove_entry("");
+        for (name, _) in std::mem::replace(&mut self.by_name, unnamed.into_iter().collect()) {
             self.mark_changed(&name);
         }
     }

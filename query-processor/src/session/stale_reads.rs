@@ -160,7 +160,7 @@ fn as_of_timestamp(session: &mut Session, expression: &Expr) -> SqlResult<Timest
 }
 
 /// Whether the query's text has no writes, row locks or INTO clause.
-fn only_reads(query: &ast::Query) -> bool {
+pub(super) fn only_reads(query: &ast::Query) -> bool {
     let writes = |with: &ast::With| {
         with.tables.iter().any(|table| !matches!(*table.statement, Statement::Query(_)))
     };

@@ -118,6 +118,9 @@ pub(super) fn wants_first_rows_early(declare: &ast::DeclareCursor) -> bool {
 }
 
 pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResult<UtilityResult> {
+    if session.portals.is_active(&fetch.cursor) {
+        return Err(errors::failed_portal(&fetch.cursor));
+    }
     let mut portal =
         session.portals.remove(&fetch.cursor).ok_or_else(|| no_cursor(&fetch.cursor))?;
     if !portal.is_cursor {
@@ -203,7 +206,7 @@ async fn read_rows(
                 return Err(errors::unsupported("FETCH from the portal of a utility statement"));
             }
             PortalState::Running(running) => running,
-            ended @ (PortalState::Finished | PortalState::Failed) => {
+            ended @ (PortalState::Finished | PortalState::Completed(_) | PortalState::Failed) => {
                 portal.state = ended;
                 break;
             }
@@ -329,6 +332,10 @@ pub fn close_cursor(
             portals.close_cursors(cell);
             tag("CLOSE CURSOR ALL")
         }
+        Some(name) if portals.is_active(name) => Err(SqlError::new(
+            sqlstate::INVALID_CURSOR_STATE,
+            format!("cannot drop active portal \"{name}\""),
+        )),
         Some(name) => match portals.remove(name) {
             Some(_) => {
                 cell.set_cursor_position(name, None);

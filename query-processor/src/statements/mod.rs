@@ -15,7 +15,7 @@ pub(crate) mod prepare;
 mod set;
 pub(crate) mod snapshots;
 pub(crate) mod subscriptions;
-mod transaction_control;
+pub mod transaction_control;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -160,12 +160,10 @@ pub(super) fn deallocate(
             prepared.clear();
             tag("DEALLOCATE ALL")
         }
-        Some(name) => match prepared.remove(name) {
-            Some(_) => tag("DEALLOCATE"),
-            None => Err(SqlError::new(
-                sqlstate::INVALID_SQL_STATEMENT_NAME,
-                format!("prepared statement \"{name}\" does not exist"),
-            )),
-        },
+        Some(name) => {
+            prepared.require(name)?;
+            prepared.remove(name);
+            tag("DEALLOCATE")
+        }
     }
 }

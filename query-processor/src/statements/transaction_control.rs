@@ -82,6 +82,20 @@ fn roll_back_to_savepoint(session: &mut Session, name: &str) -> SqlResult<Utilit
     tag("ROLLBACK")
 }
 
+/// Undoes the settings of a failed block or savepoint without waiting for its ROLLBACK, so that the
+/// client hears of that with the error. The transaction's modes stay, for AND CHAIN.
+pub fn undo_failed_settings(session: &Session) {
+    let Some(block) = session.block.get().filter(|block| block.is_failed()) else { return };
+    let modes = current_modes(session);
+    session.cell.undo_settings(block.setting_mark());
+    modes.into_iter().for_each(|(mode, value)| session.cell.set(mode, value, true));
+}
+
+fn current_modes(session: &Session) -> [(&'static str, Option<String>); MODES.len()] {
+    let shown = |mode| session.cell.with_settings(|all| all.get(mode).map(str::to_owned));
+    MODES.map(|mode| (mode, shown(mode)))
+}
+
 fn set_transaction(session: &mut Session, modes: &[TransactionMode]) -> SqlResult<UtilityResult> {
     if !session.in_transaction_block() {
         let message = "SET TRANSACTION can only be used in transaction blocks";
@@ -211,9 +225,7 @@ pub(super) async fn end_transaction(
     chain: Option<BlockKind>,
 ) -> SqlResult<()> {
     let modes = session.block.modes();
-    let shown =
-        |mode| session.cell.with_settings(|settings| (mode, settings.get(mode).map(str::to_owned)));
-    let chained = chain.map(|kind| (kind, MODES.map(shown)));
+    let chained = chain.map(|kind| (kind, current_modes(session)));
     if commits {
         commit(session).await?;
     } else {

@@ -50,6 +50,7 @@ pub async fn copy_out(session: &mut Session, copy: &ast::Copy, text: &Arc<str>) 
         let step;
         (running, step) = next_batch(session, running, BATCH_ROWS.get(), sent).await?;
         sent += step.rows.len() as u64;
+        session.client.send_notices();
         for row in &step.rows {
             wire::message(session.client.output(), b'd', |output| {
                 if !is_binary {

@@ -32,7 +32,7 @@ use crate::session::Session;
 use crate::session::admission::count_writes;
 use crate::session::execute::run_blocking;
 use crate::session::locking::lock_relations;
-use crate::session::output::complete_utility;
+use crate::session::output::{complete_utility, send_error};
 use crate::session::snapshot::statement_environment;
 use crate::statements::copy::importer::Importer;
 use crate::statements::copy::options::{CopyFormat, CopyOptions};
@@ -122,10 +122,12 @@ async fn copy_in(session: &mut Session, copy: &ast::Copy) -> SqlResult<()> {
             // Flush and Sync are ignored while data is expected.
             b'H' | b'S' => {}
             kind => {
-                return Err(SqlError::new(
-                    sqlstate::PROTOCOL_VIOLATION,
-                    format!("unexpected message type 0x{kind:02X} during COPY from stdin"),
-                ));
+                let violation = |text: &str| SqlError::new(sqlstate::PROTOCOL_VIOLATION, text);
+                let text = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
+                send_error(session, &violation(&text), "");
+                // The client would take the replies to its next message for those to this one.
+                let text = "terminating connection because protocol synchronization was lost";
+                return Err(violation(text).severity(Severity::Fatal));
             }
         }
     }

@@ -8,6 +8,7 @@ mod encodings;
 mod hba;
 mod hostile;
 mod panics;
+mod portals;
 mod protocol;
 mod reply_timing;
 mod resource_limits;
