@@ -167,7 +167,9 @@ impl Run {
             ]),
             Tier::Unit => combine([rust("unit tests and simulators", 390), self.generators()]),
             Tier::Faults => rust("fault tests", 540),
-            Tier::Compat => combine([rust("tests that need set-up", 120), self.clients()]),
+            Tier::Compat => {
+                combine([rust("tests that need set-up", 120), self.protocol(), self.clients()])
+            }
             Tier::Variants => rust("variants", 600),
             Tier::Long => rust("long tests", 1500),
         }
@@ -185,6 +187,18 @@ impl Run {
                 ])
             },
         )
+    }
+
+    fn protocol(&self) -> Outcome {
+        let runs = [
+            ("wire protocol", "--seed=1"),
+            ("wire protocol with TLS", "--seed=1001 --tls"),
+            ("wire protocol with process isolation", "--seed=2001 --process-isolation"),
+        ];
+        combine(runs.map(|(name, options)| {
+            let arguments = format!("diff-postgres --protocol --rounds=150 --jobs=4 {options}");
+            self.differential(name, 13, &arguments)
+        }))
     }
 
     fn clients(&self) -> Outcome {

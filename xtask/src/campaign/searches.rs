@@ -39,6 +39,7 @@ const SHORT: &[Search] = &[
     search("changes", 60, "cargo xtask diff-postgres --random-changes --seed {seed} --rounds 20"),
     search("programs", 60, "cargo xtask diff-postgres --programs --seed {seed} --rounds 40"),
     search("effects", 45, "cargo xtask diff-postgres --effects --seed {seed} --rounds 50"),
+    search("protocol", 60, "cargo xtask diff-postgres --protocol --seed {seed} --rounds 2000"),
     search("lock-order", 60, "cargo xtask diff-postgres --lock-order --seed {seed} --rounds 16"),
     search(
         "interleavings",

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use client::{PATIENCE, Transport};
-use play::{Database, Finding};
+use play::{Database, Finding, Verdict};
 use sequence::{Sequence, Step};
 
 use super::grammar::{self, Grammar};
@@ -42,6 +42,7 @@ struct Run<'a> {
     replies: AtomicUsize,
     pauses: AtomicUsize,
     waits: AtomicUsize,
+    refusals: AtomicUsize,
     findings: AtomicUsize,
 }
 
@@ -64,6 +65,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         replies: AtomicUsize::new(0),
         pauses: AtomicUsize::new(0),
         waits: AtomicUsize::new(0),
+        refusals: AtomicUsize::new(0),
         findings: AtomicUsize::new(0),
     };
     println!("seed {}", run.first_seed);
@@ -74,11 +76,13 @@ pub fn run(options: &Options) -> Result<(), String> {
         jobs.into_iter().try_for_each(|job| job.join().expect("no job panics"))
     })?;
     let (rounds, seconds) = (run.rounds.into_inner(), run.begun.elapsed().as_secs());
-    let [replies, pauses, waits, findings] =
-        [run.replies, run.pauses, run.waits, run.findings].map(AtomicUsize::into_inner);
+    let [replies, pauses, waits, refusals, findings] =
+        [run.replies, run.pauses, run.waits, run.refusals, run.findings]
+            .map(AtomicUsize::into_inner);
     println!(
         "{replies} replies, {pauses} pauses and {waits} waits in {rounds} rounds, {seconds} s"
     );
+    println!("{refusals} rounds ended at an unsupported statement");
     match findings {
         0 if waits == 0 && rounds >= ROUNDS_FOR_A_WAIT => Err("no session waited".to_owned()),
         0 => Ok(()),
@@ -127,8 +131,15 @@ impl Run<'_> {
         self.pauses.fetch_add(record.pauses(), Relaxed);
         self.waits.fetch_add(record.waits(), Relaxed);
         match pair.quorate.check(sequence, &record, PATIENCE)? {
-            Some(finding) if self.options.random.shrink => pair.shrink(sequence, finding).map(Some),
-            found => Ok(found),
+            Verdict::Equal => Ok(None),
+            Verdict::Refused => {
+                self.refusals.fetch_add(1, Relaxed);
+                Ok(None)
+            }
+            Verdict::Different(finding) if self.options.random.shrink => {
+                pair.shrink(sequence, finding).map(Some)
+            }
+            Verdict::Different(finding) => Ok(Some(finding)),
         }
     }
 }
@@ -144,8 +155,10 @@ impl Pair<'_> {
         let mut repeat = |sequence: &Sequence, patience| {
             let sequence = sequence.clone().without_crashes();
             let record = self.postgres.record(&sequence)?;
-            let found = self.quorate.check(&sequence, &record, patience)?;
-            io::Result::Ok(found.filter(|found| found.summary == finding.summary))
+            io::Result::Ok(match self.quorate.check(&sequence, &record, patience)? {
+                Verdict::Different(found) if found.summary == finding.summary => Some(found),
+                _ => None,
+            })
         };
         let mut shortest = sequence.clone();
         for step in (0..sequence.steps.len()).rev() {

@@ -59,6 +59,13 @@ pub struct Record<'a> {
     replies: Vec<Reply>,
 }
 
+pub enum Verdict {
+    Equal,
+    /// The comparison has ended early, at a statement that Quorate does not support.
+    Refused,
+    Different(Finding),
+}
+
 pub struct Finding {
     /// The kind of difference, which a shorter sequence must keep.
     pub summary: String,
@@ -203,19 +210,28 @@ impl<'a> Database<'a> {
         sequence: &Sequence,
         record: &Record<'_>,
         patience: Duration,
-    ) -> io::Result<Option<Finding>> {
+    ) -> io::Result<Verdict> {
         let mut client = self.begin(sequence)?;
-        let mut finding = None;
+        let mut verdict = Verdict::Equal;
         for (index, pause) in record.pauses.iter().enumerate() {
             self.act(&mut client, pause.action)?;
             if let Some(summary) = self.check_pause(&mut client, record, pause, patience)? {
-                let log = record.log(index, &client.transcript.replies);
-                finding = Some(Finding { summary, log });
+                let replies = &client.transcript.replies;
+                let refusal = replies.iter().position(Reply::is_refusal);
+                let agrees = |end| {
+                    Streams::of(&replies[..end]).difference(&Streams::of(&record.replies)).is_none()
+                };
+                verdict = match refusal.is_some_and(agrees) {
+                    true => Verdict::Refused,
+                    false => {
+                        Verdict::Different(Finding { summary, log: record.log(index, replies) })
+                    }
+                };
                 break;
             }
         }
         self.end(client)?;
-        Ok(finding)
+        Ok(verdict)
     }
 
     fn check_pause(

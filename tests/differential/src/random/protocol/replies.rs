@@ -21,6 +21,8 @@ const SHOWN_CHARACTERS: usize = 160;
 /// The routines of errors after which drivers prepare a statement again.
 const ROUTINES: [&str; 3] =
     ["transformAssignedExpr", "RevalidateCachedQuery", "FetchPreparedStatement"];
+/// The message of an error with SQLSTATE 0A000 that PostgreSQL does not have.
+const REFUSAL: &str = "FETCH from the portal of a utility statement is not supported";
 /// The type byte of the reply that stands for the end of the connection.
 pub const CLOSED: u8 = 0;
 
@@ -55,6 +57,11 @@ impl Reply {
     pub fn agrees_with(&self, postgres: &Reply) -> bool {
         (self.kind, &self.text) == (postgres.kind, &postgres.text)
             && postgres.rows.starts_with(&self.rows)
+    }
+
+    /// Whether Quorate has refused something that it is known not to support.
+    pub fn is_refusal(&self) -> bool {
+        self.message == REFUSAL
     }
 
     /// Whether a notice may overtake this reply.
