@@ -139,7 +139,7 @@ async fn feed(mut deployment: Deployment, archive: &str) {
     let idle = "select from pg_replication_slots having not bool_or(active)";
     let is_idle = poll_async(global::LIMIT, || async { rows(&source, idle).await.pop() });
     is_idle.await.expect("the subscriber disconnects");
-    let sessions = write(&publisher, &["feed-7", "feed-late"]).await;
+    let sessions = write(&publisher, &["objects-8", "feed-8", "feed-7", "feed-late"]).await;
     crash([&mut publisher, &mut subscriber], sessions).await;
     deployment.pack(archive, &[("publisher", &publisher), ("subscriber", &subscriber)]);
 }
@@ -181,7 +181,7 @@ async fn standby(mut deployment: Deployment, archive: &str) {
     global::switchover(&primary);
     global::wait_role(&standby, "standby", 2);
     deployment.run(&primary, &["cluster", "set", "--rpo-limit", "1h"]);
-    write(&primary, &["spread"]).await;
+    write(&primary, &["spread", "objects-8"]).await;
     step(&primary, 1).await;
     global::converge(&primary, &standby, "table steps").await;
     tokio::time::sleep(SETTLE).await;
@@ -253,7 +253,7 @@ async fn record_answers(release: &str) {
     let five = ["one", "two", "three", "four", "five"];
     let scripts = ["divided-commit", "divided", "placed", "locks-8"];
     record(&format!("{release}-divided"), five, &scripts).await;
-    record(&format!("{release}-feed"), ["publisher"], &["feed-7", "feed"]).await;
+    record(&format!("{release}-feed"), ["publisher"], &["feed-8", "feed-7", "feed"]).await;
 }
 
 /// Opens the nodes of an archive, and records the first one's answers.

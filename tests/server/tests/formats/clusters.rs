@@ -117,7 +117,12 @@ async fn nodes_of_0_2_0_keep_their_roles_and_storage_shards() {
 
 #[tokio::test]
 async fn standby_of_0_2_0_catches_up_and_switches_over() {
-    let deployment = Deployment::unpack("0.2.0-standby", &[]);
+    assert_standby_continues("0.2.0-standby", &["spread"]).await;
+}
+
+/// Lets the standby catch up, makes it the primary, and reads its objects with `scripts`.
+pub async fn assert_standby_continues(archive: &str, scripts: &[&str]) {
+    let deployment = Deployment::unpack(archive, &[]);
     let mut nodes = deployment.open(["primary", "standby"]);
     let [primary, standby] = &nodes;
     global::wait_role(primary, "primary", 2);
@@ -128,7 +133,7 @@ async fn standby_of_0_2_0_catches_up_and_switches_over() {
     assert_eq!(global::status(primary)["rpo_limit_seconds"], 3_600.0);
 
     global::switchover(standby);
-    assert_answers(standby, &["spread"]).await;
+    assert_answers(standby, scripts).await;
     crash(&mut nodes);
     let [standby, primary] = &nodes;
     global::wait_role(standby, "standby", 3);

@@ -11,6 +11,7 @@ mod format_7;
 mod format_8;
 mod release_0_3_0;
 mod release_0_4_0;
+mod release_0_5_0;
 
 use tests::Server;
 use tests::command::assert_intact;
