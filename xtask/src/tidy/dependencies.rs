@@ -70,7 +70,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "tests/bench" => Layer::Benchmarks,
         "tests/differential" => Layer::Differential,
         "tests/launch" | "tests/growth" => Layer::Launch,
-        folder if folder.starts_with("libs/") => Layer::Library,
+        folder if folder.starts_with("libs/") || folder.starts_with("transactions/") => Layer::Library,
         folder if folder.starts_with("sql/") => Layer::Engine,
         folder if folder.starts_with("clients/") || folder.starts_with("tools/") => Layer::Client,
         folder if folder.starts_with("tests/simulation/") => Layer::Simulation,

@@ -41,7 +41,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "journal/src/group/heartbeats.rs",
             "journal/src/group/pacing.rs",
             "journal/src/group/wire.rs",
-            "libs/commit/",
+            "transactions/commit/",
             "cluster/replication/src/service",
             "cluster/data-directory/",
             "libs/certificates/src/credentials.rs",
