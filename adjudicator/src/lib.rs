@@ -21,6 +21,7 @@
 //! | `push` | pushes closed timestamps to nodes with readers |
 //! | `cluster` | a node's handle to all shards |
 //! | `routed_commit` | runs the coordinator of one commit |
+//! | `coordinator` | the state machine that divides a commit among the shards, and determines its outcome |
 //! | `routing` | sends a request to a shard's current leader |
 //! | `task` | runs one shard's state machine, and performs its outputs |
 //! | `published` | the state that a shard's task shares, and the calls that bypass its inbox |
@@ -45,6 +46,7 @@ pub mod classes;
 pub mod cluster;
 pub mod config;
 mod conflict_history;
+pub mod coordinator;
 mod fences;
 pub mod handover;
 pub mod machine;

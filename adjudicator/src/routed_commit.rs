@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{Action, Coordinator, Event};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use protocol::adjudication::{ShardMessage, ShardStatus};
@@ -12,6 +11,7 @@ use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
 
+use crate::coordinator::{Action, Coordinator, Event};
 use crate::published::Addressed;
 use crate::remote::ShardLeader;
 use crate::routing::Router;

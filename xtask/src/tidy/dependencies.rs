@@ -70,7 +70,9 @@ fn layer(folder: &str) -> Option<Layer> {
         "tests/bench" => Layer::Benchmarks,
         "tests/differential" => Layer::Differential,
         "tests/launch" | "tests/growth" => Layer::Launch,
-        folder if folder.starts_with("libs/") || folder.starts_with("transactions/") => Layer::Library,
+        folder if folder.starts_with("libs/") || folder.starts_with("transactions/") => {
+            Layer::Library
+        }
         folder if folder.starts_with("sql/") => Layer::Engine,
         folder if folder.starts_with("clients/") || folder.starts_with("tools/") => Layer::Client,
         folder if folder.starts_with("tests/simulation/") => Layer::Simulation,
@@ -189,7 +191,7 @@ mod tests {
     #[test]
     fn tidy_lets_role_crates_import_only_libraries() {
         assert!(import("storage", "libs/protocol").is_empty());
-        assert!(import("adjudicator", "libs/coordinator").is_empty());
+        assert!(import("adjudicator", "libs/protocol").is_empty());
         assert_eq!(import("storage", "journal"), ["a crate in storage must not depend on `it`"]);
         assert_eq!(import("gateway", "query-processor").len(), 1);
         assert_eq!(import("storage", "sql/planner").len(), 1);

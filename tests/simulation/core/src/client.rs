@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use adjudicator::coordinator::{Action, Coordinator, Event as CoordinatorEvent};
 use bytes::Bytes;
 use checkers::Status;
 use checkers::durability::Reported;
 use checkers::oracle::{ClientEvent, Observation};
-use coordinator::{Action, Coordinator, Event as CoordinatorEvent};
 use protocol::transaction::{Outcome, Refusal};
 use protocol::{ShardId, Timestamp};
 

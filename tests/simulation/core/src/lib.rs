@@ -7,7 +7,7 @@
 //!      └── replica ◀── merge ◀───┴─────── closed timestamps, entries ◀─────┘
 //! ```
 //!
-//! It runs the production [`adjudicator::Adjudicator`], [`coordinator::Coordinator`] and
+//! It runs the production [`adjudicator::Adjudicator`], [`adjudicator::coordinator::Coordinator`] and
 //! [`crossbar::Merge`]. The rest are models: journals, whose appends become durable, end as unknown
 //! or are lost in an election; storage, which loses unflushed versions in a crash; and clocks, with
 //! offset, drift and steps within or far beyond their error bound.

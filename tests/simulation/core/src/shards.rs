@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use adjudicator::coordinator::Event as CoordinatorEvent;
 use adjudicator::{Adjudicator, Input, Output};
-use coordinator::Event as CoordinatorEvent;
 use crossbar::{Merge, MergeError};
 use protocol::adjudication::{ClosedTimestamp, ShardMessage};
 use protocol::journal::{JournalEntry, JournalError, Position};

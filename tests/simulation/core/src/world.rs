@@ -42,7 +42,7 @@ pub(crate) enum Event {
     },
     Coordinate {
         transaction: usize,
-        event: coordinator::Event,
+        event: adjudicator::coordinator::Event,
     },
     CoordinatorTimeout {
         transaction: usize,

@@ -1,7 +1,7 @@
 //! A model checker for the commit protocol: all interleavings within small bounds, and long random
 //! walks beyond them.
 //!
-//! It runs the production [`adjudicator::Adjudicator`] and [`coordinator::Coordinator`]. The
+//! It runs the production [`adjudicator::Adjudicator`] and [`adjudicator::coordinator::Coordinator`]. The
 //! environment is a model: one abstract journal per shard, a network with unbounded delays, clocks,
 //! and a budget of faults. In any state, the next step may be:
 //!

@@ -4,9 +4,9 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use adjudicator::coordinator::{Coordinator, Event};
 use adjudicator::handover::Handover;
 use adjudicator::{Adjudicator, Config, Input, Mutation, Output};
-use coordinator::{Coordinator, Event};
 use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp, ShardMessage};
 use protocol::journal::{JournalEntry, JournalError, Leadership, Position};
 use protocol::key::ShardMap;
@@ -616,12 +616,12 @@ impl World {
         self.coordinated(transaction, actions);
     }
 
-    fn coordinated(&mut self, transaction: usize, actions: Vec<coordinator::Action>) {
+    fn coordinated(&mut self, transaction: usize, actions: Vec<adjudicator::coordinator::Action>) {
         for action in actions {
             match action {
-                coordinator::Action::Send { to, message } => self.post(to, message),
-                coordinator::Action::Wait { .. } => {}
-                coordinator::Action::Done(outcome) => {
+                adjudicator::coordinator::Action::Send { to, message } => self.post(to, message),
+                adjudicator::coordinator::Action::Wait { .. } => {}
+                adjudicator::coordinator::Action::Done(outcome) => {
                     self.transactions[transaction].reported = Some(outcome);
                 }
             }

@@ -5,7 +5,7 @@ use protocol::key::ShardMap;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{ShardId, Timestamp};
 
-use crate::route::Route;
+use crate::coordinator::route::Route;
 
 /// The maximum number of times that the coordinator sends a commit request. After that it only asks
 /// for the transaction's status.

@@ -31,8 +31,8 @@
 //!
 //! Upholds: A1, D2, L1
 
-mod coordinator;
+mod machine;
 mod route;
 
-pub use coordinator::{Action, Coordinator, Event};
+pub use machine::{Action, Coordinator, Event};
 pub use route::Route;
