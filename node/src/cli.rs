@@ -19,7 +19,7 @@ use admin::{backup, cert, check, restore, safe_to_stop, status};
 use clap::{Args, Parser, Subcommand};
 use data_directory::origin::Method;
 use exit::{Code, Exit};
-use membership::identity::ClusterConfig;
+use membership::member::identity::ClusterConfig;
 use units::parse_duration;
 
 use self::start_options::region;

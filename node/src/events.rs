@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use commit::{new_commit_id, request_at};
-use membership::events::{JournalState, NodeObservation, Observation, State};
+use membership::table::events::{JournalState, NodeObservation, Observation, State};
 use membership::{Member, NodeRecord, Role};
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;

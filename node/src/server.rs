@@ -28,7 +28,7 @@ use data_directory::recovery::{self, Recovery};
 use data_directory::rejoin::{Monitor, RejoinOptions};
 use data_directory::{DataDirectory, Running};
 use exit::{Code, Exit};
-use membership::join::{self, JoinRequest};
+use membership::transfer::join::{self, JoinRequest};
 use membership::{Member, NodeError, NodeState};
 use tokio::net::TcpListener;
 use tokio::signal::unix::SignalKind;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use exit::files::{temporary_path, write_private};
 use exit::{Code, Exit, from_io};
-use membership::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
-use membership::record::Role;
+use membership::member::identity::{ClusterConfig, FORMAT, Identity, NEWEST_FORMAT};
+use membership::table::record::Role;
 use parking_lot::Mutex;
 use protocol::storage_shard::StorageShard;
 use rustix::fs::{FlockOperation, flock};
@@ -527,7 +527,7 @@ pub fn attribute_to_corruption(exit: Exit, path: &Path) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use membership::identity::{FORMAT_WITH_HOMES, JoinProgress};
+    use membership::member::identity::{FORMAT_WITH_HOMES, JoinProgress};
     use protocol::ClusterVersion;
 
     use super::*;

@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use exit::from_io;
-use membership::disk::FreeSpace;
-use membership::identity::JoinProgress;
-use membership::platform::Folder;
-use membership::trimming::StorageEvents;
+use membership::health::disk::FreeSpace;
+use membership::member::identity::JoinProgress;
+use membership::member::platform::Folder;
+use membership::transfer::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
 use parking_lot::Mutex;
 use runtime::files::{Files, SystemFiles};

@@ -28,7 +28,7 @@ use exit::{Code, Exit, from_io};
 use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
 use journal::recovery::{StoppedLog, Tail};
-use membership::recovery::plan::{AppliedEntries, Plan, Survey};
+use membership::health::recovery::plan::{AppliedEntries, Plan, Survey};
 use membership::{ChangeError, Identity, Member, NodeRecord, NodeState};
 use parking_lot::Mutex;
 use protocol::{JournalId, ServiceId, Timestamp};
@@ -341,7 +341,7 @@ impl Recovery {
         let Some(mut record) = record.filter(|one| one.progress == Progress::Edited) else {
             return Ok(());
         };
-        let remove = |snapshot: &membership::view::MembershipSnapshot| {
+        let remove = |snapshot: &membership::table::view::MembershipSnapshot| {
             let is_gone = |node: &u32| {
                 snapshot.nodes.iter().any(|one| one.node == *node && one.state == NodeState::Gone)
             };

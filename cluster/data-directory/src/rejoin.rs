@@ -1,7 +1,7 @@
 //! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
 //!
 //! 1. A peer confirms that the cluster can do without the node's data
-//!    ([`membership::replacement`]). Without that confirmation nothing changes.
+//!    ([`membership::transfer::replacement`]). Without that confirmation nothing changes.
 //! 2. The node writes `rejoin.json`, marks its id as removed so that it never votes under that id
 //!    again, and restarts.
 //! 3. At startup the node moves its old files to `damaged/`, and joins through the peers listed in
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use exit::{Code, Exit, from_io};
 use journal::recovery::is_absent;
-use membership::replacement::ask_for_release;
+use membership::transfer::replacement::ask_for_release;
 use membership::{NodeError, NodeRecord, NodeState, Platform};
 use protocol::Feature;
 use runtime::files::SystemFiles;
@@ -94,7 +94,8 @@ impl Rejoin {
             }
             return Ok(Some((rejoin, true)));
         }
-        let is_joining = identity.joined == Some(membership::identity::JoinProgress::Admitted);
+        let is_joining =
+            identity.joined == Some(membership::member::identity::JoinProgress::Admitted);
         Ok(is_joining.then_some((rejoin, false)))
     }
 }
@@ -251,7 +252,7 @@ impl Candidate<'_> {
 
 /// The nodes in the address cache, which is readable even if storage is not.
 pub fn cached_nodes(platform: &Arc<dyn Platform>) -> Vec<NodeRecord> {
-    membership::view::load_cache(&**platform)
+    membership::table::view::load_cache(&**platform)
 }
 
 /// Fails if an established member of a multi-node cluster has neither a WAL nor its end file. Such

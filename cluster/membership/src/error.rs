@@ -18,7 +18,7 @@ pub enum NodeError {
     /// A comparison with the clocks of other nodes shows an offset above `--max-clock-offset`.
     #[error("{0}")]
     Clock(String),
-    /// The process must restart to continue a [resync](crate::resync), which replaces this node's
+    /// The process must restart to continue a [resync](crate::transfer::resync), which replaces this node's
     /// rows with a copy from another node.
     #[error("{0}")]
     Restart(String),

@@ -25,12 +25,15 @@ use storage::repair::{RangePart, RangeRequest};
 use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use self::released::{Checked, assert_unchanged, compare};
-use crate::heartbeat::{Heartbeat, Progress};
-use crate::placement::distances::Measurements;
-use crate::placer::{Load, SlotSizes, Space};
-use crate::{
-    ClusterSettings, NodeState, Role, clocks, cluster_version, join, recovery, stale_data_check,
-};
+use crate::health::heartbeat::{Heartbeat, Progress};
+use crate::health::recovery;
+use crate::health::stale_data_check;
+use crate::member::clocks;
+use crate::member::cluster_version;
+use crate::placement::placer::{Load, SlotSizes, Space};
+use crate::placement::replicas::distances::Measurements;
+use crate::transfer::join;
+use crate::{ClusterSettings, NodeState, Role};
 
 /// The value encodes to the golden bytes, and those bytes decode without loss.
 pub fn binary<T: Serialize + DeserializeOwned>(golden: &str, value: &str) -> Checked {

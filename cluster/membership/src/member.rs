@@ -8,9 +8,15 @@
 //!
 //! The caller watches [`Member::failed`] throughout and ends the process when it resolves.
 
+pub mod clocks;
+pub mod cluster_version;
+pub mod hooks;
+pub mod identity;
+pub mod platform;
 mod routing;
 pub(crate) mod startup;
 pub(crate) mod wal_scrub;
+pub(crate) mod witness;
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -31,26 +37,27 @@ use storage::{Storage, StorageOptions};
 use tokio::sync::watch;
 use transport::Network;
 
-use crate::changes::MembershipChanges;
-use crate::clocks::{ClockStatus, ClockSync};
-use crate::cluster_version::Versions;
-use crate::comparison::{Comparison, Report};
-use crate::disk::DiskHealth;
-use crate::disk::monitor::DiskMonitor;
-use crate::heartbeat::Heartbeats;
-use crate::hooks::Hooks;
-use crate::join::JoinRequest;
-use crate::moves::{self, Mover};
-use crate::placement::succession::successor_at_stop;
-use crate::placer::{self, Placer};
-use crate::platform::blocking;
-use crate::quorum::QuorumMonitor;
-use crate::remote_reads::RemoteReplicas;
-use crate::repair::{Missing, RepairState};
-use crate::resync::{Cause, Resync};
+use crate::health::disk::DiskHealth;
+use crate::health::disk::monitor::DiskMonitor;
+use crate::health::heartbeat::Heartbeats;
+use crate::health::quorum::QuorumMonitor;
+use crate::member::clocks::{ClockStatus, ClockSync};
+use crate::member::cluster_version::Versions;
+use crate::member::hooks::Hooks;
+use crate::member::platform::blocking;
+use crate::placement::placer::{self, Placer};
+use crate::placement::replicas::succession::successor_at_stop;
+use crate::requests::remote_reads::RemoteReplicas;
+use crate::requests::short_lead;
+use crate::table::changes::MembershipChanges;
+use crate::transfer::comparison::{Comparison, Report};
+use crate::transfer::join::JoinRequest;
+use crate::transfer::moves::{self, Mover};
+use crate::transfer::repair::{Missing, RepairState};
+use crate::transfer::resync::{Cause, Resync};
 use crate::{
     ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
-    Platform, short_lead,
+    Platform,
 };
 
 /// How long the node of a single-node cluster may take to replay its journals at startup.
@@ -70,7 +77,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The source of cluster time.
 pub enum ClockSource {
-    /// The machine's clock, [synchronized](crate::clocks) with the peers. `max_offset` is the bound
+    /// The machine's clock, [synchronized](crate::member::clocks) with the peers. `max_offset` is the bound
     /// on the wall clock's error that the operator has declared, if any, and `chronyd` the command
     /// port at which to ask for one. With `may_share`, nodes on loopback addresses read one hardware
     /// counter, and need not measure their offsets.
@@ -162,7 +169,7 @@ pub struct Member {
     crossbar: Arc<Crossbar>,
     pusher: Arc<ClosedTimestampPusher>,
     commits: Arc<dyn Commit>,
-    awaited_commits: Arc<crate::commit::deliveries::AwaitedCommits>,
+    awaited_commits: Arc<crate::requests::commit::deliveries::AwaitedCommits>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
     placer: Arc<Placer>,
@@ -226,12 +233,12 @@ impl Member {
     }
 
     /// Sets the one observer of the commits that this node's journals deliver.
-    pub fn observe_commits(&self, observer: crate::commit::deliveries::CommitObserver) {
+    pub fn observe_commits(&self, observer: crate::requests::commit::deliveries::CommitObserver) {
         assert!(self.awaited_commits.observer.set(observer).is_ok(), "commits have one observer");
     }
 
     /// Sets the one observer of the commits that this node's adjudicators have decided, and append.
-    pub fn observe_decisions(&self, observer: crate::commit::deliveries::CommitObserver) {
+    pub fn observe_decisions(&self, observer: crate::requests::commit::deliveries::CommitObserver) {
         let is_first = self.awaited_commits.decision_observer.set(observer).is_ok();
         assert!(is_first, "decisions have one observer");
     }

@@ -13,7 +13,7 @@ use data_directory::origin::{self, Origin};
 use data_directory::small_files::ARCHIVE_OPTIONS;
 use exit::Exit;
 use journal::WalBudget;
-use membership::trimming::retention;
+use membership::transfer::trimming::retention;
 use membership::{Member, NodeState, Role};
 use protocol::ServiceId;
 use protocol::journal::BoxFuture;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use exit::{Code, Exit};
 use membership::Role;
-use membership::identity::FORMAT;
-use membership::join::JoinRequest;
+use membership::member::identity::FORMAT;
+use membership::transfer::join::JoinRequest;
 use protocol::storage_shard::StorageShard;
 use tokio::net::TcpListener;
 

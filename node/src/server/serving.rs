@@ -13,7 +13,7 @@ use std::time::Duration;
 use exit::{Code, Exit};
 use gateway::{ClientListener, Gateway};
 use membership::Member;
-use membership::record::NodeState;
+use membership::table::record::NodeState;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 

@@ -50,7 +50,8 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     )?;
     let (membership, sessions) = (member.membership().clone(), status.sessions.clone());
     member.pusher().expect_readers_while(move || {
-        membership::streams::regions::are_several(&membership) && !sessions.clients().is_empty()
+        membership::transfer::streams::regions::are_several(&membership)
+            && !sessions.clients().is_empty()
     });
     // A child process cannot read above the watermark.
     if options.qp_isolation == Isolation::Thread {

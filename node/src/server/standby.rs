@@ -11,7 +11,7 @@ use data_directory::disk_space::SpaceGuard;
 use data_directory::origin::Origin;
 use data_directory::small_files::ACCEPTED_UPSTREAM;
 use exit::{Code, Exit};
-use membership::identity::ClusterConfig;
+use membership::member::identity::ClusterConfig;
 use membership::{Identity, Member};
 use protocol::ClusterVersion;
 use query_processor::Services;

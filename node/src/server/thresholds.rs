@@ -1,7 +1,7 @@
 //! Applies `--tiny-thresholds`, an option for tests, to the limits that the node passes to its
 //! roles as configuration.
 
-use membership::hooks::Hooks;
+use membership::member::hooks::Hooks;
 use protocol::threshold::Threshold;
 use storage::{DiskOptions, PageOptions};
 

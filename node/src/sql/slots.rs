@@ -9,7 +9,7 @@ use archive::stream::{CommitStream, Holder, Positions, Retention, StreamPosition
 use data_directory::disk_space::SpaceGuard;
 use journal::{ReadError, WalBudget};
 use membership::Member;
-use membership::disk::DiskHealth;
+use membership::health::disk::DiskHealth;
 use metrics::gauge;
 use parking_lot::Mutex;
 use protocol::journal::Position;

@@ -12,7 +12,7 @@ use data_directory::recovery::detach::DetachRecovery;
 use data_directory::small_files::ADDRESS_CACHE;
 use data_directory::{DirectoryLock, copies};
 use exit::{Code, Exit};
-use membership::identity::JoinProgress;
+use membership::member::identity::JoinProgress;
 use membership::{Identity, NodeState, Role};
 use protocol::storage_shard::StorageShard;
 use serde::Deserialize;

@@ -14,7 +14,7 @@ use data_directory::{DataDirectory, DirectoryLock};
 use exit::{Exit, from_io};
 use indicatif::{HumanBytes, ProgressBar};
 use membership::Identity;
-use membership::identity::ClusterConfig;
+use membership::member::identity::ClusterConfig;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, StoredRow};
 use protocol::{TableId, Timestamp};

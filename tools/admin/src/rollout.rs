@@ -94,7 +94,7 @@ pub fn agent() -> Agent<LocalNodes> {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         oldest_cluster_version: ClusterVersion::OLDEST.0,
         latest_cluster_version: ClusterVersion::LATEST.0,
-        newest_format: membership::identity::NEWEST_FORMAT,
+        newest_format: membership::member::identity::NEWEST_FORMAT,
     };
     Agent::new(LocalNodes, release)
 }

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use exit::{Code, Exit};
-use membership::record::{NodeState, PlacementMode};
+use membership::table::record::{NodeState, PlacementMode};
 
 use crate::api::STATUS_PATH;
 use crate::api::status::{CORRUPT, StatusDocument};

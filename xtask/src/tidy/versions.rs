@@ -10,7 +10,7 @@ const NUMBERED: &str = "ClusterVersion::V";
 const ALLOWED: &[&str] = &[
     "libs/protocol/src/version.rs",
     // Maps the formats of data directories to versions.
-    "cluster/membership/src/identity.rs",
+    "cluster/membership/src/member/identity.rs",
     // Models and simulations choose the version at which they start.
     "cluster/replication/src/model/",
     "tests/",

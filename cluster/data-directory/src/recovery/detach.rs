@@ -6,7 +6,7 @@ use std::path::Path;
 
 use exit::Exit;
 use membership::Identity;
-use membership::recovery::plan::{AppliedEntries, Plan};
+use membership::health::recovery::plan::{AppliedEntries, Plan};
 use protocol::{JournalId, Timestamp};
 use storage::Storage;
 

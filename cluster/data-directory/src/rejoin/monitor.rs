@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use exit::{Code, Exit};
 use futures::FutureExt;
 use futures::future::{FusedFuture, join_all};
-use membership::replacement::Claim;
+use membership::transfer::replacement::Claim;
 use membership::{Identity, Member};
 use protocol::ServiceId;
 use transport::TransportConfig;

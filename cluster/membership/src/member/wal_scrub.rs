@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Context, Member, TRANSFER_TIMEOUT};
 use crate::NodeError;
-use crate::comparison::has_intact_wal;
-use crate::platform::blocking;
+use crate::member::platform::blocking;
+use crate::transfer::comparison::has_intact_wal;
 
 /// The pause before each attempt to repair doubles between these limits.
 const PAUSE_MIN: Duration = Duration::from_secs(2);

@@ -1,7 +1,7 @@
 //! Whether the cluster survives the loss of a whole zone or region.
 
 use membership::NodeRecord;
-use membership::fault_tolerance::minimum_replicas;
+use membership::health::fault_tolerance::minimum_replicas;
 use web_console::Survives;
 
 pub fn survives(running: &[NodeRecord], voters_of_journals: &[&[u64]]) -> Survives {

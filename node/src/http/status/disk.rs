@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin::api::status::DiskStatus;
 use data_directory::disk_space::{DiskUsage, SpaceGuard};
 use exit::Exit;
-use membership::disk::DiskHealth;
+use membership::health::disk::DiskHealth;
 use parking_lot::Mutex;
 use storage::Storage;
 

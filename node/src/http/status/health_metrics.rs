@@ -2,7 +2,7 @@
 //! role exports itself.
 
 use admin::api::status::StatusDocument;
-use membership::disk::DiskHealth;
+use membership::health::disk::DiskHealth;
 use metrics::{counter, gauge, histogram};
 
 use super::NodeStatus;

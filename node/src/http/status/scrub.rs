@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use admin::api::status::ScrubStatus;
-use membership::repair::Missing;
+use membership::transfer::repair::Missing;
 use protocol::storage::ReadStorage;
 use query_processor::check::KeyNames;
 use storage::engine::{KeyRange, Space};

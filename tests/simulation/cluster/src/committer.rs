@@ -9,7 +9,7 @@ use commit::staged::state::is_block;
 use commit::{Committer, Guard, Host, PendingReads, StagedStorage};
 use futures::future::join_all;
 use membership::Member;
-use membership::remote_reads::RemoteReplicas;
+use membership::requests::remote_reads::RemoteReplicas;
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crossbar::Crossbar;
 use journal::{Entries, JournalConfig};
 use membership::Role;
-use membership::hooks::{Event, Hooks, Mutation};
+use membership::member::hooks::{Event, Hooks, Mutation};
 use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::{JournalId, Timestamp};

@@ -32,7 +32,7 @@ pub enum Mutant {
     /// Deliberate bug: a restarted node applies deltas twice.
     ApplyAgain,
     Replication(replication::simulated::Mutation),
-    Membership(membership::hooks::Mutation),
+    Membership(membership::member::hooks::Mutation),
     Moves(storage::moves::Mutation),
     Commit(commit::Mutation),
     Reads(commit::Mutation),
@@ -43,7 +43,7 @@ pub enum Mutant {
 impl Mutant {
     /// The fault mix that reaches the mutated code, if the rotation seldom does.
     pub(crate) fn mix(self) -> Option<&'static str> {
-        use membership::hooks::Mutation::{
+        use membership::member::hooks::Mutation::{
             DropBeforeCopy, LeaveBeforeCopy, RemoveVoterFirst, WitnessSkipsPositions,
         };
         match self {
@@ -99,39 +99,39 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
     ("closed timestamps exceed the ceiling", Mutant::Adjudicator(Mutation::CloseAboveCeiling)),
     (
         "a witness does not store its journal positions",
-        Mutant::Membership(membership::hooks::Mutation::WitnessSkipsPositions),
+        Mutant::Membership(membership::member::hooks::Mutation::WitnessSkipsPositions),
     ),
     (
         "a silent voter is removed before its replacement is added",
-        Mutant::Membership(membership::hooks::Mutation::RemoveVoterFirst),
+        Mutant::Membership(membership::member::hooks::Mutation::RemoveVoterFirst),
     ),
     (
         "a slot is dropped before it has been copied",
-        Mutant::Membership(membership::hooks::Mutation::DropBeforeCopy),
+        Mutant::Membership(membership::member::hooks::Mutation::DropBeforeCopy),
     ),
     (
         "a leaving node is removed before its slots have been copied",
-        Mutant::Membership(membership::hooks::Mutation::LeaveBeforeCopy),
+        Mutant::Membership(membership::member::hooks::Mutation::LeaveBeforeCopy),
     ),
     (
         "a stream omits the commits that have no rows for its node",
-        Mutant::Membership(membership::hooks::Mutation::OmitFilteredCommits),
+        Mutant::Membership(membership::member::hooks::Mutation::OmitFilteredCommits),
     ),
     (
         "a gain relies on entries that were filtered before it began",
-        Mutant::Membership(membership::hooks::Mutation::KeepNarrowEntries),
+        Mutant::Membership(membership::member::hooks::Mutation::KeepNarrowEntries),
     ),
     (
         "trimming ignores the nodes that follow by stream",
-        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresFollowers),
+        Mutant::Membership(membership::member::hooks::Mutation::TrimIgnoresFollowers),
     ),
     (
         "trimming ignores the readers on nodes without a log",
-        Mutant::Membership(membership::hooks::Mutation::TrimIgnoresReaders),
+        Mutant::Membership(membership::member::hooks::Mutation::TrimIgnoresReaders),
     ),
     (
         "an empty remote read counts as the end of the journal",
-        Mutant::Membership(membership::hooks::Mutation::TrustEmptyRead),
+        Mutant::Membership(membership::member::hooks::Mutation::TrustEmptyRead),
     ),
     (
         "a gain applies writes beyond its cursor",
@@ -163,7 +163,7 @@ pub const MUTANTS: &[(&str, Mutant)] = &[
     ),
     (
         "a former voter forgets its vote",
-        Mutant::Membership(membership::hooks::Mutation::ForgetVote),
+        Mutant::Membership(membership::member::hooks::Mutation::ForgetVote),
     ),
     ("reads ignore the blocks of a published transaction", Mutant::Commit(Rule::HidePublished)),
     ("reads show the rows that are inserted in place", Mutant::Commit(Rule::ShowInserted)),

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use commit::Committer;
 use journal::DiskLatency;
-use membership::identity::{FORMAT, JoinProgress};
-use membership::join::{self, Admission, JoinRequest};
+use membership::member::identity::{FORMAT, JoinProgress};
 use membership::member::{ClockSource, MemberConfig, Opened};
+use membership::transfer::join::{self, Admission, JoinRequest};
 use membership::{Divide, Locality, Member, NodeError, NodeState, Platform, Role};
 use parking_lot::Mutex;
 use protocol::ClusterVersion;

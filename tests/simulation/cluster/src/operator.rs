@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use futures::FutureExt;
 use journal::GroupStatus;
-use membership::streams::follows_by_stream;
+use membership::transfer::streams::follows_by_stream;
 use membership::{Command, NodeRecord, NodeState, Role};
 use protocol::JournalId;
 use protocol::slots::SlotSet;

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::platform::Folder;
-use membership::view::MembershipSnapshot;
+use membership::member::platform::Folder;
+use membership::table::view::MembershipSnapshot;
 use membership::{NodeRecord, NodeState};
 use protocol::Timestamp;
 use protocol::slots::SlotSet;

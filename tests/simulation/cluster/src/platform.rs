@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::disk::FreeSpace;
-use membership::platform::Folder;
-use membership::trimming::StorageEvents;
+use membership::health::disk::FreeSpace;
+use membership::member::platform::Folder;
+use membership::transfer::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
 use runtime::files::Files;
 use storage::engine::Space;

@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use journal::DiskLatency;
-use membership::identity::ClusterConfig;
-use membership::platform::Folder;
+use membership::member::identity::ClusterConfig;
+use membership::member::platform::Folder;
 use membership::{Identity, NodeError};
 use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};

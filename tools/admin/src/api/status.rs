@@ -4,9 +4,9 @@ mod disk;
 mod redundancy;
 
 use archive::service as backup;
-use membership::cluster_version::VersionStatus;
-use membership::disk::DiskHealth;
-use membership::fault_tolerance::FaultTolerance;
+use membership::health::disk::DiskHealth;
+use membership::health::fault_tolerance::FaultTolerance;
+use membership::member::cluster_version::VersionStatus;
 use membership::{ClusterSettings, Divide, NodeState, PlacementMode, Role};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The part of a node's status document that describes its disk, and the warnings derived from that
 //! part.
 
-use membership::disk::DiskHealth;
+use membership::health::disk::DiskHealth;
 use serde::{Deserialize, Serialize};
 
 /// Disk space is low if the free space is below both this percentage and [`AMPLE_BYTES`].

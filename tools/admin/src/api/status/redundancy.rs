@@ -1,6 +1,6 @@
 //! Compares the available voters and row replicas with the numbers that the cluster should have.
 
-use membership::fault_tolerance::{minimum_replicas, minimum_wanted_replicas};
+use membership::health::fault_tolerance::{minimum_replicas, minimum_wanted_replicas};
 use membership::{ClusterSettings, NodeRecord};
 use serde::{Deserialize, Serialize};
 

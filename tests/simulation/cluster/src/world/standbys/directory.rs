@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use membership::Identity;
-use membership::identity::ClusterConfig;
-use membership::platform::Folder;
+use membership::member::identity::ClusterConfig;
+use membership::member::platform::Folder;
 use runtime::files::{Files, SimulatedFiles};
 use simulation_core::plan::MILLI;
 use uuid::Uuid;

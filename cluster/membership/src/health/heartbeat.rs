@@ -1,0 +1,466 @@
+//! Node heartbeats: once a second every node polls every other. These are separate from Raft's
+//! heartbeats.
+//!
+//! | a heartbeat gives | used for |
+//! | --- | --- |
+//! | liveness and round-trip time | [`crate::health::quorum`], choosing a replica in [`crate::requests::remote_reads`] |
+//! | the node's time and clock bound | status, and binaries of cluster version 1 ([`crate::member::clocks`]) |
+//! | its commit count | placing leaders near the writers |
+//! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
+//! | its disk's health and longest wait | judging this node's disk; choosing leaders |
+//! | its watermark | avoiding lagging replicas |
+//! | its view of the polling node's membership state | telling the polling node that it is being drained, even if its disk cannot apply that change |
+//! | the size of its storage, and how many slots its disk can hold | [placing slots](crate::placement::placer) |
+//! | its write load | deciding whether to divide the rows |
+//! | its round trips to other regions, and its recent commits | placing leaders and voters by [latency](crate::placement::replicas::distances) |
+//!
+//! The last six items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! send nor read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use protocol::storage::{ReadStorage, SnapshotPin};
+use protocol::threshold::Threshold;
+use protocol::{Feature, ServiceId, Timestamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use storage::Storage;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use transport::{Caller, Class, Network, Route, Service, Transport};
+
+use crate::health::disk::DiskHealth;
+use crate::health::disk::detector::DiskReport;
+use crate::member::clocks::ClockSync;
+use crate::placement::placer::{Load, LoadMeter, SlotSizes, Space};
+use crate::placement::replicas::distances::{Distances, Measurements, Meter};
+use crate::placement::replicas::write_locality::WriteLocality;
+use crate::{Membership, NodeRecord, NodeState, wire};
+
+/// The interval between heartbeat rounds, and the usual timeout of a heartbeat request.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout for a node in another region is at least this many round trips, up to [`PERIOD_MAX`].
+const SLOWDOWN_MAX: u32 = 10;
+/// The longest time from the start of one round to the start of the next. The failure detector's delays
+/// must be longer, so that one lost heartbeat replaces no voter.
+const PERIOD_MAX: Duration = Duration::from_secs(2);
+/// When a node stops answering heartbeats, its oldest snapshot stays protected from garbage
+/// collection for this many milliseconds.
+const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
+
+/// A node's response to a heartbeat request.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub time: Timestamp,
+    pub clock_error: Duration,
+    pub commits: u64,
+    pub oldest_snapshot: Option<Timestamp>,
+}
+
+/// The fields that newer releases append to a heartbeat response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub disk: DiskReport,
+    pub watermark: Timestamp,
+    pub caller_state: Option<NodeState>,
+}
+
+type Decoded = (
+    Heartbeat,
+    Option<Progress>,
+    Option<Space>,
+    Option<Load>,
+    Option<SlotSizes>,
+    Option<Measurements>,
+);
+
+/// Decodes the next trailing field. If that fails, the later fields are missing too.
+fn next_field<T: DeserializeOwned>(trailing: &mut &[u8]) -> Option<T> {
+    wire::take_optional::<Option<T>>(trailing).unwrap_or_else(|_| {
+        *trailing = &[];
+        None
+    })
+}
+
+/// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
+/// still proves that the node is alive.
+fn decode(body: &[u8]) -> Option<Decoded> {
+    let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
+    let rest = &mut trailing;
+    let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
+    Some((heartbeat, progress, space, load, next_field(rest), next_field(rest)))
+}
+
+/// A heartbeat with its measured round trip.
+#[derive(Clone, Copy, Debug)]
+pub struct HeartbeatResponse {
+    pub heartbeat: Heartbeat,
+    pub round_trip: Duration,
+    /// Whether the responding node lags. It lags if its disk is stalled, or if it still lacks a
+    /// commit that the polling node had applied one heartbeat round earlier.
+    pub is_lagging: bool,
+    /// The responding node's disk health, its watermark, and its view of the polling node's
+    /// membership state. `None` if the responding node runs an older release, which does not send
+    /// them.
+    pub(crate) progress: Option<Progress>,
+    pub(crate) space: Option<Space>,
+    pub(crate) load: Option<Load>,
+    pub(crate) slot_sizes: Option<SlotSizes>,
+}
+
+/// Sends and answers heartbeats.
+pub struct Heartbeats {
+    membership: Arc<Membership>,
+    network: Network,
+    clock: Option<Arc<ClockSync>>,
+    storage: Arc<Storage>,
+    disk: Mutex<DiskReport>,
+    space: Mutex<Option<Space>>,
+    slot_sizes: Mutex<Option<SlotSizes>>,
+    pub(crate) meter: Arc<LoadMeter>,
+    /// Whether this node is fully running. False while it starts or stops.
+    is_in_service: AtomicBool,
+    rounds: AtomicU64,
+    /// The timestamp of the last commit that this node had applied when the last heartbeat round
+    /// began.
+    changed_at: AtomicU64,
+    poll_soon: Notify,
+    commits: AtomicU64,
+    /// Each peer's response in the last heartbeat round.
+    responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
+    pins: Mutex<BTreeMap<u32, (Instant, Option<SnapshotPin>)>>,
+    write_locality: Mutex<WriteLocality>,
+    distance_meter: Mutex<Meter>,
+    /// What each peer has measured, as of its last response.
+    measurements: Mutex<BTreeMap<u32, Measurements>>,
+}
+
+impl Heartbeats {
+    pub(crate) fn new(
+        membership: Arc<Membership>,
+        network: Network,
+        clock: Option<Arc<ClockSync>>,
+        storage: Arc<Storage>,
+    ) -> Arc<Heartbeats> {
+        let (commits, responses, pins, write_locality) = Default::default();
+        Arc::new(Heartbeats {
+            membership,
+            network,
+            clock,
+            storage,
+            disk: Mutex::default(),
+            space: Mutex::default(),
+            slot_sizes: Mutex::default(),
+            meter: Arc::default(),
+            is_in_service: AtomicBool::new(false),
+            rounds: AtomicU64::new(0),
+            changed_at: AtomicU64::new(0),
+            poll_soon: Notify::new(),
+            commits,
+            responses,
+            pins,
+            write_locality,
+            distance_meter: Mutex::default(),
+            measurements: Mutex::default(),
+        })
+    }
+
+    /// Counts one commit whose deciding shard is not assigned to a home region. Heartbeats report
+    /// the count, so that the leaders of such shards can move to the region with the most commits.
+    pub fn count_commit(&self) {
+        self.commits.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The node's response in the last heartbeat round, or `None` if it has not answered.
+    pub fn last_response(&self, node: u32) -> Option<HeartbeatResponse> {
+        if node == self.membership.node_id() {
+            let (heartbeat, progress) = (self.own(), Some(self.progress(node.into())));
+            return Some(HeartbeatResponse {
+                heartbeat,
+                round_trip: Duration::ZERO,
+                is_lagging: false,
+                progress,
+                space: *self.space.lock(),
+                load: self.meter.load(),
+                slot_sizes: *self.slot_sizes.lock(),
+            });
+        }
+        self.responses.lock().get(&node).copied()
+    }
+
+    /// The disk health that `node` reported in the last heartbeat round. `None` if it has not
+    /// answered, or runs an older release.
+    pub fn disk_health(&self, node: u32) -> Option<DiskHealth> {
+        Some(self.last_response(node)?.progress?.disk.health)
+    }
+
+    /// Whether leadership may be moved to the peer `node`. The peer must have answered the last
+    /// heartbeat, must be neither starting nor stopping, and must not have had a full, stalled or
+    /// slow disk lately. These conditions matter because Raft cannot cancel a leadership transfer.
+    /// A failed transfer causes an election, and the leader's row locks are lost.
+    pub(crate) fn may_lead(&self, node: u32) -> bool {
+        let is_willing = |progress: Progress| !progress.disk.is_on_probation;
+        self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
+    }
+
+    pub(crate) fn set_in_service(&self, is_in_service: bool) {
+        self.is_in_service.store(is_in_service, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_disk(&self, disk: DiskReport) {
+        *self.disk.lock() = disk;
+    }
+
+    pub(crate) fn set_space(&self, space: Space) {
+        *self.space.lock() = Some(space);
+    }
+
+    pub(crate) fn set_slot_sizes(&self, sizes: Option<SlotSizes>) {
+        *self.slot_sizes.lock() = sizes;
+    }
+
+    /// The number of finished heartbeat rounds.
+    pub(crate) fn rounds(&self) -> u64 {
+        self.rounds.load(Ordering::Acquire)
+    }
+
+    /// Starts the next heartbeat round without the usual pause.
+    pub(crate) fn poll_soon(&self) {
+        self.poll_soon.notify_one();
+    }
+
+    /// The region that dominates the recent commits, if there is one.
+    pub fn writing_region(&self) -> Option<String> {
+        self.write_locality.lock().region().cloned()
+    }
+
+    /// The measurements of this node, and of the peers that answered in the last round. It is empty in a
+    /// cluster of one region.
+    pub(crate) fn distances(&self) -> Distances {
+        let mut all = self.measurements.lock().clone();
+        all.extend(self.own_measurements().map(|own| (self.membership.node_id(), own)));
+        let mut distances = Distances::default();
+        for (node, measurements) in &all {
+            if let Some(region) = self.region_of(*node) {
+                distances.add(&region, measurements);
+            }
+        }
+        distances
+    }
+
+    fn own_measurements(&self) -> Option<Measurements> {
+        let is_wanted = self.membership.version().has(Feature::MeasuredPlacement);
+        is_wanted.then(|| self.distance_meter.lock().measurements())?
+    }
+
+    fn region_of(&self, node: u32) -> Option<String> {
+        Some(self.membership.get(node)?.locality.region)
+    }
+
+    fn measure_distances(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        self.measurements.lock().retain(|node, _| responses.contains_key(node));
+        let own = self.region_of(self.membership.node_id());
+        let round_trips = responses.iter().filter_map(|(node, response)| {
+            let region = self.region_of(*node)?;
+            (region != *own.as_ref()?).then_some((region, response.round_trip))
+        });
+        let round_trips: Vec<(String, Duration)> = round_trips.collect();
+        self.distance_meter.lock().record_round(round_trips, self.commits.load(Ordering::Relaxed));
+    }
+
+    /// How long to wait for the response of `node`. A leader can leave a region whose links have become
+    /// slow only if it still hears from the other regions.
+    fn timeout(&self, node: u32) -> Duration {
+        let region = self.region_of(node);
+        let usual = region.and_then(|region| self.distance_meter.lock().round_trip(&region));
+        (usual.unwrap_or_default() * SLOWDOWN_MAX).clamp(INTERVAL, PERIOD_MAX)
+    }
+
+    fn own(&self) -> Heartbeat {
+        let (time, clock_error) = self
+            .clock
+            .as_ref()
+            .map_or((Timestamp::ZERO, Duration::ZERO), |clock| clock.time_and_error());
+        Heartbeat {
+            time,
+            clock_error,
+            commits: self.commits.load(Ordering::Relaxed),
+            oldest_snapshot: self.storage.oldest_local_pin(),
+        }
+    }
+
+    fn progress(&self, caller: u64) -> Progress {
+        let (mut disk, watermark) = (*self.disk.lock(), self.storage.watermark());
+        disk.is_on_probation |= !self.is_in_service.load(Ordering::Relaxed);
+        let caller = u32::try_from(caller).ok().and_then(|node| self.membership.get(node));
+        Progress { disk, watermark, caller_state: caller.map(|record| record.state) }
+    }
+
+    async fn poll(&self, node: u64, applied: Timestamp) -> Option<(u32, HeartbeatResponse)> {
+        let route = Route { node, class: Class::Control, service: ServiceId::Heartbeat };
+        // Keep Raft connections open, so that an election does not wait for handshakes.
+        self.membership.connect(Route { class: Class::Journal, ..route });
+        let node = u32::try_from(node).ok()?;
+        let (timeout, begun) = (self.timeout(node), Instant::now());
+        let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
+        let (heartbeat, progress, space, load, slot_sizes, measurements) = decode(&body)?;
+        let round_trip = begun.elapsed();
+        match measurements {
+            Some(measurements) => self.measurements.lock().insert(node, measurements),
+            None => self.measurements.lock().remove(&node),
+        };
+        let is_lagging = progress.is_some_and(|progress| {
+            progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
+        });
+        Some((
+            node,
+            HeartbeatResponse {
+                heartbeat,
+                round_trip,
+                is_lagging,
+                progress,
+                space,
+                load,
+                slot_sizes,
+            },
+        ))
+    }
+
+    /// Polls every peer once.
+    pub async fn round(&self) {
+        let others = self.membership.peers();
+        // Measure the peers' lag against this node's last commit and not against its watermark,
+        // because the watermark of an idle node does not advance.
+        let applied = self.changed_at.swap(self.storage.changed_at().0, Ordering::Relaxed);
+        let responses =
+            join_all(others.iter().map(|node| self.poll(*node, Timestamp(applied)))).await;
+        runtime::inline::hand_off().await;
+        let responses: BTreeMap<u32, HeartbeatResponse> = responses.into_iter().flatten().collect();
+        self.pin_snapshots(&responses);
+        self.follow_own_state(&responses);
+        self.measure_distances(&responses);
+        let before = std::mem::replace(&mut *self.responses.lock(), responses);
+        self.rounds.fetch_add(1, Ordering::Release);
+        for node in before.into_keys().filter(|node| self.last_response(*node).is_none()) {
+            tracing::warn!(node, "a node stopped answering heartbeats; see quorate node ls");
+        }
+        let count = |one: NodeRecord| {
+            Some((one.node, one.locality.region, self.last_response(one.node)?.heartbeat.commits))
+        };
+        self.write_locality
+            .lock()
+            .record_round(self.membership.nodes().into_iter().filter_map(count));
+    }
+
+    /// Learns this node's own `NodeState` from its peers' heartbeat responses. A node whose disk is
+    /// full, stalled or slow may be unable to apply the membership change that drains or undrains
+    /// it. So until this node has caught up again, it uses the state that the peer with the highest
+    /// watermark reports for it.
+    fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        let is_sick = self.disk.lock().health.is_sick();
+        let reports = responses.values().filter_map(|response| response.progress);
+        if let Some(newest) = reports.max_by_key(|progress| progress.watermark)
+            && (is_sick || self.membership.has_reported_state())
+        {
+            let is_ahead = newest.watermark > self.storage.watermark();
+            self.membership.set_reported_state(newest.caller_state.filter(|_| is_ahead));
+        }
+    }
+
+    fn pin_snapshots(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        let mut pins = self.pins.lock();
+        for (node, response) in responses {
+            let pin = response.heartbeat.oldest_snapshot.map(|tau| self.storage.pin_for_peer(tau));
+            pins.insert(*node, (Instant::now(), pin));
+        }
+        pins.retain(|_, (since, _)| since.elapsed() < PIN_TIMEOUT.duration());
+    }
+
+    /// Sends heartbeats until the process ends. Sleeps while the cluster has only this node. As an
+    /// inline task, it shares its writes with the other messages of a tick.
+    pub async fn run(self: Arc<Self>) {
+        // The wait cannot fail, because `membership` owns the channel's sender.
+        let _ = self.membership.subscribe().wait_for(|_| self.membership.is_multi_node()).await;
+        loop {
+            let begun = Instant::now();
+            self.round().await;
+            tokio::select! {
+                biased;
+                () = self.poll_soon.notified() => {}
+                () = runtime::ticks::next(INTERVAL) => {}
+                () = tokio::time::sleep_until(begun + PERIOD_MAX) => {}
+            }
+        }
+    }
+}
+
+impl Service for Heartbeats {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
+    fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (space, load) = (*self.space.lock(), self.meter.load());
+        let fields = (self.own(), Some(self.progress(caller.node)), space, load);
+        let sizes = *self.slot_sizes.lock();
+        let body = match (sizes, self.own_measurements()) {
+            (None, None) => wire::encode(&fields),
+            (sizes, None) => wire::encode(&(fields, sizes)),
+            (sizes, measurements) => wire::encode(&(fields, sizes, measurements)),
+        };
+        Box::pin(std::future::ready(Ok(body)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeat_decodes_with_and_without_trailing_fields() {
+        let (time, clock_error) = (Timestamp(1), Duration::ZERO);
+        let heartbeat = Heartbeat { time, clock_error, commits: 7, oldest_snapshot: None };
+        let disk = DiskReport {
+            health: DiskHealth::Stalled,
+            is_on_probation: true,
+            longest_wait: Duration::from_secs(2),
+        };
+        let progress = Progress { disk, watermark: Timestamp(9), caller_state: None };
+        let (old, new) = (wire::encode(&heartbeat), wire::encode(&(heartbeat, Some(progress))));
+        assert_eq!(new[old.len()..], [1, 3, 1, 2, 0, 9, 0], "the encoding must not change");
+        let read = |body: &[u8]| decode(body).map(|(one, progress, ..)| (one.commits, progress));
+        assert_eq!(read(&old), Some((7, None)));
+        assert_eq!(read(&new), Some((7, Some(progress))));
+        assert_eq!(read(&new[..new.len() - 1]), Some((7, None)));
+        assert_eq!(wire::decode::<Heartbeat>(&new).map(|one| one.commits), Ok(7));
+        let space = Some(Space { stored_bytes: 5, capacity: Some(3) });
+        let newest = wire::encode(&(heartbeat, Some(progress), space));
+        assert_eq!(newest[new.len()..], [1, 5, 1, 3], "the encoding must not change");
+        let trailing = |body: &[u8]| decode(body).map(|(_, _, space, load, ..)| (space, load));
+        assert_eq!(trailing(&newest), Some((space, None)));
+        let load = Some(Load { apply_percent: 4, bytes_per_second: 6 });
+        let with_load = wire::encode(&(heartbeat, Some(progress), space, load));
+        assert_eq!(with_load[newest.len()..], [1, 4, 6], "the encoding must not change");
+        assert_eq!(trailing(&with_load), Some((space, load)));
+        let sizes = Some(SlotSizes::default());
+        let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
+        assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
+        let decoded = decode(&with_sizes).map(|(.., load, sizes, _)| (load, sizes));
+        assert_eq!(decoded, Some((load, sizes)));
+        let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
+        let measured = Some(Measurements { round_trips, commits: 9 });
+        let all = wire::encode(&((heartbeat, Some(progress), space, load), sizes, &measured));
+        assert_eq!(
+            all[with_sizes.len()..],
+            [1, 1, 1, b'w', 1, 2, 9],
+            "the encoding must not change"
+        );
+        assert_eq!(decode(&all).map(|(.., measured)| measured), Some(measured));
+    }
+}

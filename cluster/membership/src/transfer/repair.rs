@@ -1,0 +1,264 @@
+//! Repairs this node's bad blocks with rows from other nodes. [`storage::repair`] gives the rules.
+//!
+//! | a lost range | what the node does |
+//! | --- | --- |
+//! | is fetched | goes on |
+//! | has no intact copy on a reachable node | keeps its files, reports the range as missing, and tries again |
+//! | cannot be restored by itself | marks its storage as corrupt, and so joins again with a whole copy |
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use protocol::paging::RemoteReadError;
+use protocol::storage::{ReadError, ReadStorage};
+use protocol::{Feature, ServiceId};
+use runtime::Clock;
+use storage::engine::KeyRange;
+use storage::repair::{Fetch, FetchError, RangePart, RangeRequest, Repair};
+use storage::scattered::Replicas;
+use storage::{EngineError, Storage};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use transport::{Caller, Class, Route, Service};
+
+use crate::member::Context;
+use crate::member::platform::blocking;
+use crate::requests::remote_reads::RemoteReplicas;
+use crate::{Membership, Platform, Role, wire};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a repair waits for a watermark, which a bad block may have stopped.
+const WATERMARK_TIMEOUT: Duration = Duration::from_secs(1);
+/// For this long after a failure, a donor is asked last.
+const FAILURE_PENALTY: Duration = Duration::from_secs(10);
+/// The pause after a failed attempt doubles between these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause also lasts this many times as long as the attempt has searched the files.
+const PAUSE_PER_SEARCH: u32 = 10;
+const CONCURRENT_RANGES: usize = 4;
+/// The node gives up after this many attempts in a row that met further bad blocks.
+const SETBACKS_MAX: u32 = 12;
+/// Lost ranges are reported as missing after this time without progress.
+const MISSING_AFTER: Duration = Duration::from_secs(10);
+
+/// The key ranges that could not be repaired so far.
+#[derive(Clone, Debug)]
+pub struct Missing {
+    pub ranges: Vec<KeyRange>,
+    pub reason: String,
+}
+
+pub(crate) struct RepairState {
+    found_damage: Notify,
+    role: Role,
+    pub missing: Mutex<Option<Missing>>,
+}
+
+impl RepairState {
+    /// Must be called before storage applies its first commit.
+    pub fn listen(storage: &Storage, membership: &Arc<Membership>, role: Role) -> Arc<RepairState> {
+        let (found_damage, missing) = Default::default();
+        let state = Arc::new(RepairState { found_damage, role, missing });
+        if let Some(repair) = Repair::of(storage) {
+            let (state, membership) = (state.clone(), Arc::downgrade(membership));
+            repair.listen(Box::new(move || {
+                state.found_damage.notify_one();
+                membership.upgrade().is_some_and(|membership| state.has_donors(&membership))
+            }));
+        }
+        state
+    }
+
+    /// A witness stores so little that it is copied whole.
+    fn has_donors(&self, membership: &Membership) -> bool {
+        self.role != Role::Witness
+            && membership.version().has(Feature::RangeRepair)
+            && membership.is_multi_node()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+pub(crate) struct Repairer {
+    pub storage: Arc<Storage>,
+    pub membership: Arc<Membership>,
+    pub platform: Arc<dyn Platform>,
+    pub state: Arc<RepairState>,
+    pub replicas: RemoteReplicas,
+}
+
+impl Repairer {
+    pub fn new(context: &Context) -> Repairer {
+        Repairer {
+            storage: context.storage.clone(),
+            membership: context.membership.clone(),
+            platform: context.platform.clone(),
+            state: context.repair.clone(),
+            replicas: RemoteReplicas::new(context.membership.clone(), context.heartbeats.clone()),
+        }
+    }
+
+    /// Runs until the process ends.
+    pub async fn run(self, clock: Arc<dyn Clock>) {
+        let Some(repair) = Repair::of(&self.storage) else { return };
+        loop {
+            self.state.found_damage.notified().await;
+            self.repair_all(&repair, &*clock).await;
+            *self.state.missing.lock() = None;
+        }
+    }
+
+    /// One attempt on a node whose journals do not run. Returns whether it has had bad blocks, and has
+    /// repaired all of them durably.
+    pub async fn repair_once(&self) -> bool {
+        let is_damaged = || Repair::of(&self.storage).is_some_and(|it| it.damage().is_some());
+        if !is_damaged() {
+            return false;
+        }
+        for _ in 0..SETBACKS_MAX {
+            let restored = match self.on_disk(|repair| repair.lost_ranges()).await {
+                Ok(_) if !is_damaged() => return true,
+                Ok(ranges) => self.restore_all(ranges).await,
+                Err(EngineError::BadBlock { .. }) => continue,
+                Err(error) => Err(error.into()),
+            };
+            if let Err(reason) = restored {
+                tracing::warn!(%reason, "could not repair a bad block");
+                break;
+            }
+        }
+        false
+    }
+
+    async fn repair_all(&self, repair: &Repair<'_>, clock: &dyn Clock) {
+        let Repairer { state, membership, storage, .. } = self;
+        let (mut pause, mut setbacks, mut progressed_at) = (PAUSE_MIN, 0, Instant::now());
+        while repair.damage().is_some() {
+            let begun = Instant::now();
+            let lost = self.on_disk(|repair| repair.lost_ranges()).await;
+            let searched = begun.elapsed();
+            if lost.as_ref().is_ok_and(|ranges| !ranges.is_empty()) && !repair.is_apply_blocked() {
+                // The watermark of an idle node may be below the donors' horizons.
+                let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(clock.now().earliest)).await;
+            }
+            let (ranges, restored) = match lost {
+                Ok(ranges) => (ranges.clone(), self.restore_all(ranges).await),
+                Err(error) => (Vec::new(), Err(error.into())),
+            };
+            let failure = match restored {
+                Ok(()) => {
+                    (pause, setbacks, progressed_at) = (PAUSE_MIN, 0, Instant::now());
+                    state.missing.lock().take_if(|_| ranges.is_empty());
+                    sleep(PAUSE_MIN).await;
+                    continue;
+                }
+                Err(failure) => failure,
+            };
+            let is_final = match &failure {
+                Failure::Fetch(FetchError::NoDonor(_)) => !state.has_donors(membership),
+                Failure::Fetch(FetchError::TooOld) => repair.is_apply_blocked(),
+                Failure::Engine(EngineError::Full { .. } | EngineError::Unavailable(_)) => false,
+                Failure::Engine(EngineError::BadBlock { .. } | EngineError::Fatal(_)) => {
+                    setbacks += 1;
+                    setbacks >= SETBACKS_MAX
+                }
+                Failure::Fetch(FetchError::TooLarge)
+                | Failure::Engine(EngineError::Corrupt(_) | EngineError::Locked) => true,
+            };
+            if is_final || progressed_at.elapsed() >= MISSING_AFTER {
+                let (reason, count) = (failure.to_string(), ranges.len());
+                if state
+                    .missing
+                    .lock()
+                    .replace(Missing { ranges, reason: reason.clone() })
+                    .is_none()
+                {
+                    tracing::error!(reason, ranges = count, "could not repair a bad block");
+                }
+                if is_final {
+                    repair.give_up(&reason);
+                }
+            }
+            sleep(pause.max(searched * PAUSE_PER_SEARCH)).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Repair<'_>) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        let storage = self.storage.clone();
+        let work = move || work(Repair::of(&storage).expect("only such a storage reports damage"));
+        blocking(&*self.platform, work).await.map_err(EngineError::Fatal)?
+    }
+
+    /// Fails only if no range was restored.
+    async fn restore_all(&self, ranges: Vec<KeyRange>) -> Result<(), Failure> {
+        let restores = futures::stream::iter(ranges).map(|range| self.restore(range));
+        let results: Vec<_> = restores.buffered(CONCURRENT_RANGES).collect().await;
+        match results.iter().any(Result::is_ok) {
+            true => Ok(()),
+            false => results.into_iter().collect(),
+        }
+    }
+
+    async fn restore(&self, range: KeyRange) -> Result<(), Failure> {
+        let (mut fetch, _pin) = self.on_disk(|repair| repair.fetch(range)).await?;
+        self.complete(&mut fetch).await?;
+        let is_restored = self.on_disk(|repair| repair.restore(fetch)).await?;
+        metrics::counter!("quorate_storage_repaired_ranges_total").increment(is_restored.into());
+        Ok(())
+    }
+
+    /// Asks the other nodes until `fetch` has its whole range.
+    pub async fn complete(&self, fetch: &mut Fetch) -> Result<(), FetchError> {
+        let Repairer { membership, state, .. } = self;
+        let holders = || match state.has_donors(membership) {
+            true => self.replicas.holders(membership.node_id().into()),
+            false => Vec::new(),
+        };
+        while let Some((node, request)) = fetch.next_request(&holders())? {
+            let answer = self.ask(node, &request).await;
+            fetch.receive(node, answer.inspect_err(|_| self.replicas.avoid(node, FAILURE_PENALTY)));
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, node: u32, request: &RangeRequest) -> Result<RangePart, ReadError> {
+        let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Repair };
+        let answer = self.membership.call_measured(route, request, REQUEST_TIMEOUT).await;
+        let (part, bytes): (Result<RangePart, RemoteReadError>, usize) =
+            answer.map_err(ReadError::Unreachable)?;
+        metrics::counter!("quorate_storage_repair_received_bytes_total").increment(bytes as u64);
+        Ok(part?)
+    }
+}
+
+/// The donor's side. It keeps no state between requests.
+pub(crate) struct RepairService(pub Arc<Storage>, pub Arc<dyn Platform>);
+
+impl Service for RepairService {
+    fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let (storage, platform) = (self.0.clone(), self.1.clone());
+        Box::pin(async move {
+            let request: RangeRequest = wire::decode(&body)?;
+            // If the wait fails, the answer says that this node is behind.
+            let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(request.tau)).await;
+            let read =
+                move || wire::encode(&request.answer(&storage).map_err(RemoteReadError::from));
+            blocking(&*platform, read).await
+        })
+    }
+}

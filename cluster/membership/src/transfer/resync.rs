@@ -1,0 +1,207 @@
+//! Resync: replaces the storage of a member that needs journal entries which the other nodes have
+//! already trimmed, or whose storage is too damaged to start.
+//!
+//! 1. A leader sends a Raft snapshot instead of the entries. The node stops applying entries and
+//!    restarts its process.
+//! 2. At startup the node finds a gap between the last entry that its storage has applied and the
+//!    first entry in its log. It copies another node's storage to `storage.partial`.
+//! 3. If the copy is recent enough to close that gap, it is renamed to `storage.new`, and the
+//!    process restarts again.
+//! 4. At startup `storage.new` replaces `storage`.
+//! 5. If the source held only some of the node's slots, the node corrects its membership row when it
+//!    registers, and gains the others before it is ready.
+//!
+//! Each step is determined by what is on disk, so after a crash the node repeats the interrupted
+//! step. The node keeps its Raft log and votes, and therefore its id. The old rows stay until the
+//! copy is durable, and are never served.
+//!
+//! Damaged storage begins at step 2, and is kept after step 3. No step needs a quorum, so one intact node
+//! can heal all others. If storage opens, the node first tries to [repair](crate::transfer::repair) its bad blocks,
+//! and supplies its intact ranges to the repairs of other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use journal::recovery::trimmed_positions;
+use protocol::JournalId;
+use protocol::journal::Position;
+use storage::StorageOptions;
+use transport::Network;
+
+use crate::member::platform::{Folder, blocking, open_storage};
+use crate::member::startup::journal_config;
+use crate::table::view;
+use crate::transfer::repair::Repairer;
+use crate::transfer::snapshot::{FetchError, Fetcher, may_gain};
+use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
+
+/// The pause before the next attempt, after copying storage has failed from every source node.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// A node with damaged storage exits after this many attempts.
+const DAMAGED_ATTEMPTS_MAX: u32 = 16;
+
+/// Why storage must be replaced.
+pub(crate) enum Cause {
+    /// It must reach this position in each journal.
+    Behind(BTreeMap<JournalId, Position>),
+    Damaged {
+        reason: String,
+        repairer: Option<Box<Repairer>>,
+    },
+}
+
+/// A node whose storage must be replaced before it can run.
+pub struct Resync {
+    pub(crate) identity: Identity,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) network: Network,
+    pub(crate) platform: Arc<dyn Platform>,
+    pub(crate) cause: Cause,
+}
+
+impl Resync {
+    /// Copies a storage snapshot from another node, and returns [`NodeError::Restart`] on success. A
+    /// node that is only behind retries without limit.
+    pub async fn run(self) -> NodeError {
+        let mut removed = self.network.decommissioned();
+        tokio::select! {
+            fetched = self.fetch() => {
+                fetched.err().unwrap_or_else(|| NodeError::Restart("storage was copied or repaired".to_owned()))
+            }
+            _ = removed.wait_for(|removed| *removed) => NodeError::Removed,
+        }
+    }
+
+    async fn fetch(&self) -> Result<(), NodeError> {
+        let required = match &self.cause {
+            Cause::Behind(required) => required,
+            Cause::Damaged { reason, repairer } => {
+                return self.heal(reason, repairer.as_deref()).await;
+            }
+        };
+        while !self.copy("storage is behind the journals", required).await? {
+            tracing::warn!(
+                "no node could supply this node's rows; retrying. Start a node that has them, or join a new node \
+                 and run quorate node decommission {}",
+                self.identity.node_id
+            );
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn heal(&self, reason: &str, repairer: Option<&Repairer>) -> Result<(), NodeError> {
+        tracing::error!(
+            reason,
+            "storage is damaged, and is restored from the other nodes; check the disk"
+        );
+        let platform = &*self.platform;
+        let (files, directory) = platform.journal_files();
+        let config = journal_config(directory, &self.identity, Duration::ZERO, Duration::ZERO);
+        // The next start deals with a damaged WAL, and copies again if this copy is then too old.
+        let trimmed = move || trimmed_positions(&*files, &config).unwrap_or_default();
+        let required = blocking(platform, trimmed).await.map_err(NodeError::Failed)?;
+        for attempt in 0..DAMAGED_ATTEMPTS_MAX {
+            if attempt > 0 {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            if let Some(repairer) = repairer
+                && repairer.repair_once().await
+            {
+                return platform.remove(Folder::PartialSnapshot);
+            }
+            if self.copy("storage is damaged", &required).await? {
+                if platform.exists(Folder::Storage) {
+                    platform.remove(Folder::DamagedStorage)?;
+                    platform.rename(Folder::Storage, Folder::DamagedStorage)?;
+                }
+                return Ok(());
+            }
+        }
+        platform.remove(Folder::PartialSnapshot)?;
+        Err(NodeError::Corrupt(format!(
+            "{reason}; no other node could supply the rows: start one that has them and then this node, or \
+             restore a backup"
+        )))
+    }
+
+    /// Tries each source once. Returns whether a copy that has reached `required` is stored.
+    async fn copy(
+        &self,
+        why: &str,
+        required: &BTreeMap<JournalId, Position>,
+    ) -> Result<bool, NodeError> {
+        let Resync { identity, network, platform, .. } = self;
+        let partial = Folder::PartialSnapshot;
+        let fetcher = Fetcher { network, platform, folder: partial, identity };
+        for source in self.sources() {
+            tracing::warn!(source, "{why}; fetching a snapshot");
+            match fetcher.fetch(source).await {
+                Ok(()) if self.is_recent(partial, required).await? => {
+                    platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
+                    return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
+                }
+                Ok(()) => tracing::warn!(source, "that node's storage is behind too"),
+                Err(FetchError::Remote(reason)) => {
+                    tracing::warn!(source, reason, "could not fetch the snapshot");
+                }
+                Err(FetchError::Local(reason)) => {
+                    platform.remove(partial)?;
+                    if platform.exists(Folder::DamagedStorage) {
+                        tracing::warn!(reason, "deleting damaged/storage to free disk space");
+                        return platform.remove(Folder::DamagedStorage).map(|()| false);
+                    }
+                    return Err(NodeError::Failed(format!(
+                        "could not store a snapshot from node {source}: {reason}; the data directory needs free \
+                         space for a second copy of this node's rows"
+                    )));
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// The nodes from which this node can copy its rows. Those that have most of them come first, and
+    /// among these the ones in its own region.
+    fn sources(&self) -> Vec<u64> {
+        let Identity { node_id, role, share, .. } = self.identity;
+        let own = NodeRecord { role, share, ..self.membership.get(node_id).unwrap_or_default() };
+        // Treat nodes that are listed as joining as possible sources of the storage copy too: this
+        // node's membership table is stale, so they may be members by now. A node that is still
+        // joining rejects the request.
+        let rank = |one: NodeRecord| {
+            let is_distant = one.locality.region != own.locality.region;
+            let one = NodeRecord { state: NodeState::Member, ..one };
+            let missing = one.missing_for(&own)?.len();
+            let is_source = one.node != node_id && (missing == 0 || may_gain(&self.identity));
+            is_source.then_some((missing, is_distant, u64::from(one.node)))
+        };
+        let sources: BTreeSet<_> = self.membership.nodes().into_iter().filter_map(rank).collect();
+        sources.into_iter().map(|(_, _, node)| node).collect()
+    }
+
+    async fn is_recent(
+        &self,
+        folder: Folder,
+        required: &BTreeMap<JournalId, Position>,
+    ) -> Result<bool, NodeError> {
+        let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
+        if matches!(self.cause, Cause::Damaged { .. }) {
+            // A copy with which the start fails again would be followed by another one.
+            view::read_stored(&storage)?;
+        }
+        let positions = storage.applied().positions;
+        let reached = |journal| positions.get(journal).copied().unwrap_or_default();
+        Ok(required.iter().all(|(journal, required)| reached(journal) >= *required))
+    }
+}
+
+/// Replaces storage with a complete snapshot, if there is one. Must run before storage is opened.
+pub(crate) fn install_snapshot(platform: &dyn Platform) -> Result<(), NodeError> {
+    if !platform.exists(Folder::CompleteSnapshot) {
+        return Ok(());
+    }
+    platform.remove(Folder::Storage)?;
+    platform.rename(Folder::CompleteSnapshot, Folder::Storage)
+}
