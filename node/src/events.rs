@@ -24,7 +24,7 @@ use protocol::transaction::{ConflictClass, Outcome, Write};
 use protocol::{Feature, JournalId, Timestamp};
 use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
-use replication::{Gate, Replication};
+use replication::{Replication, WriteFence};
 use tokio::time::Instant;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
@@ -44,7 +44,7 @@ const PENDING_MAX: usize = 256;
 struct Recorder {
     member: Arc<Member>,
     replication: Arc<Replication>,
-    commits: Gate,
+    commits: WriteFence,
     /// A queue of observations of the cluster's state, oldest first, each with its time. They wait
     /// here until they are committed as events.
     pending: Mutex<VecDeque<(i64, Observation)>>,
@@ -57,7 +57,7 @@ pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Ro
     if role == Role::Witness {
         return;
     }
-    let commits = Gate::new(member.commits().clone(), member.storage().clone());
+    let commits = WriteFence::new(member.commits().clone(), member.storage().clone());
     let (pending, observed) = Default::default();
     let recorder = Recorder { member, replication, commits, pending, observed };
     tokio::join!(recorder.observe_changes(), recorder.commit_changes(), recorder.expire_events());

@@ -12,7 +12,7 @@
 //!
 //! # Rules
 //!
-//! 1. Every commit of replicated rows passes the [`Gate`], the write fence. The gate either orders
+//! 1. Every commit of replicated rows passes the [`WriteFence`], the write fence. The gate either orders
 //!    it before the commit that makes the cluster read-only, or refuses it.
 //! 2. A standby commits whole source transactions together with its checkpoint, so each is applied
 //!    exactly once.
@@ -40,7 +40,6 @@ mod batch;
 mod command;
 mod directory;
 mod error;
-mod gate;
 #[cfg(test)]
 mod model;
 mod outcomes;
@@ -51,9 +50,10 @@ mod state;
 mod store;
 mod timeline;
 mod wire;
+mod write_fence;
 
 pub use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 pub use crate::error::{Error, Result};
-pub use crate::gate::Gate;
 pub use crate::service::{COPY_ADVICE, Replication, Status};
 pub use crate::wire::Description;
+pub use crate::write_fence::WriteFence;

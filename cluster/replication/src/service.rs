@@ -294,7 +294,7 @@ impl Replication {
     }
 
     /// Whether this cluster rejects writes, according to the role that this node last read. The
-    /// answer may be stale; only the [`crate::Gate`], which checks each commit, is authoritative.
+    /// answer may be stale; only the [`crate::WriteFence`], which checks each commit, is authoritative.
     pub fn is_read_only(&self) -> bool {
         self.is_read_only.load(Ordering::Relaxed)
     }

@@ -5,7 +5,7 @@
 //! | `state` | [`State`], as JSON | by each transition of the state machine |
 //! | `directory` | [`Directory`], as JSON | when it changes |
 //! | `checkpoint` | a standby's position, as JSON | by every transaction on this table, so that any two of them conflict |
-//! | `read-only` | nothing; present unless the cluster is a primary | with a schema change of this table; see [`crate::Gate`] |
+//! | `read-only` | nothing; present unless the cluster is a primary | with a schema change of this table; see [`crate::WriteFence`] |
 //!
 //! None of them is replicated or backed up.
 
@@ -162,7 +162,7 @@ pub struct Updated {
 
 pub struct Store {
     pub source: Source,
-    /// Submits commits directly, bypassing the [`crate::Gate`] that fences writes while the cluster
+    /// Submits commits directly, bypassing the [`crate::WriteFence`] that fences writes while the cluster
     /// is read-only.
     pub commits: Arc<dyn Commit>,
     pub clock: Arc<dyn Clock>,

@@ -8,7 +8,7 @@ mod system_tables;
 
 pub use self::system_tables::*;
 use crate::identity::{ShardId, TableId};
-use crate::placement::Placement;
+use crate::key_placement::Placement;
 
 /// Length of the table and index prefix.
 pub const PREFIX_BYTES: usize = 6;

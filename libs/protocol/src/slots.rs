@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::TableId;
 use crate::key::{FIRST_USER_TABLE, PREFIX_BYTES, prefix_end, stripe_hash, table_of};
-use crate::placement::Placement;
+use crate::key_placement::Placement;
 use crate::storage_shard::{SLOTS, StorageShard};
 use crate::time::Timestamp;
 

@@ -38,12 +38,12 @@ impl ClientWrites {
 
 /// Forwards commits to `commits`, but rejects those of client sessions once [`ClientWrites`]
 /// forbids client writes.
-pub struct Guarded {
+pub struct FirstWriteCheck {
     pub commits: Arc<dyn Commit>,
     pub client_writes: Arc<ClientWrites>,
 }
 
-impl Commit for Guarded {
+impl Commit for FirstWriteCheck {
     fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
         self.commits.commit(request)
     }

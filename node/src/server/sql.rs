@@ -3,17 +3,17 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use commit::{Guard, PendingReads, StagedStorage};
+use commit::{PendingReads, StagedConflictCheck, StagedStorage};
 use exit::Exit;
 use gateway::{ClientListener, Gateway, GatewayConfig};
 use protocol::adjudication::Commit;
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
-use replication::{Gate, Replication};
+use replication::{Replication, WriteFence};
 use session::CancelRegistry;
 use supervisor::Fleet;
 
-use super::client_writes::Guarded;
+use super::client_writes::FirstWriteCheck;
 use super::open_files::FileBudget;
 use super::serving::OpenGateway;
 use super::{Server, lost_commits, restart, standby};
@@ -136,10 +136,10 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 ///
 /// | layer | job | refuses a commit that |
 /// | --- | --- | --- |
-/// | [`Guard`] | adds the lock log and the checks against large transactions; resolves their blocks | conflicts with a prepared one |
+/// | [`StagedConflictCheck`] | adds the lock log and the checks against large transactions; resolves their blocks | conflicts with a prepared one |
 /// | [`FlowControl`] | delays a large internal commit while storage lags | |
-/// | [`Guarded`] | notes the first write of a client | arrives while a new cluster is abandoned |
-/// | [`Gate`] | the write fence of a standby; adds its check | writes to a read-only cluster |
+/// | [`FirstWriteCheck`] | notes the first write of a client | arrives while a new cluster is abandoned |
+/// | [`WriteFence`] | the write fence of a standby; adds its check | writes to a read-only cluster |
 /// | the member's commit service | batches and routes to the adjudicators | has too long a key, or finds the disk full |
 ///
 /// Only the last layer can meet an unknown outcome, and only it tries to resolve one. The others pass
@@ -148,10 +148,16 @@ fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) ->
     let Server { member, client_writes, rpc, .. } = server;
     let own =
         PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
-    let gate = Gate::new(member.commits().clone(), Arc::new(own));
-    let guarded = Guarded { commits: Arc::new(gate), client_writes: client_writes.clone() };
-    let flow_control = FlowControl::new(Arc::new(guarded), member, rpc);
-    Arc::new(Guard { commit: Arc::new(flow_control), storage, clock: member.clock().clone(), node })
+    let fence = WriteFence::new(member.commits().clone(), Arc::new(own));
+    let first_write =
+        FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
+    let flow_control = FlowControl::new(Arc::new(first_write), member, rpc);
+    Arc::new(StagedConflictCheck {
+        commit: Arc::new(flow_control),
+        storage,
+        clock: member.clock().clone(),
+        node,
+    })
 }
 
 /// The memory that roles share by default for what their sessions keep between statements: half of

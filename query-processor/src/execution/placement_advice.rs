@@ -7,7 +7,7 @@ use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{ConstraintKind, Index, IndexKey, Relation, RelationKind, qualified};
 use planner::Statistics;
 use protocol::key::home_of;
-use protocol::placement::Placement;
+use protocol::key_placement::Placement;
 use types::{Datum, Oid, Row};
 
 use crate::execution::environment::StatementEnvironment;

@@ -23,12 +23,12 @@ use crate::session::Session;
 use crate::session::admission::{count_writes, reserve_thread};
 use crate::session::hot_keys::run_queued;
 use crate::session::locking::run_locking;
-use crate::session::placement::Placement;
 use crate::session::portal::{Running, Source, Step};
 use crate::session::prepared::publish_system_views;
 use crate::session::snapshot::{
     has_outdated_functions, publish_change, statement_environment, unpin_catalog,
 };
+use crate::session::thread_choice::ThreadChoice;
 use crate::wire;
 
 /// A plan with its parameters, result formats and environment, ready to run.
@@ -41,7 +41,7 @@ pub struct BoundPlan {
     columns: Arc<[planner::plan::OutputColumn]>,
     formats: Vec<wire::Format>,
     pub environment: Arc<StatementEnvironment>,
-    placement: Placement,
+    thread_choice: ThreadChoice,
 }
 
 impl BoundPlan {
@@ -63,18 +63,18 @@ impl BoundPlan {
         let mut formats = self.formats;
         formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
         environment.transaction.tables.note_plan(&plan);
-        let placement = Placement::default();
-        Ok(BoundPlan { plan, parameters, given, columns, formats, environment, placement })
+        let thread_choice = ThreadChoice::default();
+        Ok(BoundPlan { plan, parameters, given, columns, formats, environment, thread_choice })
     }
 
     /// Whether the statement starts on the connection's thread, where it must not wait.
     pub fn is_inline(&self) -> bool {
-        self.plan.is_trivial || self.placement.is_inline()
+        self.plan.is_trivial || self.thread_choice.is_inline()
     }
 
     /// Makes the statement run on a worker thread, unless it is trivial.
     pub fn leave_connection_thread(&mut self) {
-        self.placement = Placement::default();
+        self.thread_choice = ThreadChoice::default();
     }
 }
 
@@ -266,13 +266,13 @@ async fn start_with(
     // statement that was short last time runs on a worker.
     let is_limited =
         || session.cell.with_settings(|all| all.role_limits().active_statements.is_some());
-    let placement = match &prepared.parsed {
+    let thread_choice = match &prepared.parsed {
         Some(parsed) if !(plan.is_trivial || is_limited() || may_wait()) => {
-            Placement::by_history(&parsed.was_short)
+            ThreadChoice::by_history(&parsed.was_short)
         }
-        _ => Placement::default(),
+        _ => ThreadChoice::default(),
     };
-    let bound = BoundPlan { plan, parameters, given, columns, formats, environment, placement };
+    let bound = BoundPlan { plan, parameters, given, columns, formats, environment, thread_choice };
     if bound.environment.transaction.is_locking() {
         return Box::pin(run_locking(session, prepared, bound)).await;
     }
@@ -283,7 +283,7 @@ async fn start_with(
 }
 
 pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
-    let BoundPlan { plan, parameters, columns, formats, environment, placement, .. } = bound;
+    let BoundPlan { plan, parameters, columns, formats, environment, thread_choice, .. } = bound;
     audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     let kind = plan.kind;
     let watched = if session.functions.is_active() { None } else { session.log.run_plan(&plan) };
@@ -320,7 +320,7 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
         source: Source::Plan {
             execution: Box::new(Mutex::new(execution)),
             kind,
-            placement,
+            thread_choice,
             watched,
         },
     });

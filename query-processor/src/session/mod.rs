@@ -23,7 +23,6 @@ mod large_commit;
 mod local_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
-pub(crate) mod placement;
 mod plan_log;
 pub(crate) mod portal;
 pub(crate) mod prepared;
@@ -37,6 +36,7 @@ pub(crate) mod state_sync;
 mod statement_log;
 pub(crate) mod table_locks;
 mod table_probes;
+pub(crate) mod thread_choice;
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -17,9 +17,9 @@ use crate::execution::current_of::CursorPosition;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
-use crate::session::placement::Placement;
 use crate::session::plan_log::WatchedPlan;
 use crate::session::stale_reads::only_reads;
+use crate::session::thread_choice::ThreadChoice;
 use crate::wire::Format;
 
 /// The memory of a started plan's operators and scans, beside the rows that they hold.
@@ -322,7 +322,7 @@ pub enum Source {
     Plan {
         execution: Box<Mutex<Execution>>,
         kind: StatementKind,
-        placement: Placement,
+        thread_choice: ThreadChoice,
         /// Set if the statement log wants the counts of the execution.
         watched: Option<Arc<WatchedPlan>>,
     },
@@ -365,7 +365,7 @@ impl Source {
     /// tag. A short batch is filled up for at most the time `gathering`.
     pub fn step(&mut self, limit: usize, sent: u64, gathering: Duration) -> SqlResult<Step> {
         match self {
-            Source::Plan { execution, kind, placement, watched } => {
+            Source::Plan { execution, kind, thread_choice, watched } => {
                 let (execution, began) = (execution.get_mut(), Instant::now());
                 let mut batch = execution.fetch(limit);
                 let is_last = match &mut batch {
@@ -375,7 +375,7 @@ impl Source {
                     }
                     ended => ended.is_ok(),
                 };
-                placement.record_batch(began.elapsed(), is_last);
+                thread_choice.record_batch(began.elapsed(), is_last);
                 if let Some(watched) = watched.as_ref().filter(|_| is_last || batch.is_err()) {
                     watched.execution_ended(execution, batch.as_ref().err());
                 }
@@ -406,8 +406,8 @@ impl Source {
     /// thread.
     pub fn is_inline(&self) -> bool {
         match self {
-            Source::Plan { placement, execution, .. } => {
-                placement.is_inline() || execution.lock().has_rows_ready()
+            Source::Plan { thread_choice, execution, .. } => {
+                thread_choice.is_inline() || execution.lock().has_rows_ready()
             }
             Source::Rows { .. } => true,
         }

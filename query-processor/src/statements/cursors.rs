@@ -21,9 +21,9 @@ use crate::execution::routines::queries::OpenedCursor;
 use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::session::execute::{next_batch, start_plan, start_planned};
-use crate::session::placement::Placement;
 use crate::session::portal::{CursorRows, Portal, PortalState, Portals, Running, Source};
 use crate::session::snapshot::statement_environment;
+use crate::session::thread_choice::ThreadChoice;
 use crate::statements::arguments::Arguments;
 use crate::statements::{UtilityResult, tag};
 use crate::wire::Format;
@@ -248,9 +248,9 @@ pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResu
         return Err(out_of_memory(budget));
     }
     let state = query.running.map_or(PortalState::Finished, |(execution, environment)| {
-        let (execution, placement) = (Box::new(execution.into()), Placement::default());
+        let (execution, thread_choice) = (Box::new(execution.into()), ThreadChoice::default());
         let source =
-            Source::Plan { execution, kind: StatementKind::Select, placement, watched: None };
+            Source::Plan { execution, kind: StatementKind::Select, thread_choice, watched: None };
         let (columns, formats) = (Arc::clone(&columns), vec![Format::Text; columns.len()]);
         PortalState::Running(Box::new(Running { columns, formats, environment, source }))
     });

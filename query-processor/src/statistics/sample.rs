@@ -22,7 +22,7 @@ use executor::operators::pushdown::survey::{Survey, Totals};
 use planner::{ColumnStatistics, Statistics};
 use protocol::TableId;
 use protocol::key::{FIRST_SPREAD_TABLE, PRIMARY_INDEX, home_of, prefix, prefix_end};
-use protocol::placement::Placement;
+use protocol::key_placement::Placement;
 use protocol::slots::SlotSet;
 use protocol::storage::{ScanCursor, StoredRow};
 use serde::{Deserialize, Serialize};

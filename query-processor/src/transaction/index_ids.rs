@@ -13,7 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use catalog::Relation;
 use protocol::key::{SystemIndex, prefix, prefix_end};
-use protocol::placement::{FIRST_PLACED_INDEX, LeadingType};
+use protocol::key_placement::{FIRST_PLACED_INDEX, LeadingType};
 use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};

@@ -10,7 +10,8 @@ use crate::context::DdlContext;
 use crate::errors::{error, undefined_column, unsupported, wrong_type};
 use crate::option_values::option_text;
 use crate::partition::indexes;
-use crate::{alter, alter_column, lookup, placement, privileges};
+use crate::placement_option;
+use crate::{alter, alter_column, lookup, privileges};
 
 pub(crate) fn alter_index(
     ddl: &mut DdlContext<'_>,
@@ -38,7 +39,7 @@ pub(crate) fn alter_index(
             if matches!(action, AlterTableAction::SetOptions(_)) {
                 stored.extend(given);
             }
-            if let Some(action) = placement::action_for_partitions(action) {
+            if let Some(action) = placement_option::action_for_partitions(action) {
                 for partition in &table.partitions {
                     let own =
                         lookup::relation_by_oid(ddl.catalog(), *partition)?.child_object(index.oid);

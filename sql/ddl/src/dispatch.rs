@@ -122,7 +122,7 @@ pub(crate) fn execute(
     extension::record_script_changes(ddl.scope(), statement)?;
     composite_type::rewrite_row_types(&mut ddl)?;
     table::composite_keys::refuse_new_unenforced_keys(ddl.scope())?;
-    crate::placement::place_changed_tables(&mut ddl)?;
+    crate::placement_option::place_changed_tables(&mut ddl)?;
     refresh::refresh_definitions(&mut ddl, statement);
     Ok(ddl.finish(statement))
 }

@@ -15,14 +15,14 @@ use catalog::large_objects::LargeObject;
 use catalog::{Catalog, DescriptorChange};
 use planner::CatalogView;
 use protocol::TableId;
-use protocol::placement::LeadingType;
+use protocol::key_placement::LeadingType;
 use protocol::transaction::SchemaUse;
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult};
 
 pub use extension::Script;
 pub use names::object_name;
-pub use placement::leading_type;
+pub use placement_option::leading_type;
 pub use range_type::multirange_name;
 pub use sequence::check_sequence_value;
 pub use stored::{
@@ -240,7 +240,7 @@ mod operator;
 mod option_values;
 mod owned;
 mod partition;
-mod placement;
+mod placement_option;
 mod policy;
 mod privileges;
 mod publication;

@@ -9,7 +9,7 @@ use types::{SqlResult, sqlstate};
 
 use crate::errors::{error, unsupported};
 use crate::option_values::{option_text, parse_boolean};
-use crate::placement;
+use crate::placement_option;
 
 /// The valid values of a parameter. Ranges are inclusive.
 #[derive(Clone, Copy)]
@@ -30,7 +30,7 @@ const SCALE: ValidValues = ValidValues::Real(0.0, 100.0);
 /// PostgreSQL's heap parameters (see its `reloptions.c`), and Quorate's own.
 const TABLE_PARAMETERS: &[(&str, ValidValues)] = &[
     ("home_region", ValidValues::Region),
-    (placement::PARAMETER, placement::TABLE_VALUES),
+    (placement_option::PARAMETER, placement_option::TABLE_VALUES),
     ("fillfactor", ValidValues::Integer(10, 100)),
     ("toast_tuple_target", ValidValues::Integer(128, 8_160)),
     ("parallel_workers", ValidValues::Integer(0, 1_024)),
@@ -65,7 +65,7 @@ const VIEW_PARAMETERS: &[(&str, ValidValues)] = &[
 /// without blocking writers.
 pub(crate) fn has_no_effect(option: &OptionItem) -> bool {
     let found = TABLE_PARAMETERS.iter().find(|(name, _)| *name == option.name);
-    found.is_some_and(|(name, _)| !matches!(*name, "home_region" | placement::PARAMETER))
+    found.is_some_and(|(name, _)| !matches!(*name, "home_region" | placement_option::PARAMETER))
 }
 
 /// Validates the parameters of a table or view, and returns them as strings.

@@ -2,7 +2,7 @@
 
 use catalog::Relation;
 use protocol::key::homed_table;
-use protocol::placement::{FIRST_PLACED_INDEX, LeadingType};
+use protocol::key_placement::{FIRST_PLACED_INDEX, LeadingType};
 use protocol::{Feature, TableId};
 use types::{SqlResult, sqlstate};
 

@@ -15,8 +15,8 @@ use runtime::Clock;
 use types::SqlResult;
 
 use crate::acknowledgement::{self, Acknowledgement};
+use crate::first_thread::{self, UndecidedCommits};
 use crate::outcome::OutcomeExpiry;
-use crate::placement::{self, UndecidedCommits};
 use crate::revalidation::{Revalidation, Scope};
 use crate::snapshots::SNAPSHOT_TIMEOUT;
 use crate::submit::{self, new_commit_id, request_at};
@@ -55,7 +55,7 @@ pub struct SessionCommit {
 pub struct Committer {
     /// Storage as SQL sees it: a [`StagedStorage`](crate::StagedStorage), or a client of the node's.
     pub(crate) storage: Arc<dyn ReadStorage>,
-    /// A [`Guard`](crate::Guard), or a client of the node's.
+    /// A [`StagedConflictCheck`](crate::StagedConflictCheck), or a client of the node's.
     pub(crate) commit: Arc<dyn Commit>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) node: Arc<dyn Node>,
@@ -128,7 +128,7 @@ impl Committer {
         let is_inline = undecided.is_alone
             && session.is_some()
             && !self.node.others_commit()
-            && placement::is_small(&request);
+            && first_thread::is_small(&request);
         let ((decision, acknowledgement), this) = (acknowledgement::channel(), Arc::clone(self));
         let task = Box::pin(async move {
             let revalidation = scope.map(|scope| Revalidation { committer: this.clone(), scope });

@@ -5,12 +5,12 @@
 //! such requests: transactions of any size and age, retries, and outcomes that a client can ask for.
 //!
 //! ```text
-//!  query processor ──▶ Committer ──▶ Guard ──▶ the node's other layers ──▶ adjudicators
+//!  query processor ──▶ Committer ──▶ StagedConflictCheck ──▶ the node's other layers ──▶ adjudicators
 //!         │                │           │
 //!         └────────────────┴───────────┴──▶ StagedStorage ──▶ the tables, on this node or others
 //! ```
 //!
-//! Each process that runs sessions has a [`Committer`]. Each node has one [`Guard`] and one
+//! Each process that runs sessions has a [`Committer`]. Each node has one [`StagedConflictCheck`] and one
 //! [`StagedStorage`]. The crate reaches its surroundings only through traits: `ReadStorage`, `Commit`,
 //! `Clock`, [`Node`] and [`Host`]. It measures durations on tokio's clock. So the cluster simulator
 //! runs this code unchanged, and detects each [`Mutation`].
@@ -31,7 +31,7 @@
 //! | [`outcome`] | transaction ids, and the outcome of a COMMIT whose reply was lost |
 //! | [`export_markers`], [`previous_definitions`] | what the failover export and the change feed need from a commit |
 //! | [`claim`], [`overlay`] | a write or lock on one key; a scan merged with such writes |
-//! | `placement` | chooses the thread of a commit's task |
+//! | `first_thread` | chooses the thread of a commit's task |
 //! | [`interruptible`], [`errors`] | waits that a cancel ends; PostgreSQL errors |
 //!
 //! A failed assertion ends the statement or the commit's task. The client gets an internal error or
@@ -44,6 +44,7 @@ pub mod claim;
 mod committer;
 pub mod errors;
 pub mod export_markers;
+mod first_thread;
 pub mod gaps;
 pub mod interruptible;
 pub mod lock_log;
@@ -51,7 +52,6 @@ mod mutation;
 pub mod outcome;
 pub mod overlay;
 pub mod pending_reads;
-mod placement;
 pub mod previous_definitions;
 pub mod reclaim;
 pub mod revalidation;
@@ -65,6 +65,6 @@ pub use committer::{CommitFailure, Committer, SessionCommit, micros_of, timestam
 pub use mutation::Mutation;
 pub use pending_reads::PendingReads;
 pub use seams::{Host, Node};
-pub use staged::guard::Guard;
+pub use staged::conflict_check::StagedConflictCheck;
 pub use staged::storage::StagedStorage;
 pub use submit::{new_commit_id, request_at};

@@ -49,7 +49,7 @@ pub struct Cluster {
     pub state: State,
     pub directory: Rc<Directory>,
     pub rows: Rows,
-    /// Whether the `read-only` row exists, which makes the write fence (`Gate`) refuse client
+    /// Whether the `read-only` row exists, which makes the write fence (`WriteFence`) refuse client
     /// commits.
     pub is_read_only: bool,
     journal: Vec<Arc<JournalEntry>>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::large_objects::LargeObject;
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
 use ddl::DdlEnvironment;
-use protocol::placement::LeadingType;
+use protocol::key_placement::LeadingType;
 use protocol::{Feature, TableId};
 use types::{Datum, Oid, SqlResult};
 

@@ -1,7 +1,7 @@
 //! Allocates the id of a new index, from its table's [counter](crate::transaction::index_ids).
 
 use catalog::Relation;
-use protocol::placement::LeadingType;
+use protocol::key_placement::LeadingType;
 use types::SqlResult;
 
 use crate::errors;

@@ -189,7 +189,7 @@ impl Environment for StatementEnvironment {
             .trace
             .note_read(rows_read, self.transaction.serializable.then_some(relation.table_id));
         let leading_scans =
-            if planner::placement::reads_by_leading_column(scan) { scans } else { 0 };
+            if planner::scanned_slots::reads_by_leading_column(scan) { scans } else { 0 };
         let last_scan = if scans > 0 { self.times.statement() } else { 0 };
         let used =
             RelationUse { scans, leading_scans, rows_read, last_scan, ..RelationUse::default() };

@@ -52,7 +52,7 @@ pub(crate) fn alter_hierarchy(
             Ok(())
         }
         AlterTableAction::SetOptions(_) | AlterTableAction::ResetOptions(_) => {
-            let Some(action) = crate::placement::action_for_partitions(action) else {
+            let Some(action) = crate::placement_option::action_for_partitions(action) else {
                 return Ok(());
             };
             for partition in locks::partition_tree(ddl.catalog(), &before).into_iter().skip(1) {

@@ -68,7 +68,7 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     if let Some(parent) = &parent {
         require_same_persistence(parent, &table)?;
         partition::inherit_columns(parent, &mut table);
-        crate::placement::inherit(parent, &mut table);
+        crate::placement_option::inherit(parent, &mut table);
     }
     if let Some(name) = &create.of_type {
         (table.of_type, table.columns) = typed::resolve_table_type(ddl.scope(), name)?;

@@ -652,7 +652,7 @@ impl Writer {
 
 /// The most other nodes that one execution of the scan asks, if a scan of all slots asks `all`.
 fn nodes_asked(scan: &Scan, all: usize) -> impl Iterator<Item = (&'static str, String)> {
-    let slots = crate::placement::slots_read(scan);
+    let slots = crate::scanned_slots::slots_read(scan);
     let counts = [("Remote Nodes", Some(slots.searched)), ("Remote Nodes for Rows", slots.fetched)];
     counts.into_iter().filter_map(move |(name, slots)| Some((name, slots?.min(all).to_string())))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use commit::pending_reads::{BlockOn, last_write_above_watermark};
 use commit::staged::state::is_block;
-use commit::{Committer, Guard, Host, PendingReads, StagedStorage};
+use commit::{Committer, Host, PendingReads, StagedConflictCheck, StagedStorage};
 use futures::future::join_all;
 use membership::Member;
 use membership::requests::remote_reads::RemoteReplicas;
@@ -36,8 +36,12 @@ pub fn connect(member: &Arc<Member>, setup: &Setup) -> (Arc<dyn ReadStorage>, Ar
     let random = Mutex::new(setup.random(0));
     let commit =
         Arc::new(Unreliable { member: member.clone(), random, trace: setup.trace.clone() });
-    let guard =
-        Guard { commit, storage: storage.clone(), clock: clock.clone(), node: node.clone() };
+    let guard = StagedConflictCheck {
+        commit,
+        storage: storage.clone(),
+        clock: clock.clone(),
+        node: node.clone(),
+    };
     let (host, lease) = (Box::new(Fibers(Handle::current())), setup.plan.large_commit_lease());
     let block_on: BlockOn = Box::new(|future| fibers::block_on(future));
     let storage: Arc<dyn ReadStorage> =

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use commit::{new_commit_id, request_at};
 use protocol::key::{PRIMARY_INDEX, prefix, prefix_end, range_deletion_key, spread_table};
-use protocol::placement::{LeadingType, Placement};
+use protocol::key_placement::{LeadingType, Placement};
 use protocol::pushdown::RangeReads;
 use protocol::storage::{Direction, ScanRequest, StoredRow};
 use protocol::transaction::{ConflictClass, Outcome, Write};

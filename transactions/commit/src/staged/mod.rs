@@ -29,7 +29,7 @@
 //!    prepared on those tables after its snapshot. Otherwise the commit is revalidated and
 //!    submitted with a later snapshot.
 //! 3. A commit that conflicts with a transaction that is prepared at its snapshot fails, unless the
-//!    prepared transaction aborts ([`Guard`](crate::Guard)).
+//!    prepared transaction aborts ([`StagedConflictCheck`](crate::StagedConflictCheck)).
 //! 4. A key is written only after the block that overlays it is resolved. The writer resolves the
 //!    block itself, so it waits for nobody.
 //! 5. Publishing and aborting both lock the transaction's decision key, so only one of them
@@ -56,7 +56,7 @@
 
 pub mod abandoned;
 pub mod blocks;
-pub(crate) mod guard;
+pub(crate) mod conflict_check;
 pub mod inserts;
 mod pace;
 mod patches;

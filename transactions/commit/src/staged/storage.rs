@@ -46,7 +46,7 @@ pub struct StagedStorage {
     /// or published. An entry's key is the read's timestamp or `staged_changed_at`, whichever is
     /// earlier. So all reads after `staged_changed_at` share one entry. The newest entry is first.
     cache: Mutex<VecDeque<(Timestamp, Arc<[State]>)>>,
-    /// The permits of the [`Guard`](super::guard::Guard) for its reads of blocks.
+    /// The permits of the [`StagedConflictCheck`](super::conflict_check::StagedConflictCheck) for its reads of blocks.
     pub(super) guard_reads: Semaphore,
 }
 

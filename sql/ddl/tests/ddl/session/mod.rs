@@ -173,7 +173,7 @@ impl DdlEnvironment for Session {
     fn allocate_index_id(
         &self,
         table: &catalog::Relation,
-        _: Option<protocol::placement::LeadingType>,
+        _: Option<protocol::key_placement::LeadingType>,
     ) -> SqlResult<u16> {
         Ok(table.next_index)
     }

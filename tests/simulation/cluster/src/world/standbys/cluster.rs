@@ -19,7 +19,7 @@ use protocol::key::{FIRST_USER_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::transaction::{CommitRequest, ConflictClass, Outcome, Write};
 use replication::service::Config;
-use replication::{Gate, Replication};
+use replication::{Replication, WriteFence};
 use storage::Storage;
 use transport::{Security, TransportConfig};
 use uuid::Uuid;
@@ -104,7 +104,7 @@ pub async fn write(node: Arc<Node>, id: u64) {
         ranges: Vec::new(),
         schema: Vec::new(),
     };
-    let gate = Gate::new(member.commits().clone(), storage.clone());
+    let gate = WriteFence::new(member.commits().clone(), storage.clone());
     if matches!(gate.commit(request).await, Outcome::Committed { .. }) {
         node.trace.line(format_args!("node {} commits write {id}", node.number));
         node.trace.mark("committed");

@@ -2,7 +2,7 @@
 //! key ranges.
 
 use catalog::{Index, Relation};
-use protocol::placement::Placement;
+use protocol::key_placement::Placement;
 
 use crate::plan::{BitmapSource, EqualTo, IndexRange, Scan};
 

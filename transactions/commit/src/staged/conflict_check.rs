@@ -35,14 +35,14 @@ const RESOLVE_ATTEMPTS: usize = 10;
 /// The first layer of a node's commit path. It [amends](amend) each request, and holds back one that
 /// touches the keys of a large transaction.
 #[derive(Clone)]
-pub struct Guard {
+pub struct StagedConflictCheck {
     pub commit: Arc<dyn Commit>,
     pub storage: Arc<StagedStorage>,
     pub clock: Arc<dyn Clock>,
     pub node: Arc<dyn Node>,
 }
 
-impl Guard {
+impl StagedConflictCheck {
     fn forward(&self, session: Option<i32>, request: CommitRequest) -> BoxFuture<Outcome> {
         match session {
             Some(session) => self.commit.commit_for(session, request),
@@ -191,7 +191,7 @@ fn first_conflict(
     Ok(None)
 }
 
-impl Commit for Guard {
+impl Commit for StagedConflictCheck {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         self.submit(None, request)
     }

@@ -1,6 +1,6 @@
 //! The `placement` parameter of tables and indexes, which says how their keys get their slots.
 //!
-//! The rule in effect is part of the table id and of each index number; see [`protocol::placement`].
+//! The rule in effect is part of the table id and of each index number; see [`protocol::key_placement`].
 //! It depends on the parameters, the primary key and the column types, which many statements change.
 //! So every statement ends by comparing the ids of the tables that it has changed with their
 //! definitions. Storage that the statement has yet to fill just gets another id. For any other, the
@@ -8,7 +8,7 @@
 
 use catalog::{Descriptor, DescriptorChange, Index, IndexKey, Relation};
 use protocol::Feature;
-use protocol::placement::{LeadingType, Placement};
+use protocol::key_placement::{LeadingType, Placement};
 use syntax::ast::{AlterTableAction, OptionItem};
 use types::{Oid, SqlResult, oid, sqlstate};
 

@@ -19,17 +19,17 @@ const SHORT: Duration = Duration::from_millis(if cfg!(debug_assertions) { 10 } e
 /// Decides whether one execution of a statement runs on the connection's thread or on a worker
 /// thread. The default is a worker thread.
 #[derive(Clone, Default)]
-pub struct Placement {
+pub struct ThreadChoice {
     /// Whether the statement's last execution was short. Shared by all executions of the statement.
     was_short: Option<Arc<AtomicBool>>,
     is_inline: bool,
     spent: Duration,
 }
 
-impl Placement {
-    pub fn by_history(was_short: &Arc<AtomicBool>) -> Placement {
+impl ThreadChoice {
+    pub fn by_history(was_short: &Arc<AtomicBool>) -> ThreadChoice {
         let is_inline = was_short.load(Ordering::Relaxed);
-        Placement { was_short: Some(Arc::clone(was_short)), is_inline, spent: Duration::ZERO }
+        ThreadChoice { was_short: Some(Arc::clone(was_short)), is_inline, spent: Duration::ZERO }
     }
 
     /// Whether the statement produces its next batch of rows on the connection's thread.
@@ -54,15 +54,15 @@ mod tests {
     #[test]
     fn statement_uses_the_connection_thread_only_if_its_last_run_was_short() {
         let history = Arc::default();
-        let mut first = Placement::by_history(&history);
+        let mut first = ThreadChoice::by_history(&history);
         first.record_batch(SHORT / 4, false);
-        assert!(!first.is_inline() && !Placement::by_history(&history).is_inline());
+        assert!(!first.is_inline() && !ThreadChoice::by_history(&history).is_inline());
         first.record_batch(SHORT / 4, true);
 
-        let mut second = Placement::by_history(&history);
+        let mut second = ThreadChoice::by_history(&history);
         second.record_batch(SHORT / 2, false);
         assert!(second.is_inline());
         second.record_batch(SHORT / 2, false);
-        assert!(!second.is_inline() && !Placement::by_history(&history).is_inline());
+        assert!(!second.is_inline() && !ThreadChoice::by_history(&history).is_inline());
     }
 }

@@ -30,15 +30,15 @@ use crate::{outcomes, store};
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
 #[derive(Clone)]
-pub struct Gate {
+pub struct WriteFence {
     commits: Arc<dyn Commit>,
     storage: Arc<dyn ReadStorage>,
     read_only_key: Bytes,
 }
 
-impl Gate {
-    pub fn new(commits: Arc<dyn Commit>, storage: Arc<dyn ReadStorage>) -> Gate {
-        Gate { commits, storage, read_only_key: store::read_only_key() }
+impl WriteFence {
+    pub fn new(commits: Arc<dyn Commit>, storage: Arc<dyn ReadStorage>) -> WriteFence {
+        WriteFence { commits, storage, read_only_key: store::read_only_key() }
     }
 
     /// Finds the status of a transaction. Searches this cluster's own outcomes, and the commits
@@ -111,7 +111,7 @@ impl Gate {
     }
 }
 
-impl Commit for Gate {
+impl Commit for WriteFence {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         self.submit(None, request)
     }
