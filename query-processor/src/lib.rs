@@ -5,14 +5,14 @@
 //! until COMMIT submits them to the adjudicators. Between transactions it can move to another query
 //! processor. If a query processor crashes, only its open transactions are lost (S1).
 //!
-//! Each module uses only those below it; `cargo xtask tidy` checks that.
+//! Each module uses only those below it; `cargo xtask tidy` checks that. The modules of [`logical`],
+//! logical replication, are spread over these layers.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | `process` | process isolation: child processes, RPC and the relay |
 //! | `processor` | accepts and drains sessions |
 //! | `protocol` | the message loop; simple and extended query protocol |
-//! | `subscriber` | the workers of subscriptions |
 //! | `statements` | utility statements: DDL, COPY, cursors, SET, transaction control |
 //! | `session` | transaction block, portals, prepared statements, commit and retry |
 //! | `check` | `quorate check` |
@@ -36,6 +36,7 @@ mod execution;
 mod fault_injection;
 mod governor;
 pub mod jobs;
+pub mod logical;
 pub mod process;
 mod processor;
 mod protocol;
@@ -44,7 +45,6 @@ mod session;
 pub mod settings;
 mod statements;
 mod statistics;
-pub mod subscriber;
 mod transaction;
 mod wire;
 mod write_set;

@@ -14,9 +14,9 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::identity::role_to_set;
 use crate::execution::transaction_modes::note_requested_isolation;
+use crate::logical::slots::may_replicate;
 use crate::protocol::run_session;
 use crate::services::Services;
-use crate::services::slots::may_replicate;
 use crate::session::Session;
 use crate::session::handover::restore_state;
 use crate::session::output::{send_error, send_reports};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use archive::WallTime;
 use protocol::transaction::DecidedTransaction;
 use query_processor::Services;
-use query_processor::jobs::commit_description::{
+use query_processor::logical::commit_description::{
     CommitDescriber, CommitDescription, SCRIPT_HEADER,
 };
 use replication::service::{Describer, LostCommits};

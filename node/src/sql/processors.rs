@@ -61,7 +61,7 @@ impl Processors {
     ) -> Result<Arc<Processors>, Exit> {
         query_processor::automatic_analyze::start(services);
         query_processor::jobs::start(services);
-        query_processor::subscriber::start(services);
+        query_processor::logical::subscriber::start(services);
         let (kept_services, services) = (services.clone(), services.clone());
         let launcher = match options.qp_isolation {
             Isolation::Thread if options.qp_binary.is_some() => {

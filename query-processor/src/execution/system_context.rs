@@ -325,7 +325,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn subscription_state(&self, oid: Oid) -> SqlResult<(catalog::subscriptions::State, i64)> {
-        Ok((super::subscription_state::read(&self.transaction, oid)?, self.services.now()))
+        Ok((crate::logical::subscription_state::read(&self.transaction, oid)?, self.services.now()))
     }
 
     fn events(&self) -> SqlResult<Vec<Vec<Datum>>> {
@@ -333,11 +333,11 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn replication_slots(&self) -> SqlResult<Vec<Vec<Datum>>> {
-        super::feed::views::slots(self)
+        crate::logical::feed::views::slots(self)
     }
 
     fn replication_senders(&self) -> SqlResult<Vec<Vec<Datum>>> {
-        super::feed::views::senders(self)
+        crate::logical::feed::views::senders(self)
     }
 
     fn large_object_list(&self, only: Option<Oid>) -> SqlResult<Vec<LargeObject>> {

@@ -27,12 +27,10 @@ pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
 mod catalog_migration;
-pub mod commit_description;
 pub mod garbage;
 pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
-mod slots;
 pub(crate) mod system_session;
 mod vector_lists;
 
@@ -45,6 +43,7 @@ use types::{Oid, SqlResult};
 use uuid::Uuid;
 
 use crate::execution::ddl::job_record::{self, Job, State, WorkerName};
+use crate::logical::slot_keeper;
 use crate::services::Services;
 
 pub use rewrite::is_rewrite_target;
@@ -60,7 +59,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn start(services: &Arc<Services>) {
     catalog_migration::start(services);
     vector_lists::start(services);
-    slots::start(services);
+    slot_keeper::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);
     services.spawn(async move {
         let mut worker = Worker::default();

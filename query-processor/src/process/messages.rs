@@ -23,6 +23,7 @@ use session::{
 };
 use types::{Oid, SqlError};
 
+use crate::logical::slots::record::CommitPosition;
 use crate::process::local_reads::PageRequest;
 use crate::services::Services;
 use crate::services::advisory::Quota;
@@ -30,7 +31,6 @@ use crate::services::node::ProcessorConfig;
 use crate::services::notifications::ListenAction;
 use crate::services::pressure::Pressure;
 use crate::services::sequences::{OrderedRequest, ValueRange};
-use crate::services::slots::record::CommitPosition;
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::conflicts::Conflict;
 use crate::statistics::trace::Origin;

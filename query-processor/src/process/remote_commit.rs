@@ -10,13 +10,13 @@ use protocol::transaction::{CommitRequest, Outcome, Refusal, TransactionStatus};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{Datum, SqlResult};
 
+use crate::logical::slots::CommitBatch;
+use crate::logical::slots::record::CommitPosition;
 use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::commit::history::commit_number;
 use crate::services::node::NodeView;
-use crate::services::slots::CommitBatch;
-use crate::services::slots::record::CommitPosition;
 use crate::statistics::sample::PageSample;
 
 pub struct RemoteCommit {
@@ -176,7 +176,7 @@ impl NodeView for RemoteNodeView {
         unreachable!("only the node allocates ids and sequence values, and collects garbage")
     }
 
-    fn slot_limits(&self) -> Option<crate::services::slots::sweep::SlotLimits> {
+    fn slot_limits(&self) -> Option<crate::logical::slots::sweep::SlotLimits> {
         None
     }
 }

@@ -6,12 +6,11 @@
 //! divided into packets.
 
 mod bind;
-mod body;
+pub(crate) mod body;
 mod extended_query;
 mod function_call;
 mod moving;
 mod parse;
-mod replication;
 mod simple_query;
 
 use std::panic::AssertUnwindSafe;
@@ -26,6 +25,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{self, panicked};
 use crate::execution::session_cell::SessionCell;
+use crate::logical::sender;
 use crate::protocol::bind::{bind_message, describe_message};
 use crate::protocol::body::{Body, protocol_violation};
 use crate::protocol::extended_query::{close_message, execute_message, retry_at_sync};
@@ -150,7 +150,7 @@ async fn close_session(mut session: Session) -> Served {
     }
     roll_back(&mut session);
     if session.is_replication() {
-        Box::pin(replication::end_session(&mut session)).await;
+        Box::pin(sender::end_session(&mut session)).await;
     }
     session.client.wait_for_reads().await;
     let connection = session.client.take_connection();

@@ -12,6 +12,7 @@ use crate::errors::{self, guarded};
 use crate::execution::plan_cache::templates::Template;
 use crate::execution::prepared::parsing::parse_single;
 use crate::execution::prepared::{self, Prepared};
+use crate::logical::sender;
 use crate::protocol::extended_query::start_bound_queries;
 use crate::session::Session;
 use crate::session::admission::count_transaction;
@@ -33,7 +34,7 @@ use crate::wire::{self, Format};
 pub async fn query_message(session: &mut Session, text: Arc<str>) {
     session.portals.remove("");
     session.prepared.remove("");
-    if session.is_replication() && Box::pin(super::replication::run_command(session, &text)).await {
+    if session.is_replication() && Box::pin(sender::run_command(session, &text)).await {
         return;
     }
     let begins = !session.block.is_open();

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
-use crate::services::slots::CommitBatch;
-use crate::services::slots::record::CommitPosition;
-use crate::services::slots::sweep::SlotLimits;
+use crate::logical::slots::CommitBatch;
+use crate::logical::slots::record::CommitPosition;
+use crate::logical::slots::sweep::SlotLimits;
 use crate::statistics::sample::PageSample;
 
 /// The operator's configuration of a query processor.

@@ -14,7 +14,6 @@ mod online_ddl;
 pub(crate) mod prepare;
 mod set;
 pub(crate) mod snapshots;
-pub(crate) mod subscriptions;
 pub mod transaction_control;
 
 use std::collections::VecDeque;
@@ -30,6 +29,7 @@ use crate::errors::{self, guarded, no_cursor, unsupported};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::prepared::{Prepared, text_column};
+use crate::logical::subscriptions;
 use crate::services::notifications::ListenAction;
 use crate::session::Session;
 use crate::session::admission::count_writes;

@@ -10,7 +10,6 @@ use functions::context::{BoundType, Formats};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::feed;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
 use crate::execution::large_objects;
@@ -19,6 +18,7 @@ use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::session_cell::CurrentRole;
 use crate::execution::transaction_modes::{change_transaction_mode, note_requested_isolation};
+use crate::logical::feed;
 use crate::settings;
 
 /// The number of composite types whose field names each thread caches.

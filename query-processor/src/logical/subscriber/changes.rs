@@ -13,8 +13,8 @@ use types::{Oid, SqlError, SqlResult};
 use super::mapping::{Mapping, check_privilege, describe_row};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::privileges::table_owner::as_owner;
-use crate::services::publisher::{TableName, protocol_error};
-use crate::statements::subscriptions::target_table;
+use crate::logical::publisher::{TableName, protocol_error};
+use crate::logical::subscriptions::target_table;
 
 pub struct Truncation {
     pub tables: Vec<Arc<Relation>>,

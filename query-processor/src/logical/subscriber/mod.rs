@@ -47,8 +47,8 @@ use protocol::key::SystemIndex;
 use types::{Oid, SqlResult};
 
 use self::worker::Retry;
+use crate::logical::subscription_rows::{self as rows, StoredConnection};
 use crate::services::Services;
-use crate::services::subscription_rows::{self as rows, StoredConnection};
 
 /// How often a node looks for new subscriptions, and updates their metrics.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);

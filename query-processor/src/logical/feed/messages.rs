@@ -20,7 +20,7 @@ use super::plugin::invalid;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
-use crate::services::slots::lsn;
+use crate::logical::slots::lsn;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 use crate::transaction::state::TransactionState;

@@ -5,7 +5,7 @@ use pgoutput::Lsn;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::execution::feed::plugin::{Options, boolean, check_distinct};
+use crate::logical::feed::plugin::{Options, boolean, check_distinct};
 
 /// A command is parsed on the connection's thread and outside any statement's limits, so its size
 /// is limited.

@@ -7,7 +7,7 @@ use protocol::storage::Direction;
 use types::{Oid, SqlResult};
 
 use crate::errors;
-use crate::services::subscription_rows::{self as rows, StoredConnection};
+use crate::logical::subscription_rows::{self as rows, StoredConnection};
 use crate::transaction::Transaction;
 
 pub fn read(transaction: &Transaction, subscription: Oid) -> SqlResult<State> {

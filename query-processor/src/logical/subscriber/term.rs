@@ -15,9 +15,9 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use super::SubscriptionId;
 use crate::errors;
-use crate::execution::subscription_state;
+use crate::logical::subscription_rows as rows;
+use crate::logical::subscription_state;
 use crate::services::Services;
-use crate::services::subscription_rows as rows;
 use crate::session::Session;
 use crate::settings::Settings;
 use crate::settings::role_limits::stored_defaults;

@@ -16,11 +16,11 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use super::{CLEANUP_TIMEOUT, consumer};
 use crate::errors::{self, guarded, panicked};
-use crate::execution::feed::decoder::{Cursor, Decoder};
-use crate::execution::feed::plugin::{Options, Record};
+use crate::logical::feed::decoder::{Cursor, Decoder};
+use crate::logical::feed::plugin::{Options, Record};
+use crate::logical::slots::record::{CommitPosition, Progress, SenderProgress};
+use crate::logical::slots::{self, HeldSlot, lsn};
 use crate::protocol::body::protocol_violation;
-use crate::services::slots::record::{CommitPosition, Progress, SenderProgress};
-use crate::services::slots::{self, HeldSlot, lsn};
 use crate::services::{Services, interruptible};
 use crate::session::Session;
 use crate::session::execute::run_blocking;

@@ -12,9 +12,9 @@ use crate::errors;
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
+use crate::logical::slots::record::{Plugin, Progress, Slot};
+use crate::logical::slots::{self, Consumer, HeldSlot, lsn};
 use crate::services::interruptible::block_on;
-use crate::services::slots::record::{Plugin, Progress, Slot};
-use crate::services::slots::{self, Consumer, HeldSlot, lsn};
 
 /// Calls a function that returns one value; `None` if `name` is not one of this module.
 pub fn call(

@@ -8,9 +8,9 @@ use types::{Datum, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::list_sessions;
+use crate::logical::slots::lsn;
+use crate::logical::slots::record::{SenderProgress, Slot};
 use crate::services::peers::SessionFilter;
-use crate::services::slots::lsn;
-use crate::services::slots::record::{SenderProgress, Slot};
 
 fn read_slots(environment: &StatementEnvironment) -> SqlResult<Vec<Slot>> {
     environment.transaction.note_unlisted_read();

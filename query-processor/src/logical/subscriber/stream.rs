@@ -13,7 +13,7 @@ use protocol::threshold::Threshold;
 use types::{SqlError, SqlResult};
 
 use super::term::Term;
-use crate::services::publisher::{Publisher, lost, protocol_error};
+use crate::logical::publisher::{Publisher, lost, protocol_error};
 
 /// The stream is not read further while the queue has this many bytes or messages.
 const BATCH_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);

@@ -13,8 +13,8 @@ use types::{SqlError, SqlResult, sqlstate};
 use super::apply::{self, Pending};
 use super::term::{Term, superseded};
 use super::{POLL_INTERVAL, SubscriptionId, copy};
+use crate::logical::publisher::{Address, Publisher};
 use crate::services::Services;
-use crate::services::publisher::{Address, Publisher};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Both delays are shorter than the time after which another node takes over.

@@ -12,7 +12,7 @@ use super::pgoutput::PgOutput;
 use super::tables::{Selection, Table};
 use super::test_decoding::TestDecoding;
 use crate::execution::environment::StatementEnvironment;
-use crate::services::slots::record::Plugin;
+use crate::logical::slots::record::Plugin;
 
 /// A plugin's options: names, each with an optional value.
 pub type Options = Vec<(String, Option<String>)>;

@@ -40,7 +40,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
-use crate::services::slots::lsn;
+use crate::logical::slots::lsn;
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);

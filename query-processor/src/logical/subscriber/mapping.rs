@@ -18,7 +18,7 @@ use types::{Datum, Oid, SqlError, SqlResult, SqlType, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
-use crate::services::publisher::protocol_error;
+use crate::logical::publisher::protocol_error;
 use crate::wire::Format;
 
 /// The number of bytes of each value that an error shows.

@@ -71,7 +71,7 @@ impl Sweep<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::slots::record::{CommitPosition, Owner, Plugin, Progress};
+    use crate::logical::slots::record::{CommitPosition, Owner, Plugin, Progress};
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
     const LEASE: Duration = Duration::from_secs(10);

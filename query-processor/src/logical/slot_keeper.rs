@@ -6,10 +6,10 @@ use std::time::Duration;
 use catalog::BOOTSTRAP_DATABASE;
 use types::SqlResult;
 
+use crate::logical::slots::record::Slot;
+use crate::logical::slots::sweep::Sweep;
+use crate::logical::slots::update;
 use crate::services::Services;
-use crate::services::slots::record::Slot;
-use crate::services::slots::sweep::Sweep;
-use crate::services::slots::update;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 

@@ -17,8 +17,8 @@ use super::plugin::{Encoded, Header, Options, Output, boolean, check_distinct, i
 use super::tables::{IdentityKind, Selection, Table};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::logical::slots::lsn;
 use crate::services::micros_of;
-use crate::services::slots::lsn;
 use crate::wire::Format;
 
 const NEWEST_VERSION: u32 = 4;

@@ -12,9 +12,9 @@ use planner::plan::OutputColumn;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use self::grammar::{Command, SnapshotAction};
+use crate::logical::slots::record::Plugin;
+use crate::logical::slots::{self, Consumer, lsn};
 use crate::services::interruptible;
-use crate::services::slots::record::Plugin;
-use crate::services::slots::{self, Consumer, lsn};
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::session::output::send_error;
