@@ -122,6 +122,7 @@ impl Supervisor for Interrupts {
 /// back if no thread holds it: either none has accepted it yet, or the one that did has offered it
 /// again. So a task occupies the new thread from before the return until after it.
 fn hand_off(runtime: &Handle) {
+    limits::shared::assert_none_held();
     let (started, has_started) = sync_channel(1);
     let (returned, has_returned) = sync_channel::<()>(0);
     tokio::task::block_in_place(|| {

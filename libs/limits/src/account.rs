@@ -199,6 +199,7 @@ pub(crate) fn supervise(planned_bytes: usize) -> Result<usize, Exceeded> {
         let is_long = ticker::now() >= attached.start_tick + LONG_TICKS;
         let is_large = since(attached.start_bytes).saturating_add(planned_bytes) >= LONG_BYTES;
         if (is_long || is_large)
+            && !crate::shared::is_any_held()
             && attached.kind.replace(ThreadKind::Dedicated) == ThreadKind::Shared
         {
             supervisor.unblock_thread();

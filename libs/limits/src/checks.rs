@@ -62,6 +62,7 @@ pub(crate) fn request_slow_path() {
 #[cfg_attr(debug_assertions, inline(never))]
 #[cfg_attr(not(debug_assertions), inline)]
 pub fn check() {
+    crate::shared::assert_none_held();
     if stack_position() < STACK_FLOOR.get() || CHECKED_TICK.get() != ticker::now() {
         slow_path(0);
     }
@@ -83,6 +84,7 @@ pub fn check_depth(depth: usize, maximum: usize) {
 #[cold]
 #[inline(never)]
 fn slow_path(planned_bytes: usize) {
+    crate::shared::assert_none_held();
     if stack_position() < STACK_FLOOR.get() {
         return raise(Exceeded::Depth);
     }

@@ -17,6 +17,7 @@
 //!   allocator cannot unwind.
 //! - A loop that builds a tree must bound its height, for example with [`check_depth`]. `Drop`
 //!   cannot check.
+//! - Never check while holding a lock that other sessions need; see [`shared`].
 //! - Code that must clean up after an error wraps the failing call in [`catch`], or cleans up in
 //!   `Drop`.
 //!
@@ -33,6 +34,7 @@ mod allocator;
 mod budget;
 mod checks;
 mod retention;
+pub mod shared;
 mod ticker;
 
 pub use account::{Account, Supervisor, ThreadKind, inherit, measure, release, uncharged};

@@ -46,6 +46,7 @@ pub fn counted<T, F: FnOnce() -> T, S: AsRef<Trace> + Send + Sync + 'static>(
 
 /// Runs `wait`, which blocks this thread.
 pub fn blocking<T>(wait: impl FnOnce() -> T) -> T {
+    limits::shared::assert_none_held();
     let Some(WaitCounter { services, session }) = CURRENT.with_borrow(Clone::clone) else {
         return wait();
     };
