@@ -37,6 +37,7 @@ use crate::execution::environment::usage::StatementUsage;
 use crate::execution::literals::LiteralReader;
 use crate::execution::lock_visibility::CatalogPin;
 use crate::execution::locking::attempt::Attempt;
+use crate::execution::mark::BlockMark;
 use crate::execution::routines::call_stack::CallStack;
 use crate::execution::session_cell::SessionCell;
 use crate::services::Services;
@@ -69,7 +70,7 @@ pub struct StatementEnvironment {
     /// The session's `change_epoch` when this environment was created. If the session's value now
     /// differs, a function has since changed the catalog or the transaction.
     change_epoch: u64,
-    pub drops: usize,
+    pub block: BlockMark,
     /// Set if this environment runs the query of a cursor. It hides the writes that the transaction
     /// makes after the cursor was opened.
     view: OnceLock<ReadView>,
@@ -87,8 +88,7 @@ pub struct StatementScope {
     /// Whether a procedure may COMMIT or ROLLBACK. It may not in an explicit transaction block, or
     /// in a query string with several statements.
     pub may_commit: bool,
-    /// The number of tables and indexes that the transaction block has dropped so far.
-    pub drops: usize,
+    pub block: BlockMark,
 }
 
 impl StatementEnvironment {
@@ -131,7 +131,7 @@ impl StatementEnvironment {
             interrupts: Interrupts::new(handle, timeout),
             formats: LiveFormats::new(formats, session.epoch()),
             change_epoch: session.change_epoch(),
-            drops: scope.drops,
+            block: scope.block,
             attempt: Attempt::new(&scope.transaction),
             services,
             transaction: scope.transaction,

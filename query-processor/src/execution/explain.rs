@@ -9,10 +9,10 @@ use syntax::lexer::{Token, tokenize};
 use syntax::parameterize::{MAXIMUM_BYTES, parameterize};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
-use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{Prepared, text_column};
 use crate::execution::privileges::run_as_owner;
+use crate::execution::start::{Author, Started, start};
 
 /// The options of an EXPLAIN statement.
 #[derive(Clone, Debug, Default)]
@@ -180,27 +180,26 @@ pub fn run(
     if !options.analyze {
         return Ok(planner::explain(&plan, &inner, None));
     }
-    audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
+    let started = start(environment, Arc::clone(&plan), Author::User)?;
     match run_as_owner::writer(environment, &plan) {
         Some(owner) => run_as_owner::as_writer(environment, owner, &plan, |owner| {
-            analyze(&plan, parameters, owner, inner)
+            analyze(started, parameters, owner, inner)
         }),
-        None => analyze(&plan, parameters, environment, inner),
+        None => analyze(started, parameters, environment, inner),
     }
 }
 
 /// Runs the plan, and returns its lines with the counts and times of that run.
 fn analyze(
-    plan: &Arc<planner::plan::Statement>,
+    started: Started,
     parameters: Vec<Datum>,
     environment: &Arc<StatementEnvironment>,
     mut inner: planner::ExplainOptions,
 ) -> SqlResult<Vec<String>> {
     let begun = Instant::now();
     let constraint_reads = environment.count_constraint_reads();
-    let context = Arc::clone(environment) as Arc<dyn executor::Environment>;
-    let mut execution =
-        executor::Execution::with_instrumentation(Arc::clone(plan), parameters, context)?;
+    let plan = Arc::clone(started.plan());
+    let mut execution = started.instrumented(environment, parameters)?;
     while execution.fetch(crate::execution::prepared::BATCH_ROWS.get())?.is_some() {}
     execution.finish()?;
     inner.execution_ms = inner.summary.then(|| milliseconds(begun));
@@ -208,7 +207,7 @@ fn analyze(
     inner.cross_region_waits =
         inner.summary.then(|| environment.session.trace.costs().cross_region_waits);
     let actuals = |node: &planner::plan::Plan| execution.actuals(node).map(node_actuals);
-    Ok(planner::explain(plan, &inner, Some(&actuals)))
+    Ok(planner::explain(&plan, &inner, Some(&actuals)))
 }
 
 fn milliseconds(begun: Instant) -> f64 {

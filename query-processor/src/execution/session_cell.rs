@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use catalog::{Catalog, CursorRow, PreparedRow};
-use commit::outcome::Xid;
 use executor::spill::SpillQuota;
 use parking_lot::Mutex;
 use planner::optimize::cost;
@@ -23,23 +22,27 @@ use crate::execution::current_snapshot::ReportedSnapshot;
 use crate::execution::large_objects::descriptors::Descriptors;
 use crate::execution::locking::advisory_counts::AdvisoryCounts;
 use crate::execution::notices::Notices;
+use crate::execution::restart::forced::Draws;
 use crate::execution::routines::queries::OpenLoops;
 use crate::execution::routines::returned_records::ReturnedRecords;
 use crate::execution::routines::session_requests::{FunctionChange, Requester};
 use crate::execution::temporary::TemporaryObjects;
 use crate::services::notifications::Mailbox;
 use crate::services::sequences::FetchedValues;
+use crate::settings::changes::{Assignment, Change};
 use crate::settings::{
     REPORTED, SESSION_USER_OID, Settings, mode_defaulted_by, search_path, value_bytes,
 };
 use crate::statistics::growth::TableGrowth;
 use crate::statistics::trace::Trace;
+use crate::transaction::state::TransactionState;
 
 /// The session's `currval` of each sequence, and the sequence that `lastval` refers to.
 pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
 
-/// The same values at the start of a statement that may run again.
-pub struct SequenceMark {
+/// The same values and the state of `random()`, at the start of a statement that may run again.
+pub struct DrawnValues {
+    random: u64,
     values: SmallVec<[(Oid, i64); 4]>,
     last: Option<Oid>,
     changes: u64,
@@ -47,9 +50,8 @@ pub struct SequenceMark {
 
 struct Inner {
     settings: Settings,
-    /// The values to restore on ROLLBACK or ROLLBACK TO SAVEPOINT.
-    undo: Vec<Undo>,
-    undo_bytes: usize,
+    /// The open transaction, which logs the changes of settings.
+    transaction: Option<Arc<TransactionState>>,
     settings_charge: Charge,
     undo_charge: Charge,
     current_user: (Oid, Arc<str>),
@@ -104,29 +106,6 @@ struct ResolvedRole {
     role: CurrentRole,
 }
 
-/// A new value for a setting or for the current role.
-#[derive(Clone)]
-enum Assignment {
-    Setting(String, Option<String>),
-    Role(Oid, Arc<str>),
-}
-
-struct Undo {
-    before: Assignment,
-    /// The value that remains after COMMIT; `None` for SET LOCAL.
-    after_commit: Option<Assignment>,
-}
-
-impl Undo {
-    fn bytes(&self) -> usize {
-        let bytes = |assignment: &Assignment| match assignment {
-            Assignment::Setting(name, value) => name.len() + value.as_ref().map_or(0, String::len),
-            Assignment::Role(..) => 0,
-        };
-        size_of::<Undo>() + bytes(&self.before) + self.after_commit.as_ref().map_or(0, bytes)
-    }
-}
-
 impl Inner {
     /// Applies `assignment`, and returns the assignment that restores the previous value.
     fn assign(&mut self, assignment: Assignment) -> Assignment {
@@ -145,9 +124,17 @@ impl Inner {
     fn set(&mut self, assignment: Assignment, local: bool) {
         let after_commit = (!local).then(|| assignment.clone());
         let before = self.assign(assignment);
-        let undo = Undo { before, after_commit };
-        self.undo_bytes += undo.bytes();
-        self.undo.push(undo);
+        let transaction = self.transaction.get_or_insert_with(|| TransactionState::internal(0));
+        transaction.setting_changes.lock().push(Change { before, after_commit });
+    }
+
+    fn take_changes(&self, mark: usize, is_wanted: impl Fn(&Change) -> bool) -> Vec<Change> {
+        let open = self.transaction.as_ref();
+        open.map_or_else(Vec::new, |open| open.setting_changes.lock().take_since(mark, is_wanted))
+    }
+
+    fn undo_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, |open| open.setting_changes.lock().bytes())
     }
 }
 
@@ -174,6 +161,7 @@ pub struct SessionCell {
     pub extension_script: Mutex<Option<Arc<catalog::extensions::RunningScript>>>,
     pub large_objects: Descriptors,
     pub advisory_counts: AdvisoryCounts,
+    pub forced_draws: Draws,
     pub returned_records: ReturnedRecords,
     pub open_loops: OpenLoops,
     /// Counts how often a cursor was opened or moved.
@@ -181,8 +169,6 @@ pub struct SessionCell {
     /// Whether the running statements may be retried automatically. They must not be retried once
     /// they have had a non-transactional effect.
     may_retry: AtomicBool,
-    /// The id of the open transaction, assigned on first use.
-    xid: Mutex<Option<Xid>>,
     pub(super) reported_snapshot: Mutex<Option<ReportedSnapshot>>,
     /// A copy of the setting, which the session's transactions read without the lock.
     transaction_timeout: Arc<AtomicU64>,
@@ -216,8 +202,7 @@ impl SessionCell {
             spilled_bytes: Arc::default(),
             inner: Mutex::new(Inner {
                 settings,
-                undo: Vec::new(),
-                undo_bytes: 0,
+                transaction: None,
                 settings_charge: resources.memory.charge(Kept::Lasting),
                 undo_charge: resources.memory.charge(Kept::Transient),
                 current_user: (state.current_user_oid, state.current_user.as_str().into()),
@@ -247,11 +232,11 @@ impl SessionCell {
             extension_script: Mutex::default(),
             large_objects: Descriptors::default(),
             advisory_counts: AdvisoryCounts::default(),
+            forced_draws: Draws::default(),
             returned_records: ReturnedRecords::default(),
             open_loops: OpenLoops::default(),
             cursor_uses: AtomicU64::new(0),
             may_retry: AtomicBool::new(false),
-            xid: Mutex::new(None),
             reported_snapshot: Mutex::new(None),
             transaction_timeout: Arc::default(),
             locks: OnceLock::new(),
@@ -277,10 +262,11 @@ impl SessionCell {
 
     fn publish(&self, inner: &mut Inner) {
         self.epoch.store(inner.epoch, Ordering::Release);
-        let Inner { settings, settings_charge, undo_bytes, undo_charge, .. } = inner;
+        let undo_bytes = inner.undo_bytes();
+        let Inner { settings, settings_charge, undo_charge, .. } = inner;
         self.transaction_timeout.store(settings.transaction_timeout_millis(), Ordering::Relaxed);
         settings_charge.set(coarse(settings.bytes()));
-        undo_charge.set(coarse(*undo_bytes));
+        undo_charge.set(coarse(undo_bytes));
         self.resources.memory.set_limit(settings.role_limits().memory_bytes);
     }
 
@@ -363,20 +349,6 @@ impl SessionCell {
         self.inner.lock().current_user.clone()
     }
 
-    pub fn xid(&self) -> Option<Xid> {
-        *self.xid.lock()
-    }
-
-    pub fn xid_or_assign(&self, assign: impl FnOnce() -> SqlResult<Xid>) -> SqlResult<Xid> {
-        let mut xid = self.xid.lock();
-        let assigned = xid.map_or_else(assign, Ok)?;
-        Ok(*xid.insert(assigned))
-    }
-
-    pub fn take_xid(&self) -> Option<Xid> {
-        self.xid.lock().take()
-    }
-
     /// Updates the settings that show whether the cluster is a standby. Must be called between
     /// transactions.
     pub fn set_standby(&self, is_standby: bool) {
@@ -391,9 +363,16 @@ impl SessionCell {
         self.may_retry.store(may_retry, Ordering::Relaxed);
     }
 
-    /// The current `transaction_timeout`, in milliseconds.
-    pub fn transaction_timeout(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.transaction_timeout)
+    /// Creates the state of the session's next transaction, which from now on logs the changes of
+    /// settings.
+    pub fn begin_transaction(&self, started_at: i64, modes: (bool, bool)) -> Arc<TransactionState> {
+        let timeout = Some(Arc::clone(&self.transaction_timeout));
+        let state = TransactionState::new(started_at, modes, timeout);
+        // Some statements change settings before they open their block.
+        if let Some(earlier) = self.inner.lock().transaction.replace(Arc::clone(&state)) {
+            *state.setting_changes.lock() = std::mem::take(&mut earlier.setting_changes.lock());
+        }
+        state
     }
 
     /// As [`SessionCell::set`], for the current role.
@@ -474,8 +453,9 @@ impl SessionCell {
             if name != "quorate.max_role_memory" {
                 // The old value moves to the undo log, which also copies a value that outlasts
                 // COMMIT. What the settings shrink by is therefore not growth of the log.
-                let logged = size_of::<Undo>() + old.min(new) + if local { 0 } else { new };
-                inner.undo_charge.resize(coarse(inner.undo_bytes + logged))?;
+                let logged = size_of::<Change>() + old.min(new) + if local { 0 } else { new };
+                let undo_bytes = inner.undo_bytes() + logged;
+                inner.undo_charge.resize(coarse(undo_bytes))?;
                 let settings_bytes = inner.settings.bytes() + new.saturating_sub(old);
                 inner.settings_charge.resize(coarse(settings_bytes))?;
             }
@@ -494,14 +474,10 @@ impl SessionCell {
     /// SET LOCAL on that setting, the change is undone too, but a plain SET stays in effect. `mark`
     /// is the position in the undo log at the function's start.
     pub fn restore_setting(&self, name: &str, before: Option<String>, mark: usize) {
-        let is_same = |undo: &mut Undo| matches!(&undo.before, Assignment::Setting(other, _) if other == name);
+        let is_same = |change: &Change| matches!(&change.before, Assignment::Setting(other, _) if other == name);
         self.change(|inner| {
-            let mark = mark.min(inner.undo.len());
-            let mut after_commit = None;
-            for undo in inner.undo.extract_if(mark.., is_same) {
-                inner.undo_bytes -= undo.bytes();
-                after_commit = undo.after_commit.or(after_commit);
-            }
+            let changes = inner.take_changes(mark, is_same);
+            let after_commit = changes.into_iter().rev().find_map(|change| change.after_commit);
             inner.settings.put(name, before);
             if let Some(assignment) = after_commit {
                 inner.set(assignment, false);
@@ -512,16 +488,14 @@ impl SessionCell {
     /// The number of setting changes so far in this transaction. Passing it to
     /// [`SessionCell::undo_settings`] later undoes the changes made in between.
     pub fn setting_mark(&self) -> usize {
-        self.inner.lock().undo.len()
+        self.inner.lock().transaction.as_ref().map_or(0, |open| open.setting_changes.lock().mark())
     }
 
     /// Undoes the setting changes made after `mark`.
     pub fn undo_settings(&self, mark: usize) {
         self.change(|inner| {
-            while inner.undo.len() > mark {
-                let undo = inner.undo.pop().expect("longer than the mark");
-                inner.undo_bytes -= undo.bytes();
-                inner.assign(undo.before);
+            for change in inner.take_changes(mark, |_| true).into_iter().rev() {
+                inner.assign(change.before);
             }
         });
     }
@@ -573,14 +547,16 @@ impl SessionCell {
     pub fn transaction_ended(&self, committed: bool) {
         self.large_objects.close_all();
         self.advisory_counts.clear();
+        self.forced_draws.clear();
         self.resources.transaction_ended();
         let held = self.inner.lock().held_notice.take_if(|_| committed || !self.may_retry());
         held.into_iter().for_each(|notice| self.notices.push(notice));
         self.change(|inner| {
             inner.changed.1 = None;
-            (inner.prepared, inner.cursors, inner.undo_bytes) = (Vec::new(), Vec::new(), 0);
+            (inner.prepared, inner.cursors) = (Vec::new(), Vec::new());
             inner.settings.formats().sent_tids.transaction_ended();
-            let undo = std::mem::take(&mut inner.undo);
+            let undo = inner.take_changes(0, |_| true);
+            inner.transaction = None;
             // Undo all setting changes of the transaction. If it committed, then reapply in order
             // those that were not SET LOCAL.
             let mut kept = Vec::new();
@@ -616,17 +592,23 @@ impl SessionCell {
         inner.sequence_changes += 1;
     }
 
-    pub fn sequence_mark(&self) -> SequenceMark {
+    pub fn drawn_values(&self) -> DrawnValues {
         let inner = self.inner.lock();
         let values = inner.sequence_values.iter().map(|(oid, value)| (*oid, *value)).collect();
-        SequenceMark { values, last: inner.last_sequence, changes: inner.sequence_changes }
+        DrawnValues {
+            random: inner.random,
+            values,
+            last: inner.last_sequence,
+            changes: inner.sequence_changes,
+        }
     }
 
-    /// Makes `currval` and `lastval` return what they did at `mark`.
-    pub fn restore_sequences(&self, mark: SequenceMark) {
+    /// Makes `currval`, `lastval` and `random()` return what they would have at `mark`.
+    pub fn restore_drawn_values(&self, mark: &DrawnValues) {
         let mut inner = self.inner.lock();
+        inner.random = mark.random;
         if inner.sequence_changes != mark.changes {
-            inner.sequence_values = mark.values.into_iter().collect();
+            inner.sequence_values = mark.values.iter().copied().collect();
             inner.last_sequence = mark.last;
             inner.sequence_changes += 1;
         }

@@ -141,6 +141,7 @@ impl SystemContext for StatementEnvironment {
 
     fn next_value(&self, sequence: Oid) -> SqlResult<i64> {
         let value = next_sequence_value(self, sequence)?;
+        self.session.forced_draws.note(sequence, value);
         self.session.sequence_used(sequence, value);
         Ok(value)
     }
@@ -229,6 +230,8 @@ impl SystemContext for StatementEnvironment {
 
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
         collection::stop(self)?;
+        // A restart could not undo this.
+        self.transaction.do_not_wait();
         let was_held =
             self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
         self.session.resources.advisory_unlocked(was_held.into());
@@ -241,6 +244,7 @@ impl SystemContext for StatementEnvironment {
             // The statement will fail or run again.
             return;
         }
+        self.transaction.do_not_wait();
         self.services.shared.locks.release_session(self.interrupts.process_id());
         self.session.resources.advisory_unlocked(usize::MAX);
         self.session.advisory_counts.note_unlock_all();
@@ -303,7 +307,7 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn has_transaction_number(&self) -> bool {
-        self.session.xid().is_some() || !self.transaction.has_only_read()
+        self.transaction.state.xid().is_some() || !self.transaction.has_only_read()
     }
 
     fn transaction_id(&self) -> SqlResult<uuid::Uuid> {

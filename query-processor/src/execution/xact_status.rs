@@ -15,7 +15,7 @@ use crate::services::peers::{Request, SessionFilter};
 
 /// The id of the session's transaction, assigned on first use.
 pub fn current_xid(environment: &StatementEnvironment) -> SqlResult<Xid> {
-    environment.session.xid_or_assign(|| {
+    environment.transaction.state.xid_or_assign(|| {
         if environment.services.node.is_standby() {
             let message = "cannot execute pg_current_xact_id() during recovery";
             return Err(SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message));
@@ -37,7 +37,7 @@ pub fn current_xid(environment: &StatementEnvironment) -> SqlResult<Xid> {
 }
 
 pub fn status_of_xid(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
-    if environment.session.xid() == Some(xid) {
+    if environment.transaction.state.xid() == Some(xid) {
         return Ok(Status::InProgress);
     }
     resolve(environment, xid)

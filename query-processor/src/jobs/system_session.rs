@@ -121,12 +121,12 @@ impl SystemSession {
         let now = services.now();
         let state = TransactionState::internal(now);
         let scope = StatementScope {
-            transaction: Arc::new(Transaction::new(state, tau, false, false, storage, limits)),
+            transaction: Arc::new(Transaction::new(state, tau, false, storage, limits)),
             catalog,
             statement_time: now,
             may_flush: false,
             may_commit: false,
-            drops: 0,
+            block: Default::default(),
         };
         let (cell, handle) = (Arc::clone(&self.cell), self.handle.clone());
         Arc::new(StatementEnvironment::new(Arc::clone(services), cell, handle, scope))

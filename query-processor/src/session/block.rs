@@ -13,12 +13,13 @@ use crate::admission::memory::{Charge, Kept, SessionMemory, coarse};
 use crate::errors::guarded;
 use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementScope;
+use crate::execution::mark::{BlockMark, Mark, SessionMark};
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
 use crate::services::Services;
 use crate::services::notifications::ListenAction;
-use crate::transaction::state::{StateMark, TransactionState};
-use crate::transaction::{Mark, Transaction};
+use crate::transaction::Transaction;
+use crate::transaction::state::TransactionState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BlockKind {
@@ -28,19 +29,9 @@ pub enum BlockKind {
     Explicit,
 }
 
-/// The state that ROLLBACK TO restores. Each `*_mark` field holds the length that a list of changes
-/// had when the savepoint was set.
 struct Savepoint {
     name: String,
-    /// The state of the transaction's writes and locks at the savepoint. `None` if the savepoint
-    /// was set before the transaction took its snapshot.
-    mark: Option<Mark>,
-    catalog: Option<Arc<Catalog>>,
-    setting_mark: usize,
-    drop_mark: usize,
-    listening_mark: usize,
-    temporary_bytes: usize,
-    state: StateMark,
+    mark: Mark,
 }
 
 /// An open transaction block. The first statement that needs a snapshot starts its transaction.
@@ -49,7 +40,6 @@ pub struct Block {
     /// Whether a statement has failed. The block then accepts only ROLLBACK TO and the statements
     /// that end it.
     failed: bool,
-    serializable: bool,
     age: Age,
     state: Arc<TransactionState>,
     transaction: Option<Arc<Transaction>>,
@@ -77,18 +67,12 @@ pub struct Block {
 }
 
 impl Block {
-    pub fn new(
-        kind: BlockKind,
-        (serializable, read_only): (bool, bool),
-        started_at: i64,
-        cell: &SessionCell,
-    ) -> Block {
+    pub fn new(kind: BlockKind, modes: (bool, bool), started_at: i64, cell: &SessionCell) -> Block {
         Block {
             kind,
             failed: false,
-            serializable,
             age: Age::Now,
-            state: TransactionState::new(started_at, read_only, Some(cell.transaction_timeout())),
+            state: cell.begin_transaction(started_at, modes),
             transaction: None,
             catalog: None,
             reloaded_catalog: None,
@@ -116,7 +100,7 @@ impl Block {
     }
 
     pub fn is_serializable(&self) -> bool {
-        self.serializable
+        self.state.is_serializable()
     }
 
     pub fn is_read_only(&self) -> bool {
@@ -155,11 +139,11 @@ impl Block {
         if self.transaction.as_ref().is_some_and(|open| open.differs_from_level(level)) {
             return Err(isolation_set_too_late());
         }
-        if !self.savepoints.is_empty() && serializable != self.serializable {
+        if !self.savepoints.is_empty() && serializable != self.is_serializable() {
             let message = "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction";
             return Err(SqlError::new(sqlstate::ACTIVE_SQL_TRANSACTION, message));
         }
-        self.serializable = serializable;
+        self.state.set_serializable(serializable);
         Ok(())
     }
 
@@ -209,7 +193,7 @@ impl Block {
             statement_time,
             may_flush: self.savepoints.is_empty(),
             may_commit: !self.is_explicit() && !is_multi_statement,
-            drops: self.drops.len(),
+            block: self.mark(),
         }
     }
 
@@ -219,7 +203,7 @@ impl Block {
         self.failed = true;
         let Some(transaction) = &self.transaction else { return };
         transaction.abandon_statement();
-        match self.savepoints.last().and_then(|last| last.mark) {
+        match self.savepoints.last().and_then(|last| last.mark.writes) {
             Some(mark) => transaction.release_locks_since(mark),
             None => transaction.release_locks(),
         }
@@ -273,12 +257,26 @@ impl Block {
         self.defines_temporary |= defines_temporary;
     }
 
-    /// Undoes the transaction's own DDL: restores the catalog `saved`, and keeps only the first
-    /// `drop_count` entries of `drops`.
-    pub fn undo_ddl(&mut self, saved: &Arc<Catalog>, drop_count: usize) -> SqlResult<()> {
-        self.catalog = Some(self.restored(saved)?);
-        self.drops.truncate(drop_count);
-        Ok(())
+    pub fn mark(&self) -> BlockMark {
+        let (drops, listening) = (self.drops.len(), self.listening.len());
+        BlockMark { drops, listening, temporary_bytes: self.temporary_bytes }
+    }
+
+    /// Undoes the DDL and LISTEN since `mark`, and returns whether there was any.
+    pub fn restore(&mut self, mark: &SessionMark) -> SqlResult<bool> {
+        let is_changed = self.mark() != mark.block;
+        match (&mark.catalog, &self.catalog) {
+            (Some(saved), Some(now)) if Arc::ptr_eq(saved, now) && !is_changed => return Ok(false),
+            (Some(saved), Some(_)) => self.catalog = Some(self.restored(saved)?),
+            // The mark is older than the snapshot, so the next statement takes a new one.
+            (None, Some(_)) => self.discard_transaction(),
+            (_, None) => {}
+        }
+        let BlockMark { drops, listening, temporary_bytes } = mark.block;
+        self.drops.truncate(drops);
+        self.listening.truncate(listening);
+        self.temporary_bytes = temporary_bytes;
+        Ok(true)
     }
 
     pub fn changed_objects(&self) -> &[Oid] {
@@ -317,7 +315,8 @@ impl Block {
     /// Records that definitions of temporary objects of `old` bytes were replaced by ones of `new`
     /// bytes. Those that a savepoint would restore stay in memory.
     pub fn replace_temporary_bytes(&mut self, old: usize, new: usize) {
-        let saved = self.savepoints.last().map_or(0, |savepoint| savepoint.temporary_bytes);
+        let saved =
+            self.savepoints.last().map_or(0, |last| last.mark.session.block.temporary_bytes);
         self.temporary_bytes = self.temporary_bytes.saturating_sub(old).max(saved) + new;
     }
 
@@ -357,17 +356,10 @@ impl Block {
         self.savepoints.len()
     }
 
-    pub fn set_savepoint(&mut self, name: &str, setting_mark: usize) {
-        self.savepoints.push(Savepoint {
-            name: name.to_owned(),
-            mark: self.transaction.as_ref().map(|transaction| transaction.mark()),
-            catalog: self.catalog.clone(),
-            setting_mark,
-            drop_mark: self.drops.len(),
-            state: self.state.mark(),
-            listening_mark: self.listening.len(),
-            temporary_bytes: self.temporary_bytes,
-        });
+    pub fn set_savepoint(&mut self, name: &str, cell: &SessionCell) {
+        let snapshot = self.transaction.as_ref().zip(self.catalog.as_ref());
+        let mark = Mark::new(cell, &self.state, snapshot, self.mark());
+        self.savepoints.push(Savepoint { name: name.to_owned(), mark });
     }
 
     /// The setting mark of the innermost savepoint, or of the block's start.
@@ -386,37 +378,22 @@ impl Block {
 
     pub fn release(&mut self, name: &str) -> SqlResult<()> {
         let position = self.position(name)?;
-        let was_read_only = self.savepoints[position].state.is_read_only;
+        let was_read_only = self.savepoints[position].mark.state.is_read_only;
         self.state.set_read_only(was_read_only || self.age != Age::Now);
         self.savepoints.truncate(position);
         Ok(())
     }
 
-    /// Rolls back to a savepoint, which stays defined. Returns the position to pass to
-    /// [`SessionCell::undo_settings`] to restore the savepoint's settings.
-    pub fn roll_back_to(&mut self, name: &str) -> SqlResult<usize> {
+    /// Rolls back to a savepoint, which stays defined.
+    pub fn roll_back_to(&mut self, name: &str, cell: &SessionCell) -> SqlResult<()> {
         let position = self.position(name)?;
         self.savepoints.truncate(position + 1);
-        let savepoint = &self.savepoints[position];
-        match (savepoint.mark, &self.transaction) {
-            (Some(mark), Some(transaction)) => {
-                let restored = savepoint.catalog.as_ref().map(|saved| self.restored(saved));
-                self.catalog = restored.transpose()?;
-                transaction.roll_back_to(mark);
-            }
-            // The savepoint was set before the snapshot was taken. Discard the transaction, so that
-            // the next statement takes a new snapshot.
-            (None, Some(_)) => self.discard_transaction(),
-            (_, None) => {}
-        }
-        let savepoint = &self.savepoints[position];
-        self.drops.truncate(savepoint.drop_mark);
-        self.state.roll_back_to(savepoint.state);
-        self.listening.truncate(savepoint.listening_mark);
-        self.temporary_bytes = savepoint.temporary_bytes;
-        self.state.set_read_only(savepoint.state.is_read_only || self.age != Age::Now);
+        self.restore(&self.savepoints[position].mark.session.clone())?;
+        let mark = &self.savepoints[position].mark;
+        mark.undo(cell, &self.state, self.transaction.as_ref());
+        self.state.set_read_only(mark.state.is_read_only || self.age != Age::Now);
         self.failed = false;
-        Ok(savepoint.setting_mark)
+        Ok(())
     }
 }
 

@@ -26,8 +26,9 @@ use bytes::Bytes;
 use catalog::{Catalog, Descriptor, IndexState, Relation, own_changes};
 use commit::claim::data_conflict;
 use commit::lock_log::{self, Lock};
+use commit::new_commit_id;
+use commit::probe::{Persistence, Probe, Probed};
 use commit::revalidation::{Invalid, depends_on_rows};
-use commit::{CommitFailure, SessionCommit, new_commit_id, request_at};
 use ddl::rebase::{Conflict, RowRules, is_additive, rebase, table_of};
 use protocol::run::RunWrite;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
@@ -127,18 +128,19 @@ impl Merge {
                 break;
             }
             self.probes += 1;
-            let request = self.probe(&unlocked, &backfilled);
+            let probe = self.probe(&unlocked, &backfilled);
+            let checked = (probe.since, &probe.schema[..]);
             let scope =
-                revalidation_scope(&self.services, &session.cell, &self.transaction, &request)?;
-            let probe = SessionCommit { session: None, request, scope, retries: true };
-            let tau = match self.services.committer.submit(probe, |_| {}).await {
-                Ok(tau) => tau,
-                Err(CommitFailure::Refused(next @ Refusal::Schema { .. })) => {
+                revalidation_scope(&self.services, &session.cell, &self.transaction, checked)?;
+            let persistence = scope.map_or(Persistence::Retry, Persistence::Revalidate);
+            let tau = match self.services.committer.probe(probe, persistence).await {
+                Probed::FreeUntil(tau) => tau,
+                Probed::Refused(next @ Refusal::Schema { .. }) => {
                     refusal = next;
                     continue;
                 }
-                Err(CommitFailure::Refused(next)) => return Ok(Err(next)),
-                Err(CommitFailure::Unknown { .. }) => break,
+                Probed::Refused(next) => return Ok(Err(next)),
+                Probed::Unknown => break,
             };
             self.services.committer.wait_for_storage(tau).await?;
             self.transaction.locks.raise_horizon(tau);
@@ -177,16 +179,11 @@ impl Merge {
     /// The checks of the request, without the writes of the tables' descriptors, and without the
     /// table-level checks of `unlocked`. Of the `backfilled` tables, it checks the rows instead of the
     /// writers.
-    fn probe(
-        &self,
-        unlocked: &BTreeSet<Oid>,
-        backfilled: &BTreeMap<TableId, TableId>,
-    ) -> CommitRequest {
+    fn probe(&self, unlocked: &BTreeSet<Oid>, backfilled: &BTreeMap<TableId, TableId>) -> Probe {
         let Merge { request, transaction, .. } = self;
-        let id = new_commit_id(self.services.clock.now().latest);
-        let mut probe = request_at(id, request.tau_start, Vec::new());
+        let mut probe = self.services.committer.new_probe(request.tau_start);
         transaction.note_probe(request.id);
-        transaction.note_probe(id);
+        transaction.note_probe(probe.id);
         for (key, class) in request.checked_keys() {
             let is_merged = class != ConflictClass::KeyShare && self.descriptors.contains_key(key);
             if !is_merged && transaction.is_shared(key) {

@@ -8,7 +8,6 @@ use syntax::ast::Statement;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
 use crate::errors::{guarded, panicked};
-use crate::execution::audit::audited;
 use crate::execution::ddl::conflict_errors::parameters_changed;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
@@ -16,15 +15,14 @@ use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::self_contained::fires_self_contained_triggers;
 use crate::execution::routines::session_requests::reads_session_views;
 use crate::execution::session_cell::SessionCell;
-use crate::execution::transaction_modes::check_read_only;
+use crate::execution::start::{Author, Started, start};
 use crate::services::Services;
 use crate::services::distance::counted;
 use crate::session::Session;
 use crate::session::admission::{count_writes, reserve_thread};
-use crate::session::hot_keys::run_queued;
-use crate::session::locking::run_locking;
 use crate::session::portal::{Running, Source, Step};
 use crate::session::prepared::publish_system_views;
+use crate::session::restart::{may_restart, run_restartable};
 use crate::session::snapshot::{
     has_outdated_functions, publish_change, statement_environment, unpin_catalog,
 };
@@ -34,7 +32,7 @@ use crate::wire;
 /// A plan with its parameters, result formats and environment, ready to run.
 #[derive(Clone)]
 pub struct BoundPlan {
-    pub plan: Arc<planner::plan::Statement>,
+    started: Started,
     parameters: Vec<Datum>,
     /// The values of the client's parameters, if they are not those of the plan.
     given: Option<Vec<Datum>>,
@@ -45,6 +43,10 @@ pub struct BoundPlan {
 }
 
 impl BoundPlan {
+    pub fn plan(&self) -> &Arc<planner::plan::Statement> {
+        self.started.plan()
+    }
+
     /// Replans the statement under a newer catalog. Its parameters are already decoded, so their
     /// types must not change.
     pub fn replanned(
@@ -52,24 +54,25 @@ impl BoundPlan {
         prepared: &Prepared,
         environment: Arc<StatementEnvironment>,
     ) -> SqlResult<BoundPlan> {
+        let before = Arc::clone(self.plan());
         let given = self.given.unwrap_or(self.parameters);
         let chosen = guarded(|| prepared.choose_again(&given, &environment))?;
         let (plan, (parameters, given)) = (chosen.plan, split_values(chosen.values, given));
-        if prepared.described.is_none() && plan.parameters != self.plan.parameters {
+        if prepared.described.is_none() && plan.parameters != before.parameters {
             let (old, new) = (&self.environment.catalog, &environment.catalog);
-            return Err(parameters_changed(&self.plan, old, new));
+            return Err(parameters_changed(&before, old, new));
         }
         let columns = result_columns(prepared, &plan, &environment)?;
         let mut formats = self.formats;
         formats.resize(columns.len(), formats.first().copied().unwrap_or(wire::Format::Text));
-        environment.transaction.tables.note_plan(&plan);
+        let started = start(&environment, plan, Author::User)?;
         let thread_choice = ThreadChoice::default();
-        Ok(BoundPlan { plan, parameters, given, columns, formats, environment, thread_choice })
+        Ok(BoundPlan { started, parameters, given, columns, formats, environment, thread_choice })
     }
 
     /// Whether the statement starts on the connection's thread, where it must not wait.
     pub fn is_inline(&self) -> bool {
-        self.plan.is_trivial || self.thread_choice.is_inline()
+        self.plan().is_trivial || self.thread_choice.is_inline()
     }
 
     /// Makes the statement run on a worker thread, unless it is trivial.
@@ -235,20 +238,18 @@ async fn start_with(
 ) -> SqlResult<Box<Running>> {
     let columns = result_columns(prepared, &plan, &environment)?;
     let formats = wire::expand_formats(formats, columns.len(), "result")?;
-    if environment.transaction.state.is_read_only() {
-        check_read_only(&plan)?;
-    }
+    let started = start(&environment, plan, Author::User)?;
+    let plan = started.plan();
     count_planned(session, prepared, &environment);
     if let Some(settings) = session.client.settings().logging.plans
         && !session.functions.is_active()
     {
         let id = (session.cell.database_oid(), session.cell.trace.statement().unwrap_or_default());
-        session.log.watch_plan(settings, &plan, &prepared.text, id);
+        session.log.watch_plan(settings, plan, &prepared.text, id);
     }
-    if reads_session_views(&plan) {
+    if reads_session_views(plan) {
         publish_system_views(&session.cell, &session.prepared, &session.portals);
     }
-    environment.transaction.tables.note_plan(&plan);
     // Record the statement's reads. After a lock wait, the snapshot can then advance if the rows
     // that were read are unchanged. A trivial statement takes no lock, so its reads need no
     // recording if it is the only statement in its query string.
@@ -260,7 +261,7 @@ async fn start_with(
     }
     let may_wait = || {
         session.services.storage.is_scattered()
-            || !(plan.is_self_contained || fires_self_contained_triggers(&environment, &plan))
+            || !(plan.is_self_contained || fires_self_contained_triggers(&environment, plan))
     };
     // A statement on the connection's thread needs no permit. So if the role has a limit, even a
     // statement that was short last time runs on a worker.
@@ -272,33 +273,30 @@ async fn start_with(
         }
         _ => ThreadChoice::default(),
     };
-    let bound = BoundPlan { plan, parameters, given, columns, formats, environment, thread_choice };
-    if bound.environment.transaction.is_locking() {
-        return Box::pin(run_locking(session, prepared, bound)).await;
-    }
-    if bound.plan.kind != planner::plan::StatementKind::Select && session.services.hot_keys.any() {
-        return Box::pin(run_queued(session, bound)).await;
+    let bound =
+        BoundPlan { started, parameters, given, columns, formats, environment, thread_choice };
+    if may_restart(session, &bound) {
+        return Box::pin(run_restartable(session, prepared, bound)).await;
     }
     run_bound(session, bound).await
 }
 
 pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box<Running>> {
-    let BoundPlan { plan, parameters, columns, formats, environment, thread_choice, .. } = bound;
-    audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
+    let BoundPlan { started, parameters, columns, formats, environment, thread_choice, .. } = bound;
+    let plan = started.plan();
     let kind = plan.kind;
-    let watched = if session.functions.is_active() { None } else { session.log.run_plan(&plan) };
-    if let Some(owner) = run_as_owner::writer(&environment, &plan) {
+    let watched = if session.functions.is_active() { None } else { session.log.run_plan(plan) };
+    if let Some(owner) = run_as_owner::writer(&environment, plan) {
         let context = Arc::clone(&environment);
-        let write = move || run_as_owner::write(&context, owner, plan, parameters);
+        let write = move || run_as_owner::write(&context, owner, &started, parameters);
         let (rows, count) = Box::pin(run_blocking(session, write)).await?;
         count_writes(session)?;
         let source =
             Source::Rows { rows: rows.into(), tag: prepared::tag(kind, count), counts: false };
         return Ok(Box::new(Running { columns, formats, environment, source }));
     }
-    let context: Arc<dyn executor::Environment> = Arc::clone(&environment) as Arc<_>;
     if plan.is_trivial {
-        let run = || executor::execute_trivial(&plan, &parameters, &context);
+        let run = || started.run_trivial(&environment, &parameters);
         let outcome = guarded(counted(&session.services, &session.cell, run))?;
         let count = match kind {
             planner::plan::StatementKind::Select => outcome.rows.len() as u64,
@@ -308,11 +306,10 @@ pub async fn run_bound(session: &mut Session, bound: BoundPlan) -> SqlResult<Box
         let source = Source::Rows { rows, tag, counts: false };
         return Ok(Box::new(Running { columns, formats, environment, source }));
     }
-    let start = match watched {
-        Some(_) => executor::Execution::with_instrumentation,
-        None => executor::Execution::start,
-    };
-    let execution = guarded(move || start(plan, parameters, context))?;
+    let execution = guarded(|| match watched {
+        Some(_) => started.instrumented(&environment, parameters),
+        None => started.execution(&environment, parameters),
+    })?;
     let running = Box::new(Running {
         columns,
         formats,

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use commit::ahead;
-use commit::request_at;
+use commit::probe::Persistence;
 use commit::revalidation::{Scope, depends_on_rows};
 use commit::staged::staging::StagedCommit;
 use commit::staged::temporary::{self, Claims};
 use protocol::key::FIRST_USER_TABLE;
-use protocol::transaction::{CommitRequest, Refusal};
+use protocol::transaction::{Refusal, SchemaUse};
 use protocol::{TableId, Timestamp};
 use session::StopReason;
 use types::{Severity, SqlError, SqlResult, sqlstate};
@@ -19,39 +18,24 @@ use crate::services::Services;
 use crate::services::commit::relation_of;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
-use crate::session::standby::wait_for_standby;
-use crate::session::table_locks::order_against_ddl;
 use crate::transaction::Transaction;
 
-/// Stages the writes of a large transaction. First waits until no other transaction holds a DDL
-/// lease (an expiring lock) on its tables, because a transaction must not wait for others once it
-/// is staged.
-pub async fn stage_commit(
-    session: &mut Session,
-    transaction: &Arc<Transaction>,
-) -> SqlResult<Result<StagedCommit, Refusal>> {
-    if session.services.node.commits_are_paused() {
-        wait_for_standby(&session.services, &session.governor, &session.block).await?;
-    }
-    let id = protocol::TransactionId(uuid::Uuid::nil());
-    let mut uses = request_at(id, transaction.tau_start(), Vec::new());
-    uses.schema = transaction.schema_uses();
-    order_against_ddl(session, transaction, &mut uses).await?;
-    let (services, transaction) = (Arc::clone(&session.services), Arc::clone(transaction));
-    run_blocking(session, move || transaction.stage(&services)).await
-}
-
-/// Checks that the garbage collector has not deleted the rows that the transaction committed ahead.
-/// To do so it commits `probe`, a request without writes from [`Transaction::reclaim_probe`], which
-/// is refused if they were deleted.
+/// Checks that the garbage collector has not deleted the rows that the transaction committed ahead
+/// before `tau_start`. The commit itself checks the time after that.
 pub async fn check_not_reclaimed(
     services: &Services,
     transaction: &Transaction,
-    probe: CommitRequest,
+    tau_start: Timestamp,
 ) -> Result<(), Refusal> {
+    let Some(probe) = transaction.reclaim_probe(tau_start) else { return Ok(()) };
     transaction.note_probe(probe.id);
     // `may_spill` implies a cluster version at which every node writes the lock log.
-    ahead::check_not_reclaimed(&services.committer, probe, transaction.may_spill()).await
+    let persistence = match transaction.may_spill() {
+        true => Persistence::Revalidate(Scope::default()),
+        false => Persistence::Retry,
+    };
+    let probed = services.committer.probe(probe, persistence);
+    probed.await.required().map(drop)
 }
 
 /// Moves the writes of a committed staged transaction to their tables. An error here does not
@@ -102,7 +86,7 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// Collects the data that is needed to check `request` for conflicts by reading storage. That check
+/// Collects the data that is needed to check a request with this snapshot and these tables for conflicts by reading storage. That check
 /// is used if the request's snapshot is too old for the adjudicators. It requires every node to
 /// record the keys that its commits locked. Returns `None` if `may_spill` is false, because then
 /// some nodes may not record them.
@@ -110,15 +94,15 @@ pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,
     transaction: &Transaction,
-    request: &CommitRequest,
+    (tau_start, schema): (Timestamp, &[SchemaUse]),
 ) -> SqlResult<Option<Scope>> {
     if !transaction.may_spill() {
         return Ok(None);
     }
     let mut tables = BTreeSet::<TableId>::new();
-    if request.schema.iter().any(depends_on_rows) {
-        let catalog = services.catalog_of(cell.database_oid(), request.tau_start)?;
-        let claimed = request.schema.iter().filter(|used| depends_on_rows(used));
+    if schema.iter().any(depends_on_rows) {
+        let catalog = services.catalog_of(cell.database_oid(), tau_start)?;
+        let claimed = schema.iter().filter(|used| depends_on_rows(used));
         let relations = claimed.filter_map(|used| catalog.relation(relation_of(used.table())));
         tables.extend(relations.map(|relation| relation.table_id));
         tables.extend(transaction.tables.tables_read());

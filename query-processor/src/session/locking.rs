@@ -1,5 +1,5 @@
-//! Runs the statements of a transaction in locking mode: takes each statement's snapshot and table
-//! locks, waits for locks, and restarts the statement when necessary.
+//! A session's transaction in locking mode: its statements' snapshots and catalogs, the table locks
+//! of its utility statements, and its validation at COMMIT.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -7,7 +7,6 @@ use std::time::Instant;
 use commit::CommitFailure;
 use commit::revalidation::Invalid;
 use commit::snapshots::Age;
-use executor::lock_pass;
 use locks::{Mode, Wait};
 use protocol::threshold::Threshold;
 use protocol::transaction::Refusal;
@@ -19,26 +18,17 @@ use crate::execution::ddl::conflict_errors::relation_changed;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::times::StatementTimes;
 use crate::execution::lock_visibility::move_past_ddl;
-use crate::execution::locking::attempt::{
-    MAXIMUM_ATTEMPTS, Restart, Runner, begin_attempt, not_repeatable, undo_attempt,
-};
-use crate::execution::locking::collection::Collection;
-use crate::execution::locking::tables::{
-    Changes, is_lockable, lock_plan, lock_table, takes_row_locks, writes_redefined_table,
-};
-use crate::execution::locking::waits::acquire_locks;
+use crate::execution::locking::tables::{Changes, is_lockable, lock_plan, lock_table};
+use crate::execution::mark::not_repeatable;
 use crate::execution::prepared::Prepared;
-use crate::execution::routines::session_requests::Request;
+use crate::execution::restart::MAXIMUM_ATTEMPTS;
 use crate::execution::session_cell::SessionCell;
 use crate::governor::Governor;
-use crate::services::distance::counted;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
-use crate::session::admission::count_writes;
 use crate::session::block_state::BlockState;
 use crate::session::ddl_merge::{mergeable_tables, stored_descriptor};
-use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
-use crate::session::portal::{Running, Source};
+use crate::session::execute::run_blocking;
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::session::table_probes::check_unwritten;
 use crate::transaction::Transaction;
@@ -150,56 +140,6 @@ async fn replace_environment(
     Ok(replaced)
 }
 
-pub(super) async fn run_locking(
-    session: &mut Session,
-    prepared: &Prepared,
-    mut bound: BoundPlan,
-) -> SqlResult<Box<Running>> {
-    if session.block.get().is_some_and(|block| matches!(block.age(), Age::At(_))) {
-        return run_bound(session, bound).await;
-    }
-    let mut collects = true;
-    for _ in 0..MAXIMUM_ATTEMPTS {
-        let environment = Arc::clone(&bound.environment);
-        let changes = session.client.wait_for_lock(lock_plan(&environment, &bound.plan)).await?;
-        if changes == Changes::None {
-            if !takes_row_locks(&bound.plan) {
-                return run_bound(session, bound).await;
-            }
-            if writes_redefined_table(&environment, &bound.plan)?
-                && let Some(replaced) =
-                    Box::pin(move_past_concurrent_ddl(session, &environment)).await?
-            {
-                bound = bound.replanned(prepared, replaced)?;
-                continue;
-            }
-            let ended = loop {
-                match run_attempt(session, bound.clone(), collects).await? {
-                    Err(Restart::RowByRow) if collects => collects = false,
-                    ended => break ended,
-                }
-            };
-            match ended {
-                Ok(running) => return Ok(running),
-                Err(Restart::Outdated | Restart::RowByRow) => {}
-                Err(Restart::WaitFor(keys, mode)) => {
-                    session
-                        .client
-                        .wait_for_lock(acquire_locks(&environment, &keys, mode, Wait::Queue))
-                        .await?;
-                    // Further rows may be locked too, and a worker waits for them without restarts.
-                    bound.leave_connection_thread();
-                }
-            }
-        }
-        if let Some(replaced) = Box::pin(catch_up_statement(session, &environment, changes)).await?
-        {
-            bound = bound.replanned(prepared, replaced)?;
-        }
-    }
-    Err(not_repeatable())
-}
-
 /// Locks the tables of the statement that EXPLAIN ANALYZE will run. Returns an environment that has
 /// their definitions as they are after any wait.
 pub async fn lock_for_explain(
@@ -224,64 +164,6 @@ pub async fn lock_for_explain(
         }
     }
     Err(not_repeatable())
-}
-
-/// Runs one attempt of a statement to completion, so that no row is sent to the client until all
-/// rows are locked. A cursor's query runs only its [lock pass](lock_pass). If `collects` is set, the
-/// attempt may request its row locks together at its end.
-async fn run_attempt(
-    session: &mut Session,
-    mut bound: BoundPlan,
-    collects: bool,
-) -> SqlResult<Result<Box<Running>, Restart>> {
-    let environment = Arc::clone(&bound.environment);
-    // A function may have opened this query as a cursor. In that case, suspend the statement that
-    // called the function. This separates that statement's writes from the query's writes, so that
-    // a restart of the query undoes only the query's writes.
-    let _caller =
-        session.functions.is_active().then(|| environment.transaction.suspend_statement());
-    let locks_first = bound.plan.effects.is_interleaved && lock_pass::is_possible(&bound.plan);
-    if locks_first {
-        bound.leave_connection_thread();
-    }
-    let is_inline = bound.is_inline();
-    let start =
-        begin_attempt(&environment, if is_inline { Runner::Connection } else { Runner::Thread });
-    let collection = collects.then(|| Collection::begin(&environment)).flatten();
-    let result = match run_bound(session, bound).await {
-        Ok(running) if locks_first => Box::pin(lock_rows_first(session, running)).await,
-        Ok(running) => Box::pin(run_to_end(session, running)).await,
-        Err(error) => Err(error),
-    };
-    let confirmed = match collection.filter(Collection::is_unconfirmed) {
-        None => Ok(()),
-        Some(collection) if is_inline => {
-            errors::guarded(counted(&session.services, &session.cell, || collection.finish()))
-        }
-        Some(collection) => Box::pin(run_blocking(session, || collection.finish())).await,
-    };
-    confirmed.inspect_err(|_| environment.attempt.forget())?;
-    let Some(restart) = environment.attempt.end() else { return result.map(Ok) };
-    if let Some(operation) = undo_attempt(&environment, start)? {
-        let (reply, answer) = std::sync::mpsc::sync_channel(1);
-        session.functions.handler()(session, Request { operation, reply }).await;
-        answer.try_recv().map_err(|_| not_repeatable())??;
-    }
-    Ok(Err(restart))
-}
-
-async fn lock_rows_first(
-    session: &mut Session,
-    mut running: Box<Running>,
-) -> SqlResult<Box<Running>> {
-    let lock = move || {
-        if let Source::Plan { execution, .. } = &mut running.source {
-            execution.get_mut().lock_rows_first()?;
-        }
-        Ok(running)
-    };
-    let running = run_blocking(session, lock).await?;
-    count_writes(session).map(|()| running)
 }
 
 /// Takes table locks for a utility statement. Returns `false` if the catalog changed meanwhile:

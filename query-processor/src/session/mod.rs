@@ -11,6 +11,7 @@ pub(crate) mod block;
 pub(crate) mod block_state;
 pub(crate) mod client;
 pub(crate) mod commit;
+mod commit_stages;
 pub(crate) mod ddl;
 mod ddl_merge;
 pub(crate) mod execute;
@@ -27,6 +28,7 @@ mod plan_log;
 pub(crate) mod portal;
 pub(crate) mod prepared;
 pub(crate) mod replies;
+mod restart;
 pub(crate) mod retry;
 mod simple_query;
 pub(crate) mod snapshot;
@@ -227,7 +229,7 @@ impl Session {
         if !block.is_explicit() {
             commit::roll_back(self);
         } else if block.savepoint_depth() == 0 {
-            commit::end_xid(&self.cell, &self.live);
+            commit::end_xid(block.state(), &self.live);
         }
     }
 

@@ -34,17 +34,18 @@ pub async fn publish_change(session: &mut Session) -> SqlResult<()> {
         catalog: Arc::clone(&environment.catalog),
         catalog_at: environment.attempt.catalog_at(),
         transaction: Arc::clone(&environment.transaction),
-        drops: environment.drops,
+        block: environment.block,
     });
     Ok(())
 }
 
-/// Whether the functions that a statement calls would miss DDL of the transaction, or its rollback.
+/// Whether the functions that a statement calls would miss DDL or a LISTEN of the transaction, or its rollback.
 /// That happens when other statements have run since a cursor or a portal was opened.
 pub fn has_outdated_functions(session: &Session, environment: &StatementEnvironment) -> bool {
-    session.block.get().and_then(|block| block.catalog()).is_some_and(|catalog| {
-        let (_, changed) = environment.change_since_start();
-        !Arc::ptr_eq(catalog, changed.as_ref().map_or(&environment.catalog, |new| &new.catalog))
+    let Some(block) = session.block.get() else { return false };
+    block.catalog().is_some_and(|catalog| match environment.change_since_start().1 {
+        Some(new) => !Arc::ptr_eq(catalog, &new.catalog) || block.mark() != new.block,
+        None => !Arc::ptr_eq(catalog, &environment.catalog) || block.mark() != environment.block,
     })
 }
 
@@ -135,7 +136,6 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         Transaction::new(
             Arc::clone(block.state()),
             tau_start,
-            block.is_serializable(),
             block.is_explicit(),
             Arc::clone(&services.storage),
             TransactionLimits {

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 
 use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{Catalog, Relation};
-use commit::CommitFailure;
+use commit::probe::{Persistence, Probe, Probed};
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, prefix_end, table_of};
 use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{TableId, Timestamp};
 use types::{SqlError, SqlResult, sqlstate};
-use uuid::Uuid;
 
 use crate::admission::threads::Parked;
 use crate::errors;
@@ -136,9 +135,12 @@ pub async fn lease_ids(
         let watermark = services.storage.watermark();
         let leases = Leases::read(services, database, watermark)?;
         if !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id)) {
-            let request =
-                if validates { validation(environment, &ids) } else { claim(watermark, &ids) };
-            let together = lease.try_add_with(services, &ids, &tables, request);
+            let probe = if validates {
+                validation(environment, &ids)
+            } else {
+                claim(services, watermark, &ids)
+            };
+            let together = lease.try_add_with(services, &ids, &tables, probe.into_request());
             if let Some(tau) = counted(environment, together).await? {
                 break Some(tau);
             }
@@ -220,17 +222,6 @@ pub fn locking_ddl_needs_lease(retry: &mut RetryState, transaction: &Transaction
         && (retry.take_ddl_locks().is_some() || !transaction.is_read_committed())
 }
 
-/// Adds the table-level conflict checks to a commit request, and waits until no other transaction
-/// holds a DDL lease (an expiring lock) on the request's tables.
-pub async fn order_against_ddl(
-    session: &mut Session,
-    transaction: &Transaction,
-    request: &mut CommitRequest,
-) -> SqlResult<()> {
-    transaction.tables.add_checks(&*session.current_catalog()?, request);
-    wait_for_leases(session, transaction, request).await
-}
-
 /// Waits until no other transaction holds a DDL lease on the tables of `request`.
 pub async fn wait_for_leases(
     session: &mut Session,
@@ -300,18 +291,11 @@ fn must_wait(
     Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
 }
 
-/// Builds a commit request that writes no rows, but marks the tables `ids` as changed by DDL. Once
-/// it commits, concurrent writers of those tables conflict with it.
-fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
-    CommitRequest {
-        id: TransactionId(Uuid::now_v7()),
-        tau_start,
-        writes: Default::default(),
-        row_deltas: Vec::new(),
-        checks: Vec::new(),
-        ranges: Vec::new(),
-        schema: ids.iter().copied().map(SchemaUse::Definition).collect(),
-    }
+/// Builds a probe that marks the tables `ids` as changed by DDL. Once it commits, concurrent writers
+/// of those tables conflict with it.
+fn claim(services: &Services, since: Timestamp, ids: &BTreeSet<TableId>) -> Probe {
+    let schema = ids.iter().copied().map(SchemaUse::Definition).collect();
+    Probe { schema, ..services.committer.new_probe(since) }
 }
 
 /// Commits a transaction that writes no rows, but conflicts like DDL with the concurrent users of
@@ -321,7 +305,8 @@ fn claim(tau_start: Timestamp, ids: &BTreeSet<TableId>) -> CommitRequest {
 pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
     for _ in 0..BARRIER_ATTEMPTS {
         let tau_start = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
-        if let Ok(tau) = services.committer.commit_visibly(claim(tau_start, ids)).await {
+        let probed = services.committer.probe(claim(services, tau_start, ids), Persistence::Retry);
+        if let Ok(tau) = probed.await.required() {
             return Ok(Some(tau));
         }
     }
@@ -341,51 +326,52 @@ async fn validating_barrier(
     ids: &BTreeSet<TableId>,
 ) -> SqlResult<Option<Timestamp>> {
     let services = &environment.services;
-    match services.committer.commit_visibly(validation(environment, ids)).await {
-        Ok(tau) => Ok(Some(tau)),
+    let submit = |probe| services.committer.probe(probe, Persistence::Retry);
+    match submit(validation(environment, ids)).await {
+        Probed::FreeUntil(tau) => Ok(Some(tau)),
         // Fall back to separate commits: one aborts the concurrent writers, and the next checks that
         // this transaction's reads are unchanged. The reads are also checked beforehand, because a
         // transaction that cannot advance past its own barrier conflicts with it.
-        Err(CommitFailure::Refused(Refusal::Schema { .. }) | CommitFailure::Unknown { .. }) => {
+        Probed::Refused(Refusal::Schema { .. }) | Probed::Unknown => {
             let mut trial = validation(environment, &BTreeSet::new());
             // An exclusive check would conflict with the same check of the last commit.
             trial.checks.iter_mut().for_each(|check| check.class = ConflictClass::Read);
-            if services.committer.commit_visibly(trial).await.is_err() {
+            if submit(trial).await.required().is_err() {
                 return Ok(None);
             }
             barrier(services, ids).await?;
             let last = validation(environment, &BTreeSet::new());
-            Ok(services.committer.commit_visibly(last).await.ok())
+            Ok(submit(last).await.required().ok())
         }
-        Err(CommitFailure::Refused(_)) => Ok(None),
+        Probed::Refused(_) => Ok(None),
     }
 }
 
-fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> CommitRequest {
+fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Probe {
     let transaction = &environment.transaction;
-    let mut request = claim(transaction.tau_start(), ids);
-    transaction.note_probe(request.id);
-    request.checks = transaction.checks_of_system_writes();
-    add_read_checks(transaction, &mut request);
+    let mut probe = claim(&environment.services, transaction.tau_start(), ids);
+    transaction.note_probe(probe.id);
+    probe.checks = transaction.checks_of_system_writes();
+    add_read_checks(transaction, &mut probe);
     let [own_descriptors, _] = own_rows(environment.catalog.database);
     for start in [cluster_descriptors(), own_descriptors] {
         let end = prefix_end(&start).expect("the prefix is not all 0xFF");
-        request.ranges.push(RangeCheck { start: start.into(), end: end.into() });
+        probe.ranges.push(RangeCheck { start: start.into(), end: end.into() });
     }
-    request
+    probe
 }
 
-/// Makes `request` fail if a row that the transaction has read has changed.
-pub fn add_read_checks(transaction: &Transaction, request: &mut CommitRequest) {
+/// Makes `probe` fail if a row that the transaction has read has changed.
+pub fn add_read_checks(transaction: &Transaction, probe: &mut Probe) {
     // Adjudicators do not check secondary index entries for conflicts, so a scanned range counts as
     // a read of its whole table.
     let scanned = match transaction.recorded_reads() {
         Some((keys, range_starts)) => {
             let read = |key| Check { key, class: ConflictClass::Read };
-            request.checks.extend(keys.into_iter().map(read));
+            probe.checks.extend(keys.into_iter().map(read));
             range_starts.iter().filter_map(|start| table_of(start)).collect()
         }
         None => transaction.tables.tables_read(),
     };
-    request.ranges.extend(scanned.into_iter().map(rows_of));
+    probe.ranges.extend(scanned.into_iter().map(rows_of));
 }

@@ -1,14 +1,15 @@
 //! Checks at COMMIT that the tables which DDL has locked under READ COMMITTED were not written between
 //! the statement's snapshot and the transaction's last one.
 //!
-//! A commit request has one snapshot. So each earlier snapshot needs a *probe*: a request without
-//! writes. Probes do not conflict with each other, and are committed in parallel. In a cluster, the node's
+//! A commit request has one snapshot. So each earlier snapshot needs a [probe](commit::probe).
+//! Probes do not conflict with each other, and are committed in parallel. In a cluster, the node's
 //! list of recent writes usually shows that the tables were not written, and then no probe is needed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use commit::{CommitFailure, new_commit_id, request_at};
+use commit::probe::Persistence;
+use commit::revalidation::Scope;
 use protocol::transaction::{RangeCheck, Refusal};
 use protocol::{TableId, Timestamp};
 
@@ -47,22 +48,19 @@ pub async fn check_unwritten(
     for group in Vec::from_iter(tables).chunks(PARALLEL_PROBES_MAX) {
         let (mut submitted, began) = (Vec::new(), Instant::now());
         for (since, tables) in group {
-            let id = new_commit_id(services.clock.now().latest);
-            let mut probe = request_at(id, *since, Vec::new());
+            let mut probe = services.committer.new_probe(*since);
             // Skip the tables that this transaction created: the only commits to them are its own
             // rows that were committed ahead.
             let shared = tables.iter().filter(|table| !transaction.is_fresh_table(**table));
             probe.ranges.extend(shared.copied().map(rows_of));
             let interval = (*since, transaction.tau_start());
             if !probe.ranges.is_empty() && may_be_written(services, &probe.ranges, interval).await {
-                submitted.push(services.committer.commit_ahead(probe));
+                let persistence = Persistence::Revalidate(Scope::default());
+                submitted.push(services.committer.probe(probe, persistence));
             }
         }
-        for acknowledgement in submitted {
-            acknowledgement.await.map_err(|failure| match failure {
-                CommitFailure::Refused(refusal) => refusal,
-                CommitFailure::Unknown { .. } => Refusal::Expired,
-            })?;
+        for probed in submitted {
+            probed.await.required()?;
         }
         cell.trace.count(|costs| services.diagnosis.count_if_distant(costs, began.elapsed()));
     }

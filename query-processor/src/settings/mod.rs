@@ -5,6 +5,7 @@
 //! lasts until the transaction ends.
 
 pub(crate) mod audit;
+pub(crate) mod changes;
 mod date_style;
 pub(crate) mod logging;
 pub(crate) mod planning;

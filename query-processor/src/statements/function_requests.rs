@@ -9,10 +9,10 @@ use procedures::Rows;
 use syntax::ast::{Statement, Transaction as Control};
 use types::{Oid, SqlResult};
 
-use crate::execution::locking::attempt::not_repeatable;
-use crate::execution::routines::session_requests::{Operation, Request, SessionMark};
+use crate::execution::mark::{SessionMark, not_repeatable};
+use crate::execution::routines::session_requests::{Operation, Request};
 use crate::session::Session;
-use crate::session::block::{Block, BlockKind};
+use crate::session::block::BlockKind;
 use crate::session::prepared::publish_system_views;
 use crate::session::snapshot::{catch_up_with_locks, publish_change};
 use crate::settings::MODES;
@@ -131,11 +131,10 @@ async fn restore(session: &mut Session, mark: SessionMark, is_restart: bool) -> 
     if is_restart && session.portals.has_moved_since(mark.cursor_uses) {
         return Err(not_repeatable());
     }
-    let is_changed =
-        |block: &&mut Block| !block.catalog().is_some_and(|now| Arc::ptr_eq(now, &mark.catalog));
-    let Some(block) = session.block.get_mut().filter(is_changed) else { return Ok(()) };
-    block.undo_ddl(&mark.catalog, mark.drops)?;
-    publish_change(session).await
+    if session.block.get_mut().map_or(Ok(false), |block| block.restore(&mark))? {
+        publish_change(session).await?;
+    }
+    Ok(())
 }
 
 fn rows_of(answer: UtilityResult) -> Rows {

@@ -56,10 +56,8 @@ fn begin_block(session: &mut Session, modes: &[TransactionMode]) -> SqlResult<()
 }
 
 fn savepoint(session: &mut Session, name: &str) -> SqlResult<UtilityResult> {
-    session.block.require_explicit("SAVEPOINT")?;
-    let mark = session.cell.setting_mark();
     session.statement_succeeded();
-    session.ensure_block().set_savepoint(name, mark);
+    session.block.require_explicit("SAVEPOINT")?.set_savepoint(name, &session.cell);
     tag("SAVEPOINT")
 }
 
@@ -77,7 +75,7 @@ fn release_savepoint(session: &mut Session, name: &str) -> SqlResult<UtilityResu
 
 fn roll_back_to_savepoint(session: &mut Session, name: &str) -> SqlResult<UtilityResult> {
     let block = session.block.require_explicit("ROLLBACK TO SAVEPOINT")?;
-    session.cell.undo_settings(block.roll_back_to(name)?);
+    block.roll_back_to(name, &session.cell)?;
     session.portals.roll_back_to_savepoint(block.savepoint_depth(), &session.cell);
     tag("ROLLBACK")
 }

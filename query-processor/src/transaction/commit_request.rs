@@ -155,7 +155,7 @@ impl Transaction {
         // committed ahead. The collector deletes them if it wrongly concludes that the
         // transaction's session has died.
         request.checks.extend(inner.fresh.commit_checks());
-        if self.serializable && has_written {
+        if self.state.is_serializable() && has_written {
             let mut reads = std::mem::take(&mut inner.serializable_reads);
             // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove
             // the key's SERIALIZABLE read check, which would conflict with the FOR SHARE locks of

@@ -14,7 +14,7 @@ use crate::settings::Concurrency;
 use crate::transaction::fresh::is_fresh;
 use crate::transaction::held_locks::LockMark;
 use crate::transaction::read_timestamps::{ReadTimestamps, TimestampMark};
-use crate::transaction::{Inner, Mark, Transaction};
+use crate::transaction::{Inner, Transaction, WritesMark};
 
 /// A point in the transaction to which a rollback can return. It holds two positions: one in the
 /// list of row locks, and one in the list of keys and ranges that COMMIT checks under READ
@@ -52,7 +52,7 @@ impl Transaction {
 
     /// Whether switching to the isolation level `level` would change the transaction's behaviour.
     pub fn differs_from_level(&self, level: &str) -> bool {
-        (level == "serializable") != self.serializable
+        (level == "serializable") != self.state.is_serializable()
             || self.is_locking && level.starts_with("read ") != self.is_read_committed()
     }
 
@@ -117,16 +117,16 @@ impl Transaction {
         }
     }
 
-    /// Undoes the writes of a statement that will be run again, but keeps its locks. Returns
-    /// `false` if that is impossible, because some of its rows were committed ahead.
-    pub(crate) fn undo_for_restart(&self, mark: Mark) -> bool {
-        if self.inner.lock().bulk_commits != mark.bulk_commits {
-            return false;
-        }
+    pub(crate) fn has_committed_ahead_since(&self, mark: WritesMark) -> bool {
+        self.inner.lock().bulk_commits != mark.bulk_commits
+    }
+
+    /// Undoes the writes of a statement that will be run again, but keeps its locks. None of them may
+    /// have been committed ahead.
+    pub(crate) fn undo_for_restart(&self, mark: WritesMark) {
         self.undo_writes(mark);
         if let Some(mut timestamps) = self.timestamps() {
             timestamps.roll_back_to(mark.concurrency.timestamps);
         }
-        true
     }
 }

@@ -160,7 +160,7 @@ impl Transaction {
     }
 
     /// See [`commit::ahead::Fresh::reclaim_probe`].
-    pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<CommitRequest> {
+    pub fn reclaim_probe(&self, tau_start: Timestamp) -> Option<commit::probe::Probe> {
         self.inner.lock().fresh.reclaim_probe(tau_start, || TransactionId(uuid::Uuid::now_v7()))
     }
 

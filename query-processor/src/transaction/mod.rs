@@ -66,7 +66,7 @@ use crate::transaction::prefetch::{CheckedKeys, Prefetched};
 use crate::transaction::read_set::ReadSet;
 use crate::transaction::read_timestamps::ReadTimestamps;
 use crate::transaction::serializable_reads::SerializableReads;
-use crate::transaction::state::{StateMark, TransactionState};
+use crate::transaction::state::TransactionState;
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::written_size::WrittenSize;
 use crate::write_set::buffered_write::BufferedWrite;
@@ -112,7 +112,7 @@ struct Inner {
     /// The size of all rows of fresh tables that have entered the write set.
     fresh_bytes: usize,
     /// An upper bound on the positions in `undo` to which the transaction can still roll back. Each
-    /// `Mark` holds one such position.
+    /// `WritesMark` holds one such position.
     newest_mark: usize,
     size: WrittenSize,
     bulk_bytes: usize,
@@ -189,9 +189,9 @@ enum Undo {
     Immediate(Vec<(usize, DeferredCheck)>),
 }
 
-/// A position that the transaction can roll back to.
+/// A position in the transaction's writes and locks, as part of a rollback's mark.
 #[derive(Clone, Copy, Debug)]
-pub struct Mark {
+pub struct WritesMark {
     step: Step,
     undo: usize,
     bytes: usize,
@@ -200,7 +200,6 @@ pub struct Mark {
     guards: GuardMark,
     bulk_commits: usize,
     concurrency: ConcurrencyMark,
-    pub(crate) state: StateMark,
 }
 
 /// An open transaction.
@@ -209,7 +208,6 @@ pub struct Transaction {
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
     pub state: Arc<TransactionState>,
-    pub serializable: bool,
     /// The cluster version, read just before the transaction took its first snapshot. Every commit
     /// after that snapshot comes from a node that supports at least this version.
     pub(crate) first_cluster_version: ClusterVersion,
@@ -236,7 +234,6 @@ impl Transaction {
     pub fn new(
         state: Arc<TransactionState>,
         tau_start: Timestamp,
-        serializable: bool,
         long: bool,
         storage: Arc<dyn ReadStorage>,
         limits: TransactionLimits,
@@ -246,7 +243,6 @@ impl Transaction {
             id: OnceLock::new(),
             state,
             tau_start: AtomicU64::new(tau_start.0),
-            serializable,
             first_cluster_version: ClusterVersion::OLDEST,
             lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
@@ -363,10 +359,12 @@ impl Transaction {
         self.inner.lock().hot_keys = None;
     }
 
-    /// Takes the contended key that the last statement was about to write when it was stopped. The
-    /// statement must wait for this key's row lock.
-    pub fn take_contended(&self) -> Option<Bytes> {
-        self.inner.lock().contended.take()
+    /// Stops queueing at the end of an execution. Returns the contended key at which it has stopped, if
+    /// any. The statement must wait for this key's row lock.
+    pub fn stop_queueing(&self) -> Option<Bytes> {
+        let mut inner = self.inner.lock();
+        inner.hot_keys = None;
+        inner.contended.take()
     }
 
     /// Releases all locks at the end of the transaction.
@@ -431,7 +429,7 @@ impl Transaction {
         let RowDelta { key, deltas } = row_delta;
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
-        if self.serializable || is_fresh(inner, &key) {
+        if self.state.is_serializable() || is_fresh(inner, &key) {
             // Write the whole row instead of a delta in two cases. A SERIALIZABLE transaction has
             // read the row, so it must conflict with any concurrent change. A row in a table that
             // this transaction created has no other writers, so a delta gains nothing.
@@ -574,11 +572,11 @@ impl Transaction {
         inner.bulk_bytes = 0;
     }
 
-    pub fn mark(&self) -> Mark {
+    pub fn mark(&self) -> WritesMark {
         let concurrency = self.concurrency_mark();
         let mut inner = self.inner.lock();
         inner.newest_mark = inner.undo.len();
-        Mark {
+        WritesMark {
             step: inner.step,
             undo: inner.undo.len(),
             bytes: inner.size.finished,
@@ -587,12 +585,11 @@ impl Transaction {
             guards: inner.guards.mark(),
             bulk_commits: inner.bulk_commits,
             concurrency,
-            state: self.state.mark(),
         }
     }
 
     /// Undoes all writes made, and releases all locks taken, since `mark` was recorded.
-    pub fn roll_back_to(&self, mark: Mark) {
+    pub fn roll_back_to(&self, mark: WritesMark) {
         self.undo_writes(mark);
         self.tables.roll_back_to(mark.table_locks);
         self.release_locks_since(mark);
@@ -600,14 +597,13 @@ impl Transaction {
 
     /// Releases the locks taken since `mark`, without undoing writes. The transaction must roll
     /// back to `mark` before it can continue.
-    pub fn release_locks_since(&self, mark: Mark) {
+    pub fn release_locks_since(&self, mark: WritesMark) {
         self.inner.lock().locks.truncate(mark.locks);
         self.unlock_since(mark.concurrency);
     }
 
-    fn undo_writes(&self, mark: Mark) {
+    fn undo_writes(&self, mark: WritesMark) {
         self.abandon_statement();
-        self.state.roll_back_to(mark.state);
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
         inner.writes.roll_back_to(mark.step);

@@ -163,7 +163,7 @@ impl Transaction {
         if let Some(value) = written {
             return Ok(Source::Written(value));
         }
-        if self.serializable {
+        if self.state.is_serializable() {
             inner.serializable_reads.add_key(key, self.limits.ranges);
         }
         inner.reads.add_key(key);
@@ -184,7 +184,7 @@ impl Transaction {
         if inner.writes.is_empty()
             && inner.fresh.is_empty()
             && !inner.prefetched.has_values()
-            && !self.serializable
+            && !self.state.is_serializable()
             && self.lock_horizon.beyond(self.tau_start()).is_none()
         {
             keys.iter().for_each(|key| inner.reads.add_key(key));
@@ -398,7 +398,7 @@ impl Transaction {
             return Ok(Box::new(Empty));
         }
         let mut inner = self.inner.lock();
-        if self.serializable {
+        if self.state.is_serializable() {
             inner.serializable_reads.add_scan(&request.start, &request.end, self.limits.ranges);
         }
         inner.reads.add_range(&request.start, &request.end);

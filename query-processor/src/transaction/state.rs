@@ -1,4 +1,5 @@
-//! The start time, deadlines, access mode and constraint timing of a transaction.
+//! What a transaction has besides its reads and writes: its id, start time, deadlines, isolation
+//! level, access mode, constraint timing and changes of settings.
 //!
 //! A transaction block creates its [`TransactionState`] before it has a snapshot, and shares it with
 //! the [`Transaction`](super::Transaction). Statements, functions, triggers and cursors read it
@@ -9,19 +10,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use commit::outcome::Xid;
 use parking_lot::Mutex;
-use types::Oid;
+use types::{Oid, SqlResult};
+
+use crate::settings::changes::SettingChanges;
 
 pub struct TransactionState {
     started_at: i64,
     begun: Instant,
     /// The session's `transaction_timeout`, which the session keeps current.
     timeout_millis: Option<Arc<AtomicU64>>,
+    /// Assigned on first use.
+    xid: Mutex<Option<Xid>>,
+    is_serializable: AtomicBool,
     is_read_only: AtomicBool,
     is_provisional: AtomicBool,
     /// The SET CONSTRAINTS commands so far, in order: each has a constraint's OID, or 0 for ALL,
     /// and whether it was set to DEFERRED.
     constraint_timing: Mutex<Vec<(Oid, bool)>>,
+    pub setting_changes: Mutex<SettingChanges>,
 }
 
 /// The state at a savepoint, or at the start of a block with exception handlers.
@@ -34,22 +42,25 @@ pub struct StateMark {
 impl TransactionState {
     pub fn new(
         started_at: i64,
-        is_read_only: bool,
+        (is_serializable, is_read_only): (bool, bool),
         timeout_millis: Option<Arc<AtomicU64>>,
     ) -> Arc<TransactionState> {
         Arc::new(TransactionState {
             started_at,
             begun: Instant::now(),
             timeout_millis,
+            xid: Mutex::new(None),
+            is_serializable: is_serializable.into(),
             is_read_only: is_read_only.into(),
             is_provisional: false.into(),
             constraint_timing: Mutex::default(),
+            setting_changes: Mutex::default(),
         })
     }
 
     /// The state of a transaction that the server runs for itself.
     pub fn internal(started_at: i64) -> Arc<TransactionState> {
-        TransactionState::new(started_at, false, None)
+        TransactionState::new(started_at, (false, false), None)
     }
 
     /// The value of `now()`, in microseconds since 2000-01-01 UTC.
@@ -65,6 +76,29 @@ impl TransactionState {
     pub fn timeout(&self) -> Option<Instant> {
         let millis = self.timeout_millis.as_ref()?.load(Ordering::Relaxed);
         (millis > 0).then(|| self.begun + Duration::from_millis(millis))
+    }
+
+    pub fn xid(&self) -> Option<Xid> {
+        *self.xid.lock()
+    }
+
+    pub fn xid_or_assign(&self, assign: impl FnOnce() -> SqlResult<Xid>) -> SqlResult<Xid> {
+        let mut xid = self.xid.lock();
+        let assigned = xid.map_or_else(assign, Ok)?;
+        Ok(*xid.insert(assigned))
+    }
+
+    pub fn take_xid(&self) -> Option<Xid> {
+        self.xid.lock().take()
+    }
+
+    pub fn is_serializable(&self) -> bool {
+        self.is_serializable.load(Ordering::Relaxed)
+    }
+
+    /// The level must not change once the transaction has its snapshot.
+    pub fn set_serializable(&self, is_serializable: bool) {
+        self.is_serializable.store(is_serializable, Ordering::Relaxed);
     }
 
     pub fn is_read_only(&self) -> bool {

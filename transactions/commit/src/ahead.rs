@@ -29,17 +29,17 @@
 //! Upholds: D2
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use protocol::key::{PREFIX_BYTES, is_temporary};
 use protocol::run::Run;
 use protocol::storage::ReadStorage;
-use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal};
+use protocol::transaction::{Check, ConflictClass};
 use protocol::{TableId, Timestamp, TransactionId};
 use types::SqlResult;
 
+use crate::probe::Probe;
 use crate::reclaim::reclaim_key;
-use crate::{CommitFailure, Committer, Mutation, errors, request_at};
+use crate::{Mutation, errors};
 
 /// Numbers the writes of a transaction, like PostgreSQL's command id.
 pub type Step = u64;
@@ -222,36 +222,18 @@ impl Fresh {
         checks.filter(|_| !Mutation::CommitWithoutLock.is_active())
     }
 
-    /// Builds a request without writes, which is refused if the garbage collector has deleted any
+    /// Builds a probe that is refused if the garbage collector has deleted any
     /// rows since their first batch was committed. The final commit makes the same check from
     /// `tau_start` on, so this returns `None` unless the first batch is older.
     pub fn reclaim_probe(
         &self,
         tau_start: Timestamp,
         new_id: impl FnOnce() -> TransactionId,
-    ) -> Option<CommitRequest> {
+    ) -> Option<Probe> {
         let since = self.loaded_since().filter(|since| *since < tau_start)?;
-        let mut probe = request_at(new_id(), since, Vec::new());
+        let mut probe = Probe::new(new_id(), since);
         // The class `Read` does not conflict with the transaction's real commit, which follows.
         probe.checks.extend(self.reclaim_checks(ConflictClass::Read));
         Some(probe).filter(|_| !Mutation::NoProbe.is_active())
-    }
-}
-
-/// Commits the result of [`Fresh::reclaim_probe`]. With `revalidates`, a probe that is too old for
-/// the adjudicators is checked in storage, which needs a lock log that every node has written.
-pub async fn check_not_reclaimed(
-    committer: &Arc<Committer>,
-    probe: CommitRequest,
-    revalidates: bool,
-) -> Result<(), Refusal> {
-    let probing = match revalidates {
-        true => committer.commit_ahead(probe),
-        false => committer.commit_visibly(probe),
-    };
-    match probing.await {
-        Ok(_) => Ok(()),
-        Err(CommitFailure::Refused(refusal)) => Err(refusal),
-        Err(CommitFailure::Unknown { .. }) => Err(Refusal::Expired),
     }
 }

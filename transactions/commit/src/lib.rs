@@ -24,6 +24,7 @@
 //! | [`amend`] | what is added to a request after its transaction has built it |
 //! | [`submit`] | submits a request, and again after a temporary refusal |
 //! | [`acknowledgement`] | waits until a commit is visible |
+//! | [`probe`] | commits without writes, which check part of a transaction for conflicts |
 //! | [`revalidation`], [`gaps`] | finds conflicts in storage when a snapshot is too old for the adjudicators |
 //! | [`lock_log`] | records what each commit locked, for revalidation |
 //! | [`staged`] | large transactions |
@@ -53,6 +54,7 @@ pub mod outcome;
 pub mod overlay;
 pub mod pending_reads;
 pub mod previous_definitions;
+pub mod probe;
 pub mod reclaim;
 pub mod revalidation;
 mod seams;

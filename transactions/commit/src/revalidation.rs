@@ -23,19 +23,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, prefix_end};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
-use protocol::transaction::{
-    CommitRequest, ConflictClass, Gap, Outcome, RangeCheck, Refusal, SchemaUse,
-};
+use protocol::transaction::{CommitRequest, ConflictClass, Gap, RangeCheck, Refusal, SchemaUse};
 use protocol::{TableId, Timestamp, TransactionId};
 
 use crate::claim::{Claim, data_conflict};
 use crate::gaps;
 use crate::lock_log::{self, Lock};
+use crate::probe::{Persistence, Probed};
 use crate::snapshots::SNAPSHOT_TIMEOUT;
 use crate::staged::blocks::BlockReader;
 use crate::staged::inserts::standby_key;
 use crate::staged::state::{Phase, State, decided_by, is_fence};
-use crate::{Committer, Mutation, request_at};
+use crate::{Committer, Mutation};
 
 /// Why a transaction cannot commit.
 #[derive(Debug)]
@@ -350,17 +349,17 @@ impl Revalidation {
         request: &CommitRequest,
         probes: &mut Vec<TransactionId>,
     ) -> Result<Option<(TransactionId, Timestamp)>, Refusal> {
-        let id = self.committer.new_id();
-        let mut probe = request_at(id, request.tau_start, Vec::new());
+        let mut probe = self.committer.new_probe(request.tau_start);
+        let id = probe.id;
         probe.schema.extend(request.schema.iter().filter(|used| depends_on_rows(used)));
         if probe.schema.is_empty() {
             return Ok(None);
         }
         probes.push(id);
-        match self.committer.commit.commit(probe).await {
-            Outcome::Committed { tau_commit } => Ok(Some((id, tau_commit))),
-            Outcome::Refused(refusal @ Refusal::Schema { .. }) => Err(refusal),
-            Outcome::Refused(_) | Outcome::Unknown { .. } => Ok(None),
+        match self.committer.probe(probe, Persistence::Once).await {
+            Probed::FreeUntil(tau) => Ok(Some((id, tau))),
+            Probed::Refused(refusal @ Refusal::Schema { .. }) => Err(refusal),
+            Probed::Refused(_) | Probed::Unknown => Ok(None),
         }
     }
 

@@ -10,7 +10,7 @@ use executor::evaluate::Scope;
 use executor::modify::exclusion::{Search, creation_error, violation};
 use executor::modify::partitions::belongs;
 use executor::modify::writer::index_values;
-use executor::{Environment, Execution, RowCodec};
+use executor::{Environment, RowCodec};
 use protocol::key::FIRST_TEMPORARY_TABLE;
 use protocol::storage::StoredRow;
 use protocol::threshold::Threshold;
@@ -19,7 +19,6 @@ use syntax::ast;
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
-use crate::execution::audit::audited;
 use crate::execution::bulk_load::{Batches, UnchangedRows, new_sorter, scan_rows, sort_index};
 use crate::execution::ddl::conversion::Conversion;
 use crate::execution::ddl::databases;
@@ -27,6 +26,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
 use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::sequences::{delete_sequence, restart_sequence};
+use crate::execution::start::{Author, start};
 use crate::execution::vector_indexes;
 use crate::transaction::index_ids;
 
@@ -331,7 +331,7 @@ fn query_rows(
     let options = planner::PlanOptions { ignores_policies: true, ..Default::default() };
     let plan = planner::plan_statement(&ast::Statement::Query(query), &**environment, &options)?;
     let mut rows = Vec::new();
-    execute(environment, plan, |batch| rows.extend(batch))?;
+    execute(environment, plan, Author::Server, |batch| rows.extend(batch))?;
     Ok(rows)
 }
 
@@ -339,11 +339,11 @@ fn query_rows(
 fn execute(
     environment: &Arc<StatementEnvironment>,
     plan: planner::plan::Statement,
+    author: Author,
     mut take: impl FnMut(Vec<Row>),
 ) -> SqlResult<u64> {
-    environment.transaction.tables.note_plan(&plan);
-    let context = Arc::clone(environment) as Arc<dyn Environment>;
-    let mut execution = Execution::start(Arc::new(plan), Vec::new(), context)?;
+    let started = start(environment, Arc::new(plan), author)?;
+    let mut execution = started.execution(environment, Vec::new())?;
     while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
         take(batch);
     }
@@ -640,6 +640,5 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
     plan.relations.retain(|used| used.relation.oid != table);
     crate::execution::privileges::check(&plan, environment)?;
     plan.relations = all;
-    audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
-    execute(environment, plan, drop)
+    execute(environment, plan, Author::User, drop)
 }

@@ -185,9 +185,10 @@ impl Environment for StatementEnvironment {
 
     fn note_read(&self, scan: &Scan, index: Option<usize>, scans: u64, rows_read: u64) {
         let relation = &scan.relation;
-        self.session
-            .trace
-            .note_read(rows_read, self.transaction.serializable.then_some(relation.table_id));
+        self.session.trace.note_read(
+            rows_read,
+            self.transaction.state.is_serializable().then_some(relation.table_id),
+        );
         let leading_scans =
             if planner::scanned_slots::reads_by_leading_column(scan) { scans } else { 0 };
         let last_scan = if scans > 0 { self.times.statement() } else { 0 };

@@ -63,7 +63,7 @@ impl StatementEnvironment {
             statement_time: self.times.statement(),
             may_flush: false,
             may_commit: self.modes.may_commit(),
-            drops: changed.as_ref().map_or(self.drops, |changed| changed.drops),
+            block: changed.as_ref().map_or(self.block, |changed| changed.block),
         };
         let mut inner = StatementEnvironment::new(
             Arc::clone(&self.services),

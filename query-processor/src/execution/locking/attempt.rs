@@ -10,24 +10,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use catalog::SystemContext;
 use executor::locking::outdated;
 use locks::{Mode, Wait};
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use types::{SqlError, SqlResult};
+use types::SqlResult;
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::candidates::CandidateScan;
+use crate::execution::locking::collection;
 use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, block_on_lock};
-use crate::execution::locking::{advisory_counts, collection};
-use crate::execution::routines::session_requests::{Operation, SessionMark};
-use crate::execution::session_cell::SequenceMark;
+use crate::execution::restart::Restart;
 use crate::services::interruptible;
-use crate::transaction::{Mark, Transaction};
+use crate::transaction::Transaction;
 
-/// A statement that keeps being restarted fails with 40001 after this many executions.
-pub const MAXIMUM_ATTEMPTS: usize = 1_000;
 /// How long the statements of a function reuse one snapshot under READ COMMITTED. In a cluster,
 /// each new snapshot costs a round trip.
 const FUNCTION_SNAPSHOT_AGE: Duration = Duration::from_millis(10);
@@ -42,15 +38,6 @@ pub enum Runner {
     Thread,
     /// The statement runs inside a function, which can wait for a lock only by blocking its thread.
     Function,
-}
-
-/// Why a statement must run again.
-pub enum Restart {
-    Outdated,
-    WaitFor(Vec<Bytes>, Mode),
-    /// Its [collected](collection) locks were not confirmed. It runs again on the same snapshot, as if
-    /// for the first time.
-    RowByRow,
 }
 
 #[derive(Default)]
@@ -97,7 +84,7 @@ impl Attempt {
         self.catalog_at.store(tau.0, Ordering::Relaxed);
     }
 
-    fn begin(&self, runner: Runner) {
+    pub fn begin(&self, runner: Runner) {
         let mut state = self.state.lock();
         state.runner = Some(runner);
         state.candidates.begin();
@@ -108,7 +95,9 @@ impl Attempt {
         let ended = std::mem::take(&mut *state);
         state.candidates = CandidateScan::after(match &ended.restart {
             None => None,
-            Some(Restart::RowByRow) => ended.candidates.finish(None),
+            Some(Restart::RowByRow | Restart::HotKey(_) | Restart::TablesChanged(_)) => {
+                ended.candidates.finish(None)
+            }
             // A wait for a table lock does not restrict the restart. As in PostgreSQL, the statement
             // sees the rows that were committed while it waited for the table.
             Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates.finish(None),
@@ -134,11 +123,12 @@ impl Attempt {
         *self.state.lock() = State::default();
     }
 
-    pub(super) fn restart_row_by_row(&self) {
-        self.state.lock().restart = Some(Restart::RowByRow);
+    /// Has the statement run again when its execution has ended.
+    pub fn restart(&self, reason: Restart) {
+        self.state.lock().restart = Some(reason);
     }
 
-    pub(super) fn is_outdated(&self) -> bool {
+    pub fn is_outdated(&self) -> bool {
         self.state.lock().restart.is_some()
     }
 
@@ -250,66 +240,4 @@ pub(super) fn acquire_in_place(
         }
         outcome @ (Outcome::Granted | Outcome::NoRoom) => Ok(outcome),
     }
-}
-
-/// Rolls back the effects of one execution of a statement, so that the statement can be executed
-/// again. If its functions have run DDL or used cursors, returns the operation with which the
-/// session undoes that.
-pub fn undo_attempt(
-    environment: &StatementEnvironment,
-    start: AttemptStart,
-) -> SqlResult<Option<Operation>> {
-    environment.check_interrupts_now()?;
-    metrics::counter!("quorate_statement_restarts_total").increment(1);
-    let session = &environment.session;
-    let taken = session.advisory_counts.taken_since(&start.advisory_locks);
-    let Some(taken) = taken.filter(|_| {
-        session.large_objects.changes() == start.descriptor_changes
-            && environment.transaction.undo_for_restart(start.mark)
-    }) else {
-        return Err(not_repeatable());
-    };
-    for (key, is_shared) in taken {
-        environment.advisory_unlock(key, is_shared)?;
-    }
-    session.undo_settings(start.settings);
-    session.notices.undo(start.notices);
-    session.restore_sequences(start.sequences);
-    environment.usage.forget_touched();
-    let is_changed = session.change_epoch() != start.change_epoch
-        || session.cursor_uses() != start.session.cursor_uses;
-    Ok(is_changed.then_some(Operation::Restore { mark: start.session, is_restart: true }))
-}
-
-pub fn begin_attempt(environment: &StatementEnvironment, runner: Runner) -> AttemptStart {
-    environment.attempt.begin(runner);
-    AttemptStart {
-        mark: environment.transaction.mark(),
-        session: SessionMark::of(environment),
-        advisory_locks: environment.session.advisory_counts.mark(),
-        settings: environment.session.setting_mark(),
-        notices: environment.session.notices.mark(),
-        sequences: environment.session.sequence_mark(),
-        change_epoch: environment.session.change_epoch(),
-        descriptor_changes: environment.session.large_objects.changes(),
-    }
-}
-
-/// The state at the start of one execution of a statement, which [`undo_attempt`] restores before a
-/// restart.
-pub struct AttemptStart {
-    mark: Mark,
-    session: SessionMark,
-    advisory_locks: advisory_counts::Mark,
-    settings: usize,
-    notices: usize,
-    sequences: SequenceMark,
-    change_epoch: u64,
-    descriptor_changes: u64,
-}
-
-pub fn not_repeatable() -> SqlError {
-    outdated().detail(
-        "A row changed while the statement waited for it, and the statement cannot be run again.",
-    )
 }

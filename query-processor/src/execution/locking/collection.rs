@@ -33,6 +33,7 @@ use crate::execution::locking::rows::{changed_keys, class_of};
 use crate::execution::locking::waits::{
     await_answer, block_on_lock, catch_up_with_holders, lock_handle,
 };
+use crate::execution::restart::Restart;
 use crate::transaction::held_locks::{Collected, Collecting};
 
 /// Belongs to the statement that has begun to collect locks. The statements of its triggers and
@@ -55,10 +56,10 @@ impl Collection {
     }
 
     /// Confirms the locks. If that fails, the attempt ends with
-    /// [`Restart::RowByRow`](super::attempt::Restart::RowByRow). May block.
+    /// [`Restart::RowByRow`]. May block.
     pub fn finish(self) -> SqlResult<()> {
         if !try_confirm(&self.0)? {
-            self.0.attempt.restart_row_by_row();
+            self.0.attempt.restart(Restart::RowByRow);
         }
         Ok(())
     }

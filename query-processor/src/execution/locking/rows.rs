@@ -29,12 +29,13 @@ use types::SqlResult;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::modes::StatementModes;
-use crate::execution::locking::attempt::{acquire_in_place, not_repeatable};
+use crate::execution::locking::attempt::acquire_in_place;
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
 };
 use crate::execution::locking::{announcements, choice, collection, key_changes};
+use crate::execution::mark::not_repeatable;
 use crate::statistics::conflicts::Finding;
 use crate::transaction::Transaction;
 
@@ -286,7 +287,10 @@ impl Locks for StatementEnvironment {
         if !self.reads_latest() {
             return match changed_keys(self, &keys, Mode::KeyWrite)?.is_empty() {
                 true => Ok(None),
-                false if on_duplicate == OnDuplicate::Fail && !transaction.serializable => {
+                false
+                    if on_duplicate == OnDuplicate::Fail
+                        && !transaction.state.is_serializable() =>
+                {
                     let latest = self.services.read_row(key, transaction.locks.horizon())?;
                     latest.map(Some).ok_or_else(|| conflict_on(self, key))
                 }

@@ -14,7 +14,6 @@
 use std::sync::Arc;
 
 use catalog::privileges::is_superuser;
-use executor::Execution;
 use executor::modify::triggers::Firing;
 use planner::plan::{Access, Statement, StatementKind};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
@@ -22,6 +21,7 @@ use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::BATCH_ROWS;
 use crate::execution::privileges::table_owner::as_role;
+use crate::execution::start::Started;
 use crate::settings::Settings;
 
 /// The tools hide all user schemas from their own statements, but the bodies of functions expect
@@ -133,12 +133,12 @@ pub fn as_writer<T>(
 pub fn write(
     environment: &StatementEnvironment,
     owner: Oid,
-    plan: Arc<Statement>,
+    started: &Started,
     parameters: Vec<Datum>,
 ) -> SqlResult<(Vec<Row>, u64)> {
-    as_writer(environment, owner, &plan, |owner| {
-        let context = Arc::clone(owner) as Arc<_>;
-        let mut execution = Execution::start(Arc::clone(&plan), parameters, context)?;
+    let plan = started.plan();
+    as_writer(environment, owner, plan, |owner| {
+        let mut execution = started.clone().execution(owner, parameters)?;
         let mut rows = Vec::new();
         while let Some(batch) = execution.next_batch(BATCH_ROWS.get())? {
             limits::check();

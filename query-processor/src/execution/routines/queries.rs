@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use executor::{Environment, Execution, lock_pass};
+use executor::{Execution, lock_pass};
 use parking_lot::Mutex;
 use planner::plan::{Statement, StatementKind};
 use procedures::{Binding, Command, NewCursor, Reader, RowLimit, RowSource, Rows};
@@ -20,6 +20,7 @@ use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::compiled::with_escapes;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::execution::routines::statements::{Call, Source};
+use crate::execution::start::Started;
 
 /// The size limit for the rows that one statement keeps for its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
@@ -144,20 +145,21 @@ impl Query {
 
     pub fn start(
         environment: Arc<StatementEnvironment>,
-        plan: Arc<Statement>,
+        started: Started,
         parameters: Vec<Datum>,
         fetching: Fetching,
     ) -> SqlResult<Query> {
+        let plan = started.plan();
         let command =
             if plan.kind == StatementKind::Select { Command::Query } else { Command::Write };
         let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
         let mut query =
             Query::finished(command, Rows { columns: columns.collect(), ..Rows::default() });
-        if let Some(owner) = run_as_owner::writer(&environment, &plan) {
-            let (rows, count) = run_as_owner::write(&environment, owner, plan, parameters)?;
+        if let Some(owner) = run_as_owner::writer(&environment, plan) {
+            let (rows, count) = run_as_owner::write(&environment, owner, &started, parameters)?;
             return Ok(Query { rows: rows.into(), count, ..query });
         }
-        let start = fetching.start_of(&plan, &environment);
+        let start = fetching.start_of(plan, &environment);
         if start != Start::Complete {
             let mut own = environment.again();
             own.modes.set_may_commit(false);
@@ -167,16 +169,15 @@ impl Query {
             own.catalog_pin.set_free(false);
             own.freeze();
             let own = Arc::new(own);
-            let mut execution = Execution::start(plan, parameters, Arc::clone(&own) as Arc<_>)?;
+            let mut execution = started.execution(&own, parameters)?;
             if start == Start::LocksFirst {
                 environment.attempt.lend_to(&own.attempt, || execution.lock_rows_first())?;
             }
             return Ok(Query { running: Some((execution, own)), ..query });
         }
-        let _pinned = environment.catalog_pin.hold_for(&plan);
+        let _pinned = environment.catalog_pin.hold_for(plan);
         let returns_count = matches!(plan.kind, StatementKind::Select | StatementKind::Call);
-        let context: Arc<dyn Environment> = Arc::clone(&environment) as Arc<_>;
-        let mut execution = Execution::start(plan, parameters, context)?;
+        let mut execution = started.execution(&environment, parameters)?;
         let returned = read(&mut execution, fetching.limit(), &mut query.rows)?;
         query.count = if returns_count { returned } else { execution.affected_rows() };
         Ok(query)

@@ -15,6 +15,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
+use crate::execution::mark::{BlockMark, SessionMark};
 use crate::execution::prepared::Prepared;
 use crate::execution::routines::queries::OpenedCursor;
 use crate::transaction::Transaction;
@@ -30,10 +31,7 @@ pub struct FunctionChange {
     /// Under READ COMMITTED, the timestamp up to which `catalog` is known to be current.
     pub catalog_at: protocol::Timestamp,
     pub transaction: Arc<Transaction>,
-    /// The number of tables and indexes that the transaction block has dropped so far. When a
-    /// PL/pgSQL exception handler undoes later DDL, the block's list of drops is truncated to this
-    /// length.
-    pub drops: usize,
+    pub block: BlockMark,
 }
 
 /// The operation that a function asks its session to perform.
@@ -66,27 +64,12 @@ pub enum Operation {
     FollowAccess,
     /// Lists the prepared statements and cursors, for a plan that [`reads_session_views`].
     PublishViews,
-    /// Undoes the DDL since `mark` and closes the cursors that were opened since, for an exception
+    /// Undoes the DDL and LISTEN since `mark`, and closes the cursors that were opened since, for an exception
     /// handler or for the restart of a statement.
     Restore {
         mark: SessionMark,
         is_restart: bool,
     },
-}
-
-/// The state of the session that [`Operation::Restore`] returns to.
-#[derive(Clone)]
-pub struct SessionMark {
-    pub catalog: Arc<Catalog>,
-    pub drops: usize,
-    pub cursor_uses: u64,
-}
-
-impl SessionMark {
-    pub fn of(environment: &StatementEnvironment) -> SessionMark {
-        let (catalog, drops) = (Arc::clone(&environment.catalog), environment.drops);
-        SessionMark { catalog, drops, cursor_uses: environment.session.cursor_uses() }
-    }
 }
 
 pub struct Request {

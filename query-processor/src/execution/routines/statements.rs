@@ -20,20 +20,21 @@ use procedures::{
 use syntax::ast::{self, FetchDirection, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, SqlType, sqlstate};
 
-use crate::execution::audit::audited;
 use crate::execution::conflicts::record_conflict;
 use crate::execution::custom_plans::GenericPlan;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::explain;
 use crate::execution::lock_visibility::{catch_up_in_function, stale_schema};
+use crate::execution::mark::Mark;
 use crate::execution::plan_cache::{self, Parsed};
 use crate::execution::prepared::{is_planned, plan_with};
 use crate::execution::privileges::follow_access_in_function;
 use crate::execution::routines::compiled::{Body, Compiled, Place, with_escapes};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::queries::{Fetching, Goal, Query};
-use crate::execution::routines::session_requests::{self, SessionMark};
+use crate::execution::routines::session_requests;
 use crate::execution::routines::utility::planner_variable;
+use crate::execution::start::{Author, start};
 use crate::transaction::nesting::Suspension;
 
 /// A cache of assignment casts, by source and target type.
@@ -94,14 +95,8 @@ pub struct Call {
     /// when the function first starts a statement of its own.
     suspended: Mutex<Option<Suspension>>,
     pub(super) casts: Mutex<Casts>,
-    marks: Mutex<Vec<Subtransaction>>,
-}
-
-/// The state that an exception handler rolls back to.
-struct Subtransaction {
-    mark: crate::transaction::Mark,
-    settings: usize,
-    session: SessionMark,
+    /// The marks of the open blocks with exception handlers.
+    marks: Mutex<Vec<Mark>>,
 }
 
 pub fn refused(what: &str) -> SqlError {
@@ -471,7 +466,7 @@ impl Call {
             && plan.relations.is_empty()
             && plan.routines.is_empty();
         if !is_plain && self.environment().transaction.is_locking() {
-            return super::locking::run_locking(self, plan, replan, &parameters, fetching);
+            return super::locking::run_locking(self, plan, &replan, &parameters, fetching);
         }
         if is_plain || !self.volatile {
             return self.run(plan, parameters, fetching);
@@ -503,11 +498,7 @@ impl Call {
             let usage = Usage { variables, goal: Goal::AllRows };
             let planned = self.make_plan(&explain.statement, usage, (&[], false))?;
             let generic = GenericPlan::of(planned, &environment);
-            let plan = self.choose_plan((&explain.statement, &generic), usage, &parameters)?;
-            if options.analyze && environment.transaction.state.is_read_only() {
-                crate::execution::transaction_modes::check_read_only(&plan)?;
-            }
-            Ok(plan)
+            self.choose_plan((&explain.statement, &generic), usage, &parameters)
         };
         let lines =
             explain::run(|| plan().map(|plan| (plan, parameters.clone())), &environment, &options)
@@ -528,20 +519,16 @@ impl Call {
         if plan.kind == StatementKind::Call {
             environment = self.for_nested_call(environment);
         }
-        if environment.transaction.state.is_read_only() {
-            crate::execution::transaction_modes::check_read_only(&plan)?;
-        }
         let writes = plan.kind != StatementKind::Select || plan.ctes.iter().any(|cte| cte.modifies);
         if writes && !self.volatile {
             let word = format!("{:?}", plan.kind).to_uppercase();
             return Err(refused(&format!("{word} is not allowed in a non-volatile function")));
         }
-        audited(&environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
-        environment.transaction.tables.note_plan(&plan);
-        if session_requests::reads_session_views(&plan) {
+        let started = start(&environment, plan, Author::User)?;
+        if session_requests::reads_session_views(started.plan()) {
             session_requests::send(&environment, session_requests::Operation::PublishViews)?;
         }
-        Query::start(environment, plan, parameters, fetching)
+        Query::start(environment, started, parameters, fetching)
     }
 }
 
@@ -758,13 +745,8 @@ impl Host for Call {
             drop(environment.transaction.suspend_statement());
         }
         environment.transaction.state.set_provisional(false);
-        let mark = environment.transaction.mark();
         let mut marks = self.marks.lock();
-        marks.push(Subtransaction {
-            mark,
-            settings: environment.session.setting_mark(),
-            session: SessionMark::of(&environment),
-        });
+        marks.push(Mark::of(&environment));
         marks.len() - 1
     }
 
@@ -775,18 +757,10 @@ impl Host for Call {
         marks.truncate(mark + 1);
         let Some(subtransaction) = marks.last() else { return Ok(()) };
         let caller = (!self.volatile).then(|| environment.transaction.suspend_statement());
-        environment.transaction.roll_back_to(subtransaction.mark);
+        let operation = subtransaction.roll_back(&environment)?;
         drop(caller);
-        environment.session.undo_settings(subtransaction.settings);
-        environment.usage.forget_touched();
-        let mark = subtransaction.session.clone();
-        if Arc::ptr_eq(&mark.catalog, &environment.catalog)
-            && mark.cursor_uses == environment.session.cursor_uses()
-        {
-            return Ok(());
-        }
-        let operation = session_requests::Operation::Restore { mark, is_restart: false };
-        session_requests::send(&environment, operation).map(drop)
+        operation
+            .map_or(Ok(()), |operation| session_requests::send(&environment, operation).map(drop))
     }
 
     fn forget_mark(&self) {
@@ -794,7 +768,7 @@ impl Host for Call {
         // As after RELEASE SAVEPOINT, READ ONLY ends with the subtransaction that set it.
         let environment = &self.environment.lock().0;
         let state = &environment.transaction.state;
-        if state.is_read_only() && !ended.mark.state.is_read_only {
+        if state.is_read_only() && !ended.state.is_read_only {
             state.set_read_only(false);
             environment.session.set("transaction_read_only", Some("off".to_owned()), true);
         }

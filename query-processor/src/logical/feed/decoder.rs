@@ -367,14 +367,14 @@ impl Decoder {
         Arc::clone(self.environment.get_or_insert_with(|| {
             let (storage, limits) = (Arc::clone(&services.storage), services.config.limits);
             let (tau, now) = (storage.watermark(), services.now());
-            let state = TransactionState::new(now, true, None);
+            let state = TransactionState::new(now, (false, true), None);
             let scope = StatementScope {
-                transaction: Arc::new(Transaction::new(state, tau, false, false, storage, limits)),
+                transaction: Arc::new(Transaction::new(state, tau, false, storage, limits)),
                 catalog: Arc::clone(catalog),
                 statement_time: now,
                 may_flush: false,
                 may_commit: false,
-                drops: 0,
+                block: Default::default(),
             };
             let (services, cell) = (Arc::clone(services), Arc::clone(cell));
             let mut environment = StatementEnvironment::new(services, cell, handle.clone(), scope);

@@ -61,7 +61,6 @@ impl LogicalMessage {
             TransactionState::internal(services.now()),
             tau,
             false,
-            false,
             storage,
             services.config.limits,
         );

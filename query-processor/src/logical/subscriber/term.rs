@@ -66,7 +66,6 @@ async fn begin(services: &Services) -> SqlResult<Transaction> {
         TransactionState::internal(services.now()),
         tau,
         false,
-        false,
         storage,
         services.config.limits,
     ))

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commit::ahead::{Fresh, check_not_reclaimed};
+use commit::ahead::Fresh;
 use commit::amend::{self, Additions};
 use commit::claim::Claim;
 use commit::outcome::{Status, Xid, abort_unless_decided, check_undecided};
+use commit::probe::Persistence;
 use commit::revalidation::Scope;
 use commit::staged::inserts::{standby_check, standby_key};
 use commit::staged::staging::{ClaimStream, LargeTransaction, StagedCommit};
@@ -400,7 +401,8 @@ impl Session {
         let mut scope = scope_of(&open.intent, private);
         if let Some(probe) = open.fresh.reclaim_probe(open.snapshot, || self.new_id()) {
             scope.probes.push(probe.id);
-            block_on(check_not_reclaimed(&committer, probe, true)).ok()?;
+            let persistence = Persistence::Revalidate(Default::default());
+            block_on(committer.probe(probe, persistence)).required().ok()?;
         }
         let xid =
             xid.map(|xid| check_undecided(&committer, xid, open.snapshot)).transpose().ok()?;
