@@ -16,6 +16,7 @@
 //! | [`commands`] | a documented test command that matches no test |
 //! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |
 //! | [`leaks`] | an explicit memory leak in product code |
+//! | [`plans`] | a second place that starts a plan |
 //! | [`versions`] | a numbered cluster version in product code, in place of a named feature |
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
@@ -29,6 +30,7 @@ mod headers;
 mod layers;
 mod leaks;
 pub mod links;
+mod plans;
 mod properties;
 mod seams;
 mod sizes;
@@ -105,6 +107,7 @@ fn check(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(commands::check(&files));
     findings.extend(seams::check(&files));
     findings.extend(leaks::check(&files));
+    findings.extend(plans::check(&files));
     findings.extend(versions::check(&files));
     findings.extend(layers::check(&files));
     let metadata = crate::tiers::metadata()?;

@@ -51,7 +51,7 @@ pub struct Mark {
     /// `None` if the transaction had no snapshot yet.
     pub writes: Option<WritesMark>,
     pub state: StateMark,
-    settings: usize,
+    pub settings: usize,
     pub session: SessionMark,
     change_epoch: u64,
     /// Set in the mark of a restart.

@@ -19,12 +19,9 @@ use crate::session::commit::finish_implicit;
 use crate::session::execute::{
     count_planned, count_utility, next_batch, start_planned, start_planned_in,
 };
-use crate::session::failures::record_retry;
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_rows};
 use crate::session::portal::{Portal, PortalState, Running, Source};
-use crate::session::retry::{
-    RETRY_BUDGET, RetryableStatement, may_retry_after, remember_for_retry,
-};
+use crate::session::retry::{RetryableStatement, begin_response, begin_retry, remember_for_retry};
 use crate::session::snapshot::{may_retry_statement, reused_environment, statement_environment};
 use crate::statements::arguments::Arguments;
 use crate::statements::cursors::fetch_cursor;
@@ -129,9 +126,8 @@ async fn execute_portal(
     let may_retry = is_first && runs_to_end && !session.block.is_explicit();
     session.cell.set_may_retry(may_retry);
     begin_statement(session, &statement, &prepared.text).await?;
-    session.client.begin_response();
+    begin_response(session);
     let saved = session.cell.may_retry().then(|| portal.parameters.clone());
-    let mut remaining = RETRY_BUDGET;
     // Another statement would replace the unnamed portal.
     let is_interleaved = is_named && limit.is_some();
     while let Err(error) =
@@ -139,17 +135,12 @@ async fn execute_portal(
     {
         // Do not retry if the client has bound other portals, because the rollback before the retry
         // would close them.
-        let may_retry = may_retry_statement(session, &error)
-            && remaining > 0
-            && session.portals.iter().next().is_none();
-        let Some(parameters) =
-            saved.clone().filter(|_| may_retry && session.client.discard_response().is_some())
+        let may_retry =
+            may_retry_statement(session, &error) && session.portals.iter().next().is_none();
+        let Some(parameters) = saved.clone().filter(|_| may_retry && begin_retry(session, &error))
         else {
             return Err(error);
         };
-        remaining = remaining.saturating_sub(session.retry.take_cost());
-        session.statement_failed();
-        record_retry(session, &error);
         (portal.state, portal.parameters, portal.position) = (PortalState::Ready, parameters, 0);
     }
     remember_for_retry(session, &prepared, saved, &portal.formats);
@@ -344,28 +335,23 @@ pub async fn retry_at_sync(
     mut error: SqlError,
 ) {
     let Some(retryable) = only else { return send_error(session, &error, "") };
-    let mut remaining = RETRY_BUDGET;
-    while remaining > 0 && may_retry_after(&session.cell, &session.client, &error) {
-        remaining = remaining.saturating_sub(session.retry.take_cost());
-        // Some drivers send Close between Execute and Sync.
-        let Some(closes) = session.client.discard_response() else { break };
-        record_retry(session, &error);
-        while let Err(error) = run_again(session, &retryable).await {
-            let may_retry = may_retry_statement(session, &error) && remaining > 0;
-            session.statement_failed();
-            if !may_retry || session.client.discard_response().is_none() {
-                return send_error(session, &error, &retryable.prepared.text);
+    let mut text = "";
+    while begin_retry(session, &error) {
+        if let Err(again) = run_again(session, &retryable).await {
+            (error, text) = (again, &retryable.prepared.text);
+            match may_retry_statement(session, &error) {
+                true => continue,
+                false => break,
             }
-            remaining = remaining.saturating_sub(session.retry.take_cost());
-            record_retry(session, &error);
         }
-        (0..closes).for_each(|_| wire::put(session.client.output(), &CloseComplete::new()));
-        match finish_implicit(session).await {
-            Ok(()) => return,
-            Err(again) => error = again,
+        for _ in 0..session.retry.take_closes() {
+            wire::put(session.client.output(), &CloseComplete::new());
         }
+        let Err(again) = finish_implicit(session).await else { return };
+        (error, text) = (again, "");
     }
-    send_error(session, &error, "");
+    session.statement_failed();
+    send_error(session, &error, text);
 }
 
 async fn run_again(session: &mut Session, retryable: &RetryableStatement) -> SqlResult<()> {

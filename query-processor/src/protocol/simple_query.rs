@@ -18,12 +18,11 @@ use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{count_utility, start_planned, start_planned_in};
-use crate::session::failures::record_retry;
 use crate::session::output::{
     complete_statement, complete_utility, send_due, send_error, stream_all,
 };
 use crate::session::portal::{Portal, Portals, Running, Source};
-use crate::session::retry::{RETRY_BUDGET, is_retryable, may_retry_after};
+use crate::session::retry::{begin_response, begin_retry, is_retryable};
 use crate::session::snapshot::{may_retry_statement, statement_environment};
 use crate::session::stale_reads::choose_age;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility};
@@ -38,10 +37,9 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
         return;
     }
     let begins = !session.block.is_open();
-    session.client.begin_response();
-    let mut left = RETRY_BUDGET;
+    begin_response(session);
     loop {
-        session.cell.set_may_retry(begins && left > 0);
+        session.cell.set_may_retry(begins && session.retry.has_budget());
         session.simple_query.begin_statement(0, 1, &text, 0..text.len());
         let ended = match run_cached(session, &text).await {
             None => run_query_string(session, &text).await,
@@ -52,13 +50,9 @@ pub async fn query_message(session: &mut Session, text: Arc<str>) {
         };
         session.simple_query.end();
         let Err(error) = ended else { return };
-        if !may_retry_after(&session.cell, &session.client, &error)
-            || session.client.discard_response().is_none()
-        {
+        if !begin_retry(session, &error) {
             return send_error(session, &error, &text);
         }
-        record_retry(session, &error);
-        left = left.saturating_sub(session.retry.take_cost());
     }
 }
 

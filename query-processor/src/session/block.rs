@@ -364,7 +364,7 @@ impl Block {
 
     /// The setting mark of the innermost savepoint, or of the block's start.
     pub fn setting_mark(&self) -> usize {
-        self.savepoints.last().map_or(0, |savepoint| savepoint.setting_mark)
+        self.savepoints.last().map_or(0, |savepoint| savepoint.mark.settings)
     }
 
     fn position(&self, name: &str) -> SqlResult<usize> {

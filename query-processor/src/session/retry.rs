@@ -23,6 +23,7 @@ use crate::execution::prepared::{self, Prepared};
 use crate::execution::session_cell::SessionCell;
 use crate::session::Session;
 use crate::session::client::Client;
+use crate::session::failures::record_retry;
 use crate::session::retry::losses::Losses;
 
 /// The maximum number of retries of one transaction. Before each retry, the transaction queues for
@@ -36,7 +37,7 @@ const DDL_RETRIES: u32 = 10;
 
 /// The budget for the automatic retries of one transaction. Each retry uses up the amount that
 /// [`RetryState::take_cost`] returns.
-pub const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
+const RETRY_BUDGET: u32 = MAXIMUM_RETRIES * DDL_RETRIES;
 
 /// A transaction that begins within this time after its session lost a conflict is assumed to be
 /// the retry of the failed transaction.
@@ -68,6 +69,26 @@ pub fn may_retry_after(cell: &SessionCell, client: &Client, error: &SqlError) ->
         && !client.is_disconnected()
 }
 
+/// Begins a query string or an Execute, with the whole budget for retries.
+pub fn begin_response(session: &mut Session) {
+    session.client.begin_response();
+    (session.retry.spent, session.retry.closes) = (0, 0);
+}
+
+/// Decides whether the transaction is retried after `error`. If so, rolls it back and discards its
+/// response, and the caller must run it again.
+pub fn begin_retry(session: &mut Session, error: &SqlError) -> bool {
+    if !session.retry.has_budget() || !may_retry_after(&session.cell, &session.client, error) {
+        return false;
+    }
+    let Some(closes) = session.client.discard_response() else { return false };
+    session.retry.closes += closes;
+    session.retry.spent += session.retry.take_cost();
+    session.statement_failed();
+    record_retry(session, error);
+    true
+}
+
 /// Remembers a statement so that it can be retried if its commit fails at Sync. The statement must
 /// be the only one since the last Sync. Ends its response instead if there will be no such retry.
 pub fn remember_for_retry(
@@ -91,6 +112,11 @@ pub fn remember_for_retry(
 #[derive(Default)]
 pub struct RetryState {
     pub losses: Losses,
+    /// How much of [`RETRY_BUDGET`] the running statement has used up.
+    spent: u32,
+    /// The CloseComplete messages that retries have discarded. Some drivers send Close between Execute
+    /// and Sync.
+    closes: usize,
     /// The key and time of the last conflict.
     conflict: Option<(Bytes, Instant)>,
     /// The ids of the tables that the session's last refused DDL needed to lock, and the time of
@@ -107,6 +133,14 @@ pub struct RetryState {
 }
 
 impl RetryState {
+    pub fn has_budget(&self) -> bool {
+        self.spent < RETRY_BUDGET
+    }
+
+    pub fn take_closes(&mut self) -> usize {
+        std::mem::take(&mut self.closes)
+    }
+
     pub fn note_conflict(&mut self, key: Bytes) {
         self.conflict = Some((key, Instant::now()));
     }
@@ -147,7 +181,7 @@ impl RetryState {
 
     /// Returns how much of [`RETRY_BUDGET`] a retry of the failed commit uses up. A retry after a
     /// conflict with DDL costs less than other retries. Resets `lost_to_ddl`.
-    pub fn take_cost(&mut self) -> u32 {
+    fn take_cost(&mut self) -> u32 {
         if std::mem::take(&mut self.lost_to_ddl) { 1 } else { DDL_RETRIES }
     }
 
