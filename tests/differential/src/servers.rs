@@ -106,10 +106,13 @@ impl Instance {
         arguments: &[String],
         environment: &[(&str, &str)],
     ) -> Result<Instance, String> {
-        Instance::start_node(program, temporary_folder()?, "--insecure", arguments, environment)
+        let folder = temporary_folder()?;
+        let instance = Instance::start_node(program, folder, "--insecure", arguments, environment)?;
+        await_answer(&instance.address)?;
+        Ok(instance)
     }
 
-    /// Starts a server that offers TLS, but requires neither that nor a password.
+    /// Starts a server that requires TLS, but no password. A [`Connection`] cannot reach it.
     pub fn start_quorate_with_tls(
         program: &Path,
         arguments: &[String],
@@ -140,8 +143,8 @@ impl Instance {
         command.arg(security_option).args(addresses.options()).args(arguments);
         command.env(VERIFY_PLANS, "true").envs(environment.iter().copied());
         let server = node::start(&mut command, &addresses, &folder.path().join("log"))?;
-        let instance = Instance::of(server, addresses.sql.port(), folder)?;
-        Ok(Instance { node: Some(addresses), ..instance })
+        let (address, started) = (local(addresses.sql.port()), Some((server, folder)));
+        Ok(Instance { address, started, node: Some(addresses), _others: Vec::new() })
     }
 
     /// Starts a node that joins the cluster of this server.

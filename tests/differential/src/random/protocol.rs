@@ -42,7 +42,7 @@ struct Run<'a> {
     replies: AtomicUsize,
     pauses: AtomicUsize,
     waits: AtomicUsize,
-    refusals: AtomicUsize,
+    accepted: AtomicUsize,
     findings: AtomicUsize,
 }
 
@@ -65,7 +65,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         replies: AtomicUsize::new(0),
         pauses: AtomicUsize::new(0),
         waits: AtomicUsize::new(0),
-        refusals: AtomicUsize::new(0),
+        accepted: AtomicUsize::new(0),
         findings: AtomicUsize::new(0),
     };
     println!("seed {}", run.first_seed);
@@ -76,13 +76,13 @@ pub fn run(options: &Options) -> Result<(), String> {
         jobs.into_iter().try_for_each(|job| job.join().expect("no job panics"))
     })?;
     let (rounds, seconds) = (run.rounds.into_inner(), run.begun.elapsed().as_secs());
-    let [replies, pauses, waits, refusals, findings] =
-        [run.replies, run.pauses, run.waits, run.refusals, run.findings]
+    let [replies, pauses, waits, accepted, findings] =
+        [run.replies, run.pauses, run.waits, run.accepted, run.findings]
             .map(AtomicUsize::into_inner);
     println!(
         "{replies} replies, {pauses} pauses and {waits} waits in {rounds} rounds, {seconds} s"
     );
-    println!("{refusals} rounds ended at an unsupported statement");
+    println!("{accepted} rounds ended at an accepted difference");
     match findings {
         0 if waits == 0 && rounds >= ROUNDS_FOR_A_WAIT => Err("no session waited".to_owned()),
         0 => Ok(()),
@@ -132,8 +132,8 @@ impl Run<'_> {
         self.waits.fetch_add(record.waits(), Relaxed);
         match pair.quorate.check(sequence, &record, PATIENCE)? {
             Verdict::Equal => Ok(None),
-            Verdict::Refused => {
-                self.refusals.fetch_add(1, Relaxed);
+            Verdict::Accepted => {
+                self.accepted.fetch_add(1, Relaxed);
                 Ok(None)
             }
             Verdict::Different(finding) if self.options.random.shrink => {

@@ -1,5 +1,5 @@
-//! The connection of the session under test. It writes packets, and collects replies without
-//! blocking.
+//! Connections over any transport. That of the session under test writes packets, and collects
+//! replies without blocking. The others run statements.
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Read, Write};
@@ -25,6 +25,8 @@ use crate::wire::Address;
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two polls, and between two packets.
 pub const TICK: Duration = Duration::from_micros(200);
+/// How long the statement of another connection may take. Some create a database.
+const STATEMENT_LIMIT: Duration = Duration::from_secs(180);
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 pub enum Transport {
@@ -43,27 +45,27 @@ impl Transport {
         Ok(Transport::Tls(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
     }
 
-    /// Opens a stream that does not block.
-    fn connect(&self, address: &Address) -> io::Result<Box<dyn Stream>> {
+    fn connect(&self, address: &Address, blocks: bool) -> io::Result<Box<dyn Stream>> {
         if let Transport::Unix(path) = self {
             let socket = UnixStream::connect(path)?;
-            socket.set_nonblocking(true)?;
+            socket.set_read_timeout(Some(STATEMENT_LIMIT))?;
+            socket.set_nonblocking(!blocks)?;
             return Ok(Box::new(socket));
         }
         let mut socket = TcpStream::connect((address.host.as_str(), address.port))?;
         socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(STATEMENT_LIMIT))?;
         let Transport::Tls(configuration) = self else {
-            socket.set_nonblocking(true)?;
+            socket.set_nonblocking(!blocks)?;
             return Ok(Box::new(socket));
         };
-        socket.set_read_timeout(Some(PATIENCE))?;
         socket.write_all(&frontend::ssl_request())?;
         socket.read_exact(&mut [0])?;
         let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
         let mut tls =
             ClientConnection::new(Arc::clone(configuration), name).map_err(io::Error::other)?;
         tls.complete_io(&mut socket)?;
-        socket.set_nonblocking(true)?;
+        socket.set_nonblocking(!blocks)?;
         Ok(Box::new(StreamOwned::new(tls, socket)))
     }
 }
@@ -71,6 +73,50 @@ impl Transport {
 trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
+
+fn startup(address: &Address, mode: &str) -> io::Result<Vec<u8>> {
+    let (user, database) = (address.user.as_str(), address.database.as_str());
+    let parameters = [("user", user), ("database", database), ("quorate.concurrency", mode)];
+    frontend::startup(frontend::PROTOCOL_3_0, &parameters)
+}
+
+/// A connection beside the session under test, in locking mode.
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    decoder: Decoder,
+}
+
+impl Connection {
+    pub fn open(address: &Address, transport: &Transport) -> io::Result<Connection> {
+        let stream = transport.connect(address, true)?;
+        let mut connection = Connection { stream, decoder: Decoder::new(MAX_MESSAGE_BYTES) };
+        connection.exchange(&startup(address, "locking")?)?;
+        Ok(connection)
+    }
+
+    /// Returns the first column of each row, with an empty string for NULL.
+    pub fn run(&mut self, sql: &str) -> io::Result<Vec<String>> {
+        let answer = self.exchange(&frontend::query(sql)?);
+        answer.map_err(|error| io::Error::other(format!("{sql}: {error}")))
+    }
+
+    fn exchange(&mut self, request: &[u8]) -> io::Result<Vec<String>> {
+        self.stream.write_all(request)?;
+        self.stream.flush()?;
+        let mut values = Vec::new();
+        loop {
+            let frame = self.decoder.read_frame(&mut self.stream)?;
+            match Message::decode(frame).map_err(io::Error::other)? {
+                Message::DataRow(row) => {
+                    values.push(row.to_strings().into_iter().next().flatten().unwrap_or_default());
+                }
+                Message::Error(error) => return Err(io::Error::other(error.message)),
+                Message::ReadyForQuery(_) => return Ok(values),
+                _ => {}
+            }
+        }
+    }
+}
 
 pub struct Client {
     stream: Box<dyn Stream>,
@@ -83,17 +129,12 @@ pub struct Client {
 impl Client {
     pub fn open(address: &Address, transport: &Transport, mode: &str) -> io::Result<Client> {
         let mut client = Client {
-            stream: transport.connect(address)?,
+            stream: transport.connect(address, false)?,
             decoder: Decoder::new(MAX_MESSAGE_BYTES),
             transcript: Transcript::default(),
             is_closed: false,
         };
-        let parameters = [
-            ("user", address.user.as_str()),
-            ("database", &address.database),
-            ("quorate.concurrency", mode),
-        ];
-        client.write(&frontend::startup(frontend::PROTOCOL_3_0, &parameters)?)?;
+        client.write(&startup(address, mode)?)?;
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE && !client.is_closed {
             client.receive()?;

@@ -14,10 +14,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use std::{fmt, fs, io};
 
-use super::client::{Client, PATIENCE, TICK, Transport};
-use super::replies::{Reply, Streams};
+use super::client::{Client, Connection, PATIENCE, TICK, Transport};
+use super::replies::{Reply, Streams, is_accepted};
 use super::sequence::{Lock, Request, Sequence, Step};
-use crate::wire::{Address, Connection, Row};
+use crate::wire::Address;
 
 /// How long the client watches for replies that must not arrive yet.
 const GRACE: Duration = Duration::from_millis(3);
@@ -57,12 +57,14 @@ struct Pause<'a> {
 pub struct Record<'a> {
     pauses: Vec<Pause<'a>>,
     replies: Vec<Reply>,
+    /// False if the sequence was ended before an accepted difference.
+    is_complete: bool,
 }
 
 pub enum Verdict {
     Equal,
-    /// The comparison has ended early, at a statement that Quorate does not support.
-    Refused,
+    /// The comparison has ended early, at an accepted difference.
+    Accepted,
     Different(Finding),
 }
 
@@ -80,27 +82,24 @@ impl<'a> Database<'a> {
         name: &str,
         setup: &[&str],
     ) -> io::Result<Database<'a>> {
-        let mut first = Connection::open(server)?;
-        run(&mut first, &format!("drop database if exists {name}"))?;
-        run(&mut first, &format!("create database {name}"))?;
+        let mut first = Connection::open(server, transport)?;
+        first.run(&format!("drop database if exists {name}"))?;
+        first.run(&format!("create database {name}"))?;
         let address = Address { database: name.to_owned(), ..server.clone() };
-        let open = || {
-            let mut connection = Connection::open(&address)?;
-            run(&mut connection, "set quorate.concurrency = locking").map(|_| connection)
-        };
+        let open = || Connection::open(&address, transport);
         let (mut observer, holder) = (open()?, open()?);
-        setup.iter().try_for_each(|sql| run(&mut observer, sql).map(drop))?;
+        setup.iter().try_for_each(|sql| observer.run(sql).map(drop))?;
         Ok(Database { address, transport, observer, holder, held: Vec::new() })
     }
 
     fn begin(&mut self, sequence: &Sequence) -> io::Result<Client> {
-        sequence.reset.iter().try_for_each(|sql| run(&mut self.observer, sql).map(drop))?;
+        sequence.reset.iter().try_for_each(|sql| self.observer.run(sql).map(drop))?;
         for lock in &sequence.locks {
             let sql = match lock {
                 Lock::Advisory => "select pg_advisory_lock(1)",
                 Lock::Row => "begin; select from item where id = 1 for update",
             };
-            run(&mut self.holder, sql)?;
+            self.holder.run(sql)?;
             self.held.push(*lock);
         }
         Client::open(&self.address, self.transport, sequence.mode)
@@ -112,7 +111,7 @@ impl<'a> Database<'a> {
             format!("select from pg_stat_activity where pid = {}", client.transcript.process_id);
         drop(client);
         self.held.clone().into_iter().try_for_each(|lock| self.release(lock))?;
-        let has_ended = || Ok(run(&mut self.observer, &sql)?.is_empty().then_some(()));
+        let has_ended = || Ok(self.observer.run(&sql)?.is_empty().then_some(()));
         poll(PATIENCE, has_ended)?.ok_or_else(|| io::Error::other("the session does not end"))
     }
 
@@ -122,14 +121,14 @@ impl<'a> Database<'a> {
             Lock::Advisory => "select pg_advisory_unlock(1)",
             Lock::Row => "rollback",
         };
-        run(&mut self.holder, sql).map(drop)
+        self.holder.run(sql).map(drop)
     }
 
     fn act(&mut self, client: &mut Client, action: Action<'_>) -> io::Result<()> {
         match action {
             Action::Send(requests, packet_seed) => client.send(requests, packet_seed),
             Action::Release(lock) => self.release(lock),
-            Action::Other(sql) => run(&mut self.observer, sql).map(drop),
+            Action::Other(sql) => self.observer.run(sql).map(drop),
         }
     }
 
@@ -138,6 +137,7 @@ impl<'a> Database<'a> {
         let mut client = self.begin(sequence)?;
         let mut pauses: Vec<Pause<'s>> = Vec::new();
         let mut sent: Vec<&Request> = Vec::new();
+        let mut is_complete = true;
         let releases = sequence.locks.iter().map(|_| &Step::Release);
         for step in sequence.steps.iter().chain([&sequence.ending]).chain(releases) {
             let (was_idle, awaited) =
@@ -158,6 +158,11 @@ impl<'a> Database<'a> {
             self.act(&mut client, action)?;
             let awaited = self.await_backend(&mut client)?;
             let replies = &client.transcript.replies;
+            // Quorate can alter a table that an open portal reads.
+            is_complete = !replies.iter().any(|reply| reply.text.starts_with("C=55006"));
+            if !is_complete {
+                break;
+            }
             let before_overflow = client.transcript.flushed_before_overflow(client.partial_bytes());
             // Quorate reads the rows of a COPY in chunks, so it may find an invalid one only at
             // the end of the input.
@@ -182,7 +187,7 @@ impl<'a> Database<'a> {
         }
         let replies = std::mem::take(&mut client.transcript.replies);
         self.end(client)?;
-        Ok(Record { pauses, replies })
+        Ok(Record { pauses, replies, is_complete })
     }
 
     /// Receives until PostgreSQL's backend can do no more. Returns the lock that it waits for.
@@ -192,12 +197,12 @@ impl<'a> Database<'a> {
         let settled = poll(PATIENCE, || {
             let status = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
             let is_asleep = status.contains(") S ");
-            let rows = if is_asleep { run(&mut self.observer, &sql)? } else { Vec::new() };
+            let rows = if is_asleep { self.observer.run(&sql)? } else { Vec::new() };
             client.receive()?;
-            Ok(match rows.first().and_then(|row| row.first()?.as_deref()) {
-                Some(b"ClientRead") => Some(None),
-                Some(b"advisory") => Some(Some(Lock::Advisory)),
-                Some(b"transactionid") => Some(Some(Lock::Row)),
+            Ok(match rows.first().map(String::as_str) {
+                Some("ClientRead") => Some(None),
+                Some("advisory") => Some(Some(Lock::Advisory)),
+                Some("transactionid") => Some(Some(Lock::Row)),
                 _ => client.is_closed.then_some(None),
             })
         });
@@ -212,17 +217,13 @@ impl<'a> Database<'a> {
         patience: Duration,
     ) -> io::Result<Verdict> {
         let mut client = self.begin(sequence)?;
-        let mut verdict = Verdict::Equal;
+        let mut verdict = if record.is_complete { Verdict::Equal } else { Verdict::Accepted };
         for (index, pause) in record.pauses.iter().enumerate() {
             self.act(&mut client, pause.action)?;
             if let Some(summary) = self.check_pause(&mut client, record, pause, patience)? {
                 let replies = &client.transcript.replies;
-                let refusal = replies.iter().position(Reply::is_refusal);
-                let agrees = |end| {
-                    Streams::of(&replies[..end]).difference(&Streams::of(&record.replies)).is_none()
-                };
-                verdict = match refusal.is_some_and(agrees) {
-                    true => Verdict::Refused,
+                verdict = match is_accepted(replies, &record.replies) {
+                    true => Verdict::Accepted,
                     false => {
                         Verdict::Different(Finding { summary, log: record.log(index, replies) })
                     }
@@ -263,7 +264,7 @@ impl<'a> Database<'a> {
             client.receive()?;
             let has_settled = wrong_reply(client).is_some()
                 || missing(client).is_none()
-                    && (pause.awaited.is_none() || !run(&mut self.observer, &sql)?.is_empty());
+                    && (pause.awaited.is_none() || !self.observer.run(&sql)?.is_empty());
             Ok(has_settled.then_some(()))
         })?;
         if has_settled.is_none() {
@@ -337,14 +338,6 @@ fn list(server: &str, replies: &[Reply]) -> Vec<String> {
 fn ready_status(client: &Client) -> Option<&str> {
     let last = client.transcript.replies.iter().rfind(|reply| reply.kind != b'A');
     last.map_or(Some("I"), |reply| (reply.kind == b'Z').then_some(&reply.text))
-}
-
-fn run(connection: &mut Connection, sql: &str) -> io::Result<Vec<Row>> {
-    let answer = connection.simple(sql, None)?;
-    match answer.error {
-        Some(error) => Err(io::Error::other(format!("{sql}: {error}"))),
-        None => Ok(answer.rows),
-    }
 }
 
 /// Repeats `attempt` until it gives a value. The last attempt begins after `limit`, so a stall of

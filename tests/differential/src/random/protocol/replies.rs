@@ -59,11 +59,6 @@ impl Reply {
             && postgres.rows.starts_with(&self.rows)
     }
 
-    /// Whether Quorate has refused something that it is known not to support.
-    pub fn is_refusal(&self) -> bool {
-        self.message == REFUSAL
-    }
-
     /// Whether a notice may overtake this reply.
     pub fn is_result(&self) -> bool {
         b"TDCHdc".contains(&self.kind)
@@ -203,6 +198,17 @@ impl<'a> Streams<'a> {
         let notice = self.notices.get(other.notices.len()).map(|(_, notice)| notice);
         self.others.get(other.others.len()).or(notice).copied()
     }
+}
+
+/// Whether Quorate's first differing reply is one after which the servers cannot be compared. That is
+/// [`REFUSAL`], or a missing portal in a failed block, where PostgreSQL keeps that of a failed Bind.
+pub fn is_accepted(quorate: &[Reply], postgres: &[Reply]) -> bool {
+    let postgres = Streams::of(postgres);
+    let differs = |last: &usize| Streams::of(&quorate[..=*last]).difference(&postgres).is_some();
+    let Some(first) = (0..quorate.len()).find(differs) else { return false };
+    let ready = quorate[..first].iter().rfind(|reply| reply.kind == b'Z');
+    let is_failed = ready.is_some_and(|ready| ready.text == "E");
+    quorate[first].message == REFUSAL || is_failed && quorate[first].text.starts_with("C=34000")
 }
 
 #[derive(Default)]
