@@ -130,6 +130,9 @@ impl Execution {
             })?;
         }
         self.has_begun = true;
+        if let (true, Source::Live(node)) = (self.is_interleaved, &mut self.source) {
+            node.begin_fetch(max_rows);
+        }
         if self.pending.is_exhausted() {
             match limits::catch(|| self.pull())? {
                 Some(batch) if batch.len() <= max_rows => return Ok(Some(batch)),

@@ -365,6 +365,15 @@ impl Node {
         }
     }
 
+    /// Tells the projections at the top of this plan that the current fetch takes `count` rows.
+    pub(crate) fn begin_fetch(&mut self, count: usize) {
+        let mut node = self;
+        while let State::Project(rows) = &mut node.state {
+            rows.fetched_rows = count;
+            node = &mut rows.node;
+        }
+    }
+
     /// Lets the projections at the top of this plan evaluate volatile functions for a whole batch,
     /// down to the first one that `allows` refuses.
     pub(crate) fn project_whole_batches(
@@ -556,6 +565,10 @@ pub(crate) struct Input {
     is_eager: bool,
     /// Set if subqueries may run for more and more rows at a time, because nobody can tell.
     ahead: Option<BatchSize>,
+    /// Whether only the [`Pace`] keeps `rows` from being evaluated together.
+    is_paced: bool,
+    /// The number of the next rows that are known to be needed by the current fetch.
+    fetched_rows: usize,
     /// The error of a row whose predecessors were returned first.
     error: Option<SqlError>,
     /// The rows that the caller of [`Input::next_for`] had no room for. They precede `rows`.
@@ -571,6 +584,8 @@ impl Input {
             may_stop: false,
             is_eager: false,
             ahead: None,
+            is_paced: false,
+            fetched_rows: 1,
             error: None,
             put_back: None,
         }
@@ -601,7 +616,6 @@ impl Input {
                 planner::walk::is_volatile(expr)
                     || planner::walk::has_correlated_subplan(expr)
                     || may_stop && calls_routine(expr, |_| true)
-                    || context.pace().defers(expr)
             };
             let batch = self.node.next(plan, context)?;
             // The input may itself return its rows one at a time, if it calls a volatile function.
@@ -630,10 +644,19 @@ impl Input {
                         && statement.routines.is_empty()
                         && !expressions.iter().any(|expr| planner::walk::any(expr, &is_noticed));
                     self.ahead = runs_ahead.then(|| self.ahead.unwrap_or(BatchSize::expecting(1)));
-                    self.rows = batch.into_iter()
+                    (self.rows, self.is_paced) = (batch.into_iter(), false)
+                }
+                Some(batch)
+                    if batch.len() > self.fetched_rows
+                        && expressions.iter().any(|expr| context.pace().defers(expr)) =>
+                {
+                    (self.rows, self.is_paced) = (batch.into_iter(), true)
                 }
                 batch => return Ok(batch),
             }
+        }
+        if self.is_paced {
+            return Ok(self.rows.next_batch(self.fetched_rows));
         }
         Ok(self.rows.next_batch(self.ahead.as_mut().map_or(1, BatchSize::take)))
     }

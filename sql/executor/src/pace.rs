@@ -12,7 +12,7 @@ use planner::plan::{Operator, Plan, Statement};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pace {
     Batches,
-    /// An expression that is not immutable is evaluated for one row at a time.
+    /// An expression that is not immutable is evaluated only for rows that are being fetched.
     LazyExpressions,
     /// In addition, locking clauses and the joins above them return one row at a time.
     SingleRows,
