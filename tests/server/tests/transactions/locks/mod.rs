@@ -1,5 +1,6 @@
 //! Advisory locks, row and table locks, transaction modes and the outcome of a lost COMMIT.
 
+mod changed_rows;
 mod fencing;
 mod leases;
 mod limits;
