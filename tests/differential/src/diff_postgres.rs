@@ -64,6 +64,11 @@ pub struct Options {
     tiny: tiny_thresholds::Options,
     #[command(flatten)]
     pub layout: Layout,
+    /// Restart each statement once after it has run, for this reason. All reasons but `hot-key` run in
+    /// locking mode. Needs a debug build.
+    #[arg(long, value_name = "REASON", conflicts_with_all = ["quorate", "update_answers", "record"])]
+    #[arg(value_parser = ["outdated", "wait", "row-by-row", "tables", "hot-key"])]
+    force_restart: Option<String>,
     /// With --protocol: connect to Quorate with TLS.
     #[arg(long, requires = "protocol", conflicts_with_all = ["quorate", "gateway", "divided"])]
     pub tls: bool,
@@ -162,6 +167,12 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
         None if options.random.protocol => random::protocol::SERVER_ENVIRONMENT,
         None => &[],
     };
+    let mut environment = environment.to_vec();
+    if let Some(reason) = options.force_restart.as_deref() {
+        environment.push(("QUORATE_FORCE_RESTART", reason));
+        arguments.extend((reason != "hot-key").then(|| "--concurrency=locking".to_owned()));
+    }
+    let environment = &environment;
     let start = |_| {
         if options.tls {
             return Instance::start_quorate_with_tls(&program, &arguments, environment);
