@@ -15,7 +15,6 @@
 //! | `protocol` | the message loop; simple and extended query protocol |
 //! | `statements` | utility statements: DDL, COPY, cursors, SET, transaction control |
 //! | `session` | transaction block, portals, prepared statements, commit and retry |
-//! | `check` | `quorate check` |
 //! | `jobs` | online schema changes, auto-analyze, garbage collection, bootstrap |
 //! | `execution` | the context of one statement; functions, triggers and the row work of DDL |
 //! | `transaction` | snapshot, writes, read set and table locks |
@@ -30,8 +29,7 @@
 //! | `errors` | PostgreSQL errors |
 
 mod admission;
-pub mod check;
-mod errors;
+pub mod errors;
 mod execution;
 mod fault_injection;
 mod governor;
@@ -48,6 +46,14 @@ mod statistics;
 mod transaction;
 mod wire;
 mod write_set;
+
+/// What the `check` crate needs to read tables and catalogs as a statement does.
+pub mod inspection {
+    pub use crate::execution::ddl::row_work::write_descriptors;
+    pub use crate::execution::environment::StatementEnvironment;
+    pub use crate::execution::expressions;
+    pub use crate::jobs::system_session::SystemSession;
+}
 
 pub use execution::plan_cache::verify_plans;
 pub use jobs::automatic_analyze;

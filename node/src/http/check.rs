@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::check::{Event, Problem, ProblemKind, Reporter, Request};
 use admin::api::CHECK_PATH;
 use axum::Router;
 use axum::body::Body;
@@ -17,7 +18,6 @@ use axum::routing::post;
 use membership::table::record::Role;
 use membership::transfer::comparison::{Differences, DifferingKey};
 use query_processor::Services;
-use query_processor::check::{self, Event, Problem, ProblemKind, Reporter, Request};
 use storage::EngineError;
 use storage::engine::{KeyRange, Space};
 use tokio::sync::{Semaphore, mpsc};
@@ -78,7 +78,7 @@ impl CheckService {
             // old row versions. So limit the snapshot's age to half the maximum transaction age.
             request.snapshot_age = request.snapshot_age.min(services.config.transaction_age / 2);
         }
-        check::run(services, &request, reporter)
+        ::check::run(services, &request, reporter)
     }
 }
 

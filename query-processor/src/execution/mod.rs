@@ -12,7 +12,7 @@ mod diagnosis_views;
 pub(crate) mod environment;
 pub(crate) mod explain;
 pub(crate) mod expression_statistics;
-pub(crate) mod expressions;
+pub mod expressions;
 pub(crate) mod identity;
 pub(crate) mod large_objects;
 pub(crate) mod literals;

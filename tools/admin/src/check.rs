@@ -4,10 +4,10 @@ mod output;
 
 use std::time::Duration;
 
+use ::check::{Event, Request};
 use clap::Args;
 use exit::{Code, Exit};
 use hyper::StatusCode;
-use query_processor::check::{Event, Request};
 use types::sqlstate;
 use units::parse_duration;
 

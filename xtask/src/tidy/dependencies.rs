@@ -55,7 +55,7 @@ fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
         "cluster/membership" | "cluster/archive" => Layer::Cluster,
         "cluster/replication" | "cluster/data-directory" => Layer::Replication,
-        "tools/admin" | "tools/blue-green" | "tools/demo" => Layer::Command,
+        "tools/admin" | "tools/blue-green" | "tools/check" | "tools/demo" => Layer::Command,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role

@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use ::check::{Event, Problem, Progress, Skipped, Totals};
 use exit::{Code, Exit};
 use indicatif::{ProgressBar, ProgressStyle};
-use query_processor::check::{Event, Problem, Progress, Skipped, Totals};
 use serde::Serialize;
 
 use super::CheckOptions;

@@ -7,8 +7,8 @@ use executor::large_values::{Wanted, owner_of};
 use protocol::storage::StoredRow;
 use types::{Row, SqlResult, sqlstate};
 
-use crate::check::table::Table;
-use crate::check::{ProblemKind, Reporter};
+use crate::table::Table;
+use crate::{ProblemKind, Reporter};
 
 /// Decodes a stored row. Returns `None` if it is corrupt, or one of its large values is missing.
 pub fn read_row(table: &Table<'_>, key: &[u8], value: &Bytes) -> SqlResult<Option<Row>> {

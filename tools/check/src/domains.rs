@@ -10,13 +10,13 @@ use functions::collations::bounds;
 use functions::type_catalog::element_type;
 use planner::bind::coerce::bind_domain_condition;
 use planner::expression::Expr;
+use query_processor::inspection::StatementEnvironment;
+use query_processor::inspection::expressions;
 use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 
-use crate::check::constraints::FIX_ROWS;
-use crate::check::table::Table;
-use crate::check::{ProblemKind, Reporter, qualified};
-use crate::execution::environment::StatementEnvironment;
-use crate::execution::expressions;
+use crate::constraints::FIX_ROWS;
+use crate::table::Table;
+use crate::{ProblemKind, Reporter, qualified};
 
 /// Checks the values of one table against the constraints of their domains.
 #[derive(Default)]

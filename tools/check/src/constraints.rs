@@ -11,8 +11,8 @@ use executor::modify::partitions::belongs;
 use planner::plan::OutgoingKey;
 use types::{Datum, Oid, Row, SqlResult, sqlstate};
 
-use crate::check::table::Table;
-use crate::check::{ProblemKind, Reporter};
+use crate::table::Table;
+use crate::{ProblemKind, Reporter};
 
 pub const FIX_ROWS: &str = "update or delete these rows";
 

@@ -10,12 +10,12 @@ use catalog::{
     Relation, RelationKind, UserTypeKind, quote_identifier,
 };
 use functions::TypeCatalog;
+use query_processor::errors::guarded;
+use query_processor::inspection::StatementEnvironment;
+use query_processor::inspection::SystemSession;
 use types::{Oid, SqlResult, oid};
 
-use crate::check::{ProblemKind, Reporter, is_operational, qualified, restore};
-use crate::errors::guarded;
-use crate::execution::environment::StatementEnvironment;
-use crate::jobs::system_session::SystemSession;
+use crate::{ProblemKind, Reporter, is_operational, qualified, restore};
 
 /// An object that a descriptor refers to. OID 0 means no object, or PUBLIC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,10 +3,10 @@
 
 use catalog::bound::{self, Site};
 use catalog::{Generated, quote_identifier};
+use query_processor::inspection::StatementEnvironment;
 use types::SqlResult;
 
-use crate::check::{Reporter, qualified};
-use crate::execution::environment::StatementEnvironment;
+use crate::{Reporter, qualified};
 
 const REASON: &str = "it ignores collations in functions and records, as up to release 0.4.0; \
                       define it again to change that";

@@ -23,8 +23,8 @@ use protocol::key::{PREFIX_BYTES, prefix};
 use protocol::storage::StoredRow;
 use types::{Datum, SqlResult};
 
-use crate::check::table::Table;
-use crate::check::{ProblemKind, Reporter, is_operational, qualified};
+use crate::table::Table;
+use crate::{ProblemKind, Reporter, is_operational, qualified};
 
 const BUCKETS: usize = 4_096;
 

@@ -11,7 +11,7 @@ use catalog::{Catalog, quote_identifier};
 use functions::extensions::is_addition;
 use types::SqlResult;
 
-use crate::check::{Reporter, qualified};
+use crate::{Reporter, qualified};
 
 pub fn check(catalog: &Catalog, reporter: &mut Reporter) -> SqlResult<()> {
     let mut hidden = BTreeMap::new();

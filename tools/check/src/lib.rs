@@ -30,11 +30,10 @@ use std::time::Duration;
 
 use catalog::{Catalog, Relation};
 use protocol::Timestamp;
+use query_processor::Services;
+use query_processor::inspection::SystemSession;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
-
-use crate::jobs::system_session::SystemSession;
-use crate::services::Services;
 
 pub use key_names::KeyNames;
 pub use report::{Event, Problem, ProblemKind, Progress, Reporter, Skipped, Totals};

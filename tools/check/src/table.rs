@@ -20,14 +20,14 @@ use planner::plan::Target;
 use protocol::Timestamp;
 use protocol::key::{LARGE_VALUE_INDEX, PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::{Direction, SnapshotPin, StoredRow};
+use query_processor::errors::{self, guarded};
+use query_processor::inspection::StatementEnvironment;
+use query_processor::inspection::SystemSession;
 use types::{Datum, SqlError, SqlResult, sqlstate};
 
-use crate::check::domains::DomainCheck;
-use crate::check::indexes::IndexCheck;
-use crate::check::{ProblemKind, Reporter, constraints, large_values, qualified};
-use crate::errors::{self, guarded};
-use crate::execution::environment::StatementEnvironment;
-use crate::jobs::system_session::SystemSession;
+use crate::domains::DomainCheck;
+use crate::indexes::IndexCheck;
+use crate::{ProblemKind, Reporter, constraints, large_values, qualified};
 
 /// The number of rows that the check reads at a time. It is small, because one row can be several
 /// megabytes.
@@ -121,7 +121,7 @@ impl Table<'_> {
     /// Describes a row by its key alone, for reporting a row that cannot be decoded.
     pub fn describe_key(&self, key: &[u8]) -> String {
         let StatementEnvironment { catalog, formats, .. } = self.environment;
-        let text = crate::execution::expressions::describe_key(
+        let text = query_processor::inspection::expressions::describe_key(
             catalog,
             self.codec.relation(),
             key,

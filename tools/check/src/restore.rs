@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 
 use catalog::{BOOTSTRAP_ROLE, Descriptor, DescriptorChange, Role, Schema};
 use commit::CommitFailure;
+use query_processor::errors;
+use query_processor::inspection::SystemSession;
+use query_processor::inspection::write_descriptors;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::check::references::{self, Reference};
-use crate::check::{Event, Reporter, database_name};
-use crate::errors;
-use crate::execution::ddl::row_work::write_descriptors;
-use crate::jobs::system_session::SystemSession;
+use crate::references::{self, Reference};
+use crate::{Event, Reporter, database_name};
 
 pub fn schema_name(oid: Oid) -> String {
     format!("lost_schema_{oid}")

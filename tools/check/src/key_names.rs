@@ -7,9 +7,9 @@ use bytes::Bytes;
 use catalog::{Catalog, Relation};
 use protocol::TableId;
 use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, table_of};
+use query_processor::inspection::expressions::{describe_key, index_of_key};
 
 use super::{database_name, qualified};
-use crate::execution::expressions::{describe_key, index_of_key};
 
 /// The catalogs of all databases.
 pub struct KeyNames(pub Vec<Arc<Catalog>>);
