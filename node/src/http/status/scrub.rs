@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use ::check::KeyNames;
 use admin::api::status::ScrubStatus;
 use membership::transfer::repair::Missing;
 use protocol::storage::ReadStorage;
-use query_processor::check::KeyNames;
 use storage::engine::{KeyRange, Space};
 use storage::repair::Repair;
 
