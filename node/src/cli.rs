@@ -222,6 +222,8 @@ struct QueryProcessorOptions {
     tiny_thresholds: Option<std::num::NonZeroU64>,
     #[arg(long)]
     verify_plans: bool,
+    #[arg(long)]
+    disable_shortcuts: Option<query_processor::Shortcuts>,
     /// Print the identifier of the protocol with the node, and exit.
     #[arg(long)]
     protocol: bool,
@@ -304,6 +306,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             logging::start(&options.log_level);
             if let Some(seed) = options.tiny_thresholds {
                 protocol::threshold::make_tiny(seed);
+            }
+            if let Some(shortcuts) = options.disable_shortcuts {
+                shortcuts.disable();
             }
             if options.verify_plans {
                 query_processor::verify_plans();

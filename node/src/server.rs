@@ -82,6 +82,10 @@ pub async fn run(mut options: StartOptions) -> Result<(), Exit> {
         query_processor::verify_plans();
         tracing::warn!("--verify-plans is for tests; this node will be slow");
     }
+    if let Some(shortcuts) = options.disable_shortcuts {
+        shortcuts.disable();
+        tracing::warn!(%shortcuts, "--disable-shortcuts is for tests; this node will be slow");
+    }
     if options.end_with_parent {
         let signal = Some(rustix::process::Signal::TERM);
         rustix::process::set_parent_process_death_signal(signal)

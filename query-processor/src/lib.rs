@@ -25,6 +25,7 @@
 //! | `wire` | encoding of backend messages |
 //! | `governor` | memory and time limits of a session |
 //! | `admission` | shares threads and memory among roles |
+//! | `shortcuts` | switches for the shortcuts of sessions and commits |
 //! | `fault_injection` | panics on request, in debug builds |
 //! | `errors` | PostgreSQL errors |
 
@@ -41,6 +42,7 @@ mod protocol;
 pub mod services;
 mod session;
 pub mod settings;
+mod shortcuts;
 mod statements;
 mod statistics;
 mod transaction;
@@ -62,4 +64,5 @@ pub use services::directory::CatalogDirectory;
 pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
 pub use services::{Services, peers, scram, temporary_tables};
 pub use settings::Settings;
+pub use shortcuts::{Shortcut, Shortcuts};
 pub use statistics::sample::PageSample;

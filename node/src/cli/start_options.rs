@@ -293,6 +293,9 @@ pub struct StartOptions {
     /// For tests: plan again at each use of a cached plan, and fail if the plans differ.
     #[arg(long, env = "QUORATE_VERIFY_PLANS", hide = true)]
     pub verify_plans: bool,
+    /// For tests and diagnosis: turn off these shortcuts of sessions and commits, or `all`.
+    #[arg(long, env = "QUORATE_DISABLE_SHORTCUTS", value_name = "NAMES", hide = true)]
+    pub disable_shortcuts: Option<query_processor::Shortcuts>,
     #[command(flatten)]
     pub standby: standby::StandbyOptions,
     #[command(flatten)]

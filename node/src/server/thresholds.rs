@@ -3,6 +3,7 @@
 
 use membership::member::hooks::Hooks;
 use protocol::threshold::Threshold;
+use query_processor::Shortcut;
 use storage::{DiskOptions, PageOptions};
 
 pub const TRANSACTION_MEMORY: Threshold = Threshold::unlimited(1 << 10..=32 << 10);
@@ -46,8 +47,8 @@ pub fn pages(normal: PageOptions) -> PageOptions {
     }
 }
 
-/// Applies `--tiny-thresholds` to the configuration of the node's roles. Without that option, the
-/// roles get their defaults.
+/// Applies `--tiny-thresholds` and `--disable-shortcuts` to the configuration of the node's roles.
+/// Without those options, the roles get their defaults.
 pub struct ThresholdHooks;
 
 impl Hooks for ThresholdHooks {
@@ -58,7 +59,10 @@ impl Hooks for ThresholdHooks {
             max_tables: CONFLICT_TABLES.get().min(normal.max_tables),
             history_age_nanos: CONFLICT_NANOS.cap(normal.history_age_nanos),
             max_outcomes: OUTCOMES.get().min(normal.max_outcomes),
-            max_batch_transactions: BATCH_TRANSACTIONS.get().min(normal.max_batch_transactions),
+            max_batch_transactions: match Shortcut::BatchedCommits.is_on() {
+                true => BATCH_TRANSACTIONS.get().min(normal.max_batch_transactions),
+                false => 1,
+            },
             ..normal
         }
     }

@@ -160,8 +160,9 @@ fn launch(options: &StartOptions) -> Launch {
     let arguments = ["query-processor", "--log-level", &options.log_level].map(str::to_owned);
     let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
     let verify = options.verify_plans.then(|| "--verify-plans".to_owned());
+    let shortcuts = options.disable_shortcuts.map(|names| format!("--disable-shortcuts={names}"));
     Launch {
-        arguments: arguments.into_iter().chain(tiny).chain(verify).collect(),
+        arguments: arguments.into_iter().chain(tiny).chain(verify).chain(shortcuts).collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use planner::optimize::Rules;
 use planner::plan::OutputColumn;
 use syntax::ast::{Explain, OptionItem, OptionValue};
 use syntax::lexer::{Token, tokenize};
@@ -18,6 +19,7 @@ use crate::execution::start::{Author, Started, start};
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub analyze: bool,
+    pub lists_rules: bool,
     pub inner: planner::ExplainOptions,
 }
 
@@ -41,6 +43,7 @@ impl Options {
                     on()?;
                 }
                 "wal" => wal = on()?,
+                "rules" => options.lists_rules = on()?,
                 "generic_plan" => generic = on()?,
                 "format" => options.inner.format = format(item)?,
                 other => {
@@ -166,6 +169,7 @@ pub fn shared_plan(
 /// the transaction.
 pub fn run(
     make_plan: impl FnOnce() -> SqlResult<PlanAndValues>,
+    find_rules: impl FnOnce() -> SqlResult<Rules>,
     environment: &Arc<StatementEnvironment>,
     options: &Options,
 ) -> SqlResult<Vec<String>> {
@@ -177,6 +181,7 @@ pub fn run(
     if inner.summary {
         inner.planning_ms = Some(milliseconds(begun));
     }
+    inner.rules = options.lists_rules.then(find_rules).transpose()?;
     if !options.analyze {
         return Ok(planner::explain(&plan, &inner, None));
     }

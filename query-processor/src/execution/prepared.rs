@@ -25,6 +25,7 @@ use crate::execution::lock_visibility::stale_schema;
 use crate::execution::plan_cache::templates::{Arguments, Template};
 use crate::execution::plan_cache::{self, OwnPlan, Parsed};
 use crate::settings::Settings;
+use crate::shortcuts::Shortcut;
 
 /// Rows requested from the executor at a time.
 pub const BATCH_ROWS: Threshold = Threshold::new(1_024, 1..=64);
@@ -396,6 +397,7 @@ impl Prepared {
         let literals = literals.as_deref();
         let now = literals.map_or(environment.times.transaction(), |literals| literals.now);
         if parsed.identity.is_some()
+            && Shortcut::SharedPlans.is_on()
             && literals.is_none_or(|literals| read_alike(literals, &environment.formats))
             && !self.has_diverged.load(Ordering::Relaxed)
         {
@@ -428,9 +430,37 @@ impl Prepared {
     fn make_plan(
         &self,
         types: &[Oid],
-        (values, is_reusable): (&[Datum], bool),
+        values: (&[Datum], bool),
         environment: &StatementEnvironment,
     ) -> SqlResult<planner::plan::Statement> {
+        self.with_plan_options(types, values, environment, |statement, options| {
+            plan_with(statement, options, environment)
+        })
+    }
+
+    /// The rules that shape the plan for the client's `values`.
+    pub fn applied_rules(
+        &self,
+        values: &[Datum],
+        environment: &StatementEnvironment,
+    ) -> SqlResult<planner::optimize::Rules> {
+        let chosen = self.choose_again(values, environment)?;
+        let types = type_oids(&chosen.plan.parameters);
+        let values =
+            if chosen.is_custom { chosen.values.as_deref().unwrap_or(values) } else { &[] };
+        let is_reusable = chosen.plan.assumptions.is_some();
+        self.with_plan_options(&types, (values, is_reusable), environment, |statement, options| {
+            planner::applied_rules(statement, environment, options)
+        })
+    }
+
+    fn with_plan_options<T>(
+        &self,
+        types: &[Oid],
+        (values, is_reusable): (&[Datum], bool),
+        environment: &StatementEnvironment,
+        plan: impl FnOnce(&Statement, &planner::PlanOptions<'_>) -> T,
+    ) -> T {
         let statement = self.statement.as_ref().expect("only statements are planned");
         let options = planner::PlanOptions {
             parameter_types: types,
@@ -442,7 +472,7 @@ impl Prepared {
             ..planner::PlanOptions::default()
         };
         environment.literals.set(self.literals.lock().settings.clone());
-        let planned = plan_with(statement, &options, environment);
+        let planned = plan(statement, &options);
         environment.literals.set(None);
         planned
     }
@@ -479,7 +509,8 @@ pub fn plan_with(
     environment: &StatementEnvironment,
 ) -> SqlResult<planner::plan::Statement> {
     plan_cache::count_plan();
-    let planned = planner::plan_statement(statement, environment, options)?;
+    let mut planned = planner::plan_statement(statement, environment, options)?;
+    planned.is_trivial &= Shortcut::TrivialPlans.is_on();
     crate::execution::privileges::check(&planned, environment)?;
     check_view_access(&planned, environment)?;
     Ok(planned)

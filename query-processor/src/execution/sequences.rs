@@ -21,6 +21,7 @@ use crate::services::Services;
 use crate::services::peers::Request;
 use crate::services::sequences::counter::{Counter, decode, encode, limit_error, reserve};
 use crate::services::sequences::rows::{Stored, key};
+use crate::shortcuts::Shortcut;
 use crate::transaction::{Transaction, read_only_error};
 
 pub fn find_sequence(catalog: &Catalog, oid: Oid) -> SqlResult<(&Relation, &Sequence)> {
@@ -108,6 +109,8 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
         let value = if environment.draws_remotely() {
             let (draws, home) =
                 (environment.usage.count_draw(oid), home_table(environment, &newest));
+            let draws =
+                if Shortcut::PrefetchedSequences.is_on() { draws } else { Default::default() };
             environment.session.fetched_values.next(services, oid, name, &newest, home, draws)?
         } else {
             services.shared.sequences.next_value(services, oid, name, &newest)?

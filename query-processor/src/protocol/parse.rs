@@ -16,6 +16,7 @@ use crate::protocol::body::Body;
 use crate::session::Session;
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::choose_age;
+use crate::shortcuts::Shortcut;
 use crate::statements::allowed_when_failed;
 use crate::statements::prepare::{analyze, describe};
 use crate::wire;
@@ -73,7 +74,7 @@ async fn from_template(
 ) -> SqlResult<Option<Prepared>> {
     let plans = &session.services.plans;
     let find = || {
-        let pattern = parameterize(text)?;
+        let pattern = Shortcut::Templates.is_on().then(|| parameterize(text))??;
         Some((plans.template(&pattern, types)?, pattern))
     };
     let Some((template, pattern)) = guarded(|| Ok(find()))? else { return Ok(None) };

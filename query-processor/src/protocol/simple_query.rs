@@ -25,6 +25,7 @@ use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{begin_response, begin_retry, is_retryable};
 use crate::session::snapshot::{may_retry_statement, statement_environment};
 use crate::session::stale_reads::choose_age;
+use crate::shortcuts::Shortcut;
 use crate::statements::{UtilityResult, allowed_when_failed, run_utility};
 use crate::wire::{self, Format};
 
@@ -202,7 +203,7 @@ pub async fn begin_statement(
 /// The pattern of one statement of a query string, with its template if it has one.
 fn find_template<'t>(session: &Session, text: &'t str) -> Option<(Arc<Template>, Pattern<'t>)> {
     let find = || {
-        let pattern = parameterize(text)?;
+        let pattern = Shortcut::Templates.is_on().then(|| parameterize(text))??;
         let has_parameters = !pattern.constants.iter().all(Constant::is_literal);
         let template = (!has_parameters).then(|| session.services.plans.template(&pattern, &[]));
         Some((template??, pattern))

@@ -10,6 +10,7 @@ use types::SqlResult;
 use crate::errors::guarded;
 use crate::services::Services;
 use crate::services::distance::blocking;
+use crate::shortcuts::Shortcut;
 
 /// Wakes the node's job worker, and the sessions that wait for a job.
 #[derive(Default)]
@@ -57,6 +58,9 @@ impl Services {
     /// Runs `task` on a parallel worker thread. There is one worker per core; if all are busy,
     /// returns `false` without running `task`.
     pub fn try_spawn_worker(&self, task: impl FnOnce() + Send + 'static) -> bool {
+        if !Shortcut::ParallelWorkers.is_on() {
+            return false;
+        }
         let Ok(permit) = Arc::clone(&self.tasks.scan_workers).try_acquire_owned() else {
             return false;
         };

@@ -23,6 +23,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::session::portal::Running;
 use crate::session::replies::{Output, Replies};
 use crate::settings::ConnectionSettings;
+use crate::shortcuts::Shortcut;
 use crate::wire::{self, Format};
 
 /// The most input that is read ahead while a statement runs. The rest waits in the socket.
@@ -265,7 +266,8 @@ impl Client {
     /// Whether the queued output is too old or too large to share a write with more.
     pub fn is_queue_overdue(&self) -> bool {
         self.queued_at.is_some_and(|at| {
-            at.elapsed().as_micros() >= SHARING_MICROS.get() as u128
+            !Shortcut::SharedWrites.is_on()
+                || at.elapsed().as_micros() >= SHARING_MICROS.get() as u128
                 || self.connection.queued_bytes() >= FLUSH_BYTES
         })
     }

@@ -27,6 +27,7 @@ use crate::session::snapshot::{
     has_outdated_functions, publish_change, statement_environment, unpin_catalog,
 };
 use crate::session::thread_choice::ThreadChoice;
+use crate::shortcuts::Shortcut;
 use crate::wire;
 
 /// A plan with its parameters, result formats and environment, ready to run.
@@ -268,7 +269,10 @@ async fn start_with(
     let is_limited =
         || session.cell.with_settings(|all| all.role_limits().active_statements.is_some());
     let thread_choice = match &prepared.parsed {
-        Some(parsed) if !(plan.is_trivial || is_limited() || may_wait()) => {
+        Some(parsed)
+            if Shortcut::InlineStatements.is_on()
+                && !(plan.is_trivial || is_limited() || may_wait()) =>
+        {
             ThreadChoice::by_history(&parsed.was_short)
         }
         _ => ThreadChoice::default(),

@@ -31,6 +31,7 @@ use crate::session::ddl_merge::{mergeable_tables, stored_descriptor};
 use crate::session::execute::run_blocking;
 use crate::session::snapshot::{may_reload_catalog, statement_environment};
 use crate::session::table_probes::check_unwritten;
+use crate::shortcuts::Shortcut;
 use crate::transaction::Transaction;
 
 /// At COMMIT, a READ COMMITTED transaction is checked for conflicts directly on the connection task
@@ -235,11 +236,14 @@ pub(super) async fn validate_statements(
         }
     };
     let is_short = session.block.get().is_some_and(|block| block.elapsed().as_secs() == 0);
-    let validated =
-        match count <= INLINE_CLAIMS.get() && is_short && !session.services.storage.is_remote() {
-            true => validate()?,
-            false => run_blocking(session, validate).await?,
-        };
+    let is_inline = Shortcut::InlineValidation.is_on()
+        && count <= INLINE_CLAIMS.get()
+        && is_short
+        && !session.services.storage.is_remote();
+    let validated = match is_inline {
+        true => validate()?,
+        false => run_blocking(session, validate).await?,
+    };
     if validated.is_err() {
         return Ok(validated);
     }

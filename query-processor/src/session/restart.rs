@@ -28,6 +28,7 @@ use crate::session::execute::{BoundPlan, run_blocking, run_bound, run_to_end};
 use crate::session::hot_keys::wait_for_turn;
 use crate::session::locking::{catch_up_statement, move_past_concurrent_ddl};
 use crate::session::portal::{Running, Source};
+use crate::shortcuts::Shortcut;
 use crate::transaction::nesting::Suspension;
 
 /// The most hot keys for which one statement queues. It writes further ones without their locks.
@@ -40,7 +41,7 @@ pub fn may_restart(session: &Session, bound: &BoundPlan) -> bool {
     }
     // Other writers wait for a transaction with a reservation, and may hold their keys' locks meanwhile.
     bound.plan().kind != StatementKind::Select
-        && (session.services.hot_keys.any() || forced::has_hot_keys())
+        && (session.services.hot_keys.any() && Shortcut::HotKeys.is_on() || forced::has_hot_keys())
         && !session.retry.losses.has_reservation()
 }
 

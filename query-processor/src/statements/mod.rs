@@ -282,9 +282,10 @@ async fn run_explain(
             // Of two plans with the same operators, show the one with the statement's own constants.
             let differing =
                 shared.filter(|(plan, _)| !planner::parameters::is_alike(plan, &written));
-            Ok(differing.unwrap_or((written, parameters)))
+            Ok(differing.unwrap_or_else(|| (written, parameters.clone())))
         };
-        explain::run(plan, &environment, &options)
+        let rules = || inner.applied_rules(&parameters, &environment);
+        explain::run(plan, rules, &environment, &options)
     })
     .await?;
     Ok(UtilityResult::Rows {

@@ -16,6 +16,7 @@ use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
 use types::SqlResult;
 
 use crate::errors;
+use crate::shortcuts::Shortcut;
 use crate::transaction::prefetch::{self, CheckedKeys, ExpectedLocks, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{Inner, Transaction, checked_reads};
@@ -134,6 +135,9 @@ impl Transaction {
 
     /// Remembers the values of `keys` until they have about `bytes_max`, and returns their size.
     fn read_ahead(&self, keys: &[Bytes], tau: Timestamp, bytes_max: usize) -> SqlResult<usize> {
+        if !Shortcut::PrefetchedRows.is_on() {
+            return Ok(0);
+        }
         let found = self.storage.read_ahead(keys, tau, bytes_max).map_err(errors::from_read)?;
         let bytes = found.iter().flat_map(|(_, value)| value).map(Bytes::len).sum();
         let room = if self.storage.is_remote() { bytes_max } else { 0 };
@@ -242,7 +246,7 @@ impl Transaction {
     /// Looks up `keys` in storage in one batch, for [`Transaction::get_latest`]. Remembers their
     /// values, replacing the result of the previous call. The lookup is not recorded in the read set.
     pub fn prefetch(&self, keys: &[Bytes]) -> SqlResult<()> {
-        if keys.len() < 2 {
+        if keys.len() < 2 || !Shortcut::PrefetchedRows.is_on() {
             return Ok(());
         }
         let timestamps = self.timestamps_of(None, keys);
@@ -313,7 +317,7 @@ impl Transaction {
             })
         };
         let mut new: Vec<(Bytes, Bytes)> = ranges.iter().filter(is_new).cloned().collect();
-        if !new.is_empty() {
+        if !new.is_empty() && Shortcut::PrefetchedRows.is_on() {
             drop(inner);
             new.dedup();
             let reads = RangeReads { ranges: new, direction, limit, then_reads };

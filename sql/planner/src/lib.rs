@@ -42,7 +42,7 @@ pub use bind::expressions::location_of;
 pub use bind::key_formats::stored_key_format;
 pub use bind::type_names::{resolve_type, with_collate_clause, with_input_collation};
 pub use catalog_view::{CatalogView, ColumnStatistics, Statistics};
-pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, explain};
+pub use explain::{ExplainFormat, ExplainOptions, NodeActuals, applied_rules, explain};
 
 /// The context in which a statement is planned.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +82,8 @@ pub struct PlanOptions<'a> {
     pub parameter_values: &'a [Datum],
     /// Makes the custom plan valid for similar values too: see [`plan::Statement::assumptions`].
     pub is_reusable: bool,
+    /// The rules that are off in addition to those of `quorate.disabled_rules`.
+    pub without_rules: optimize::Rules,
 }
 
 /// Analyzes and plans a statement that reads or writes rows.

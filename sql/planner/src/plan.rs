@@ -11,6 +11,7 @@ pub use syntax::ast::{LockStrength, LockWait};
 use types::{Oid, SqlError, SqlType, sqlstate};
 
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
+use crate::optimize::Rules;
 use crate::partitions::Pruning;
 
 /// An operator with its output columns and its cost estimate.
@@ -228,6 +229,8 @@ pub struct Effects {
     pub assumes_fixed_settings: bool,
     /// Other statements may run between two rows of the result, as for a cursor or a FOR loop.
     pub is_interleaved: bool,
+    /// The rules that have changed the plan in ways that EXPLAIN does not print.
+    pub unprinted_rules: Rules,
 }
 
 impl Statement {

@@ -125,6 +125,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("archive-retention", Class::Own),
     // The options below control how the process is run. A blue-green upgrade does not copy them to
     // the new cluster.
+    ("disable-shortcuts", Class::Own),
     ("end-with-parent", Class::Own),
     ("json", Class::Own),
     ("measure-clocks", Class::Own),

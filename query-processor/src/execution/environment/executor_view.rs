@@ -26,6 +26,7 @@ use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::privileges::run_as_owner::{evaluate, evaluate_trigger};
 use crate::execution::{diagnosis_views, plan_cache};
 use crate::settings::Settings;
+use crate::shortcuts::Shortcut;
 use crate::statistics::conflicts::Finding;
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
@@ -97,7 +98,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn reads_remotely(&self) -> bool {
-        self.services.storage.is_remote()
+        self.services.storage.is_remote() && Shortcut::Pushdown.is_on()
     }
 
     fn load_pages(&self, reads: ExpectedReads<'_>) {

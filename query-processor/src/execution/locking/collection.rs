@@ -34,6 +34,7 @@ use crate::execution::locking::waits::{
     await_answer, block_on_lock, catch_up_with_holders, lock_handle,
 };
 use crate::execution::restart::Restart;
+use crate::shortcuts::Shortcut;
 use crate::transaction::held_locks::{Collected, Collecting};
 
 /// Belongs to the statement that has begun to collect locks. The statements of its triggers and
@@ -75,6 +76,7 @@ impl<E: Deref<Target = StatementEnvironment>> Drop for Collection<E> {
 
 fn may_collect(environment: &StatementEnvironment) -> bool {
     environment.services.node.others_commit()
+        && Shortcut::CollectedLocks.is_on()
         && environment.services.has(Feature::StatementLocks)
         && environment.transaction.locks.collecting() == Collecting::No
 }

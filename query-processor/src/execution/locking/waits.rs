@@ -19,6 +19,7 @@ use crate::execution::locking::collection;
 use crate::execution::locking::views::deadlock_error;
 use crate::services::Services;
 use crate::services::interruptible::POLL_INTERVAL;
+use crate::shortcuts::Shortcut;
 use crate::statistics::activity::LiveSession;
 use crate::transaction::Transaction;
 use crate::transaction::held_locks::BATCH_KEYS;
@@ -421,7 +422,7 @@ pub async fn refresh_with_permits(
     environment: &StatementEnvironment,
     keys: &[Bytes],
 ) -> SqlResult<()> {
-    if keys.is_empty() {
+    if keys.is_empty() || !Shortcut::HotKeys.is_on() {
         return Ok(());
     }
     for key in keys {

@@ -101,6 +101,7 @@ fn text(plan: &Statement) -> String {
         rows_read: None,
         cross_region_waits: None,
         remote_nodes: None,
+        rules: None,
     };
     planner::explain(plan, &options, None).join("\n")
 }

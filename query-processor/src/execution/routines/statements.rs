@@ -35,6 +35,7 @@ use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests;
 use crate::execution::routines::utility::planner_variable;
 use crate::execution::start::{Author, start};
+use crate::shortcuts::Shortcut;
 use crate::transaction::nesting::Suspension;
 
 /// A cache of assignment casts, by source and target type.
@@ -207,7 +208,10 @@ impl Call {
         let make = || self.make_plan(&parsed.syntax, usage, (&[], false));
         let environment = self.environment();
         environment.transaction.state.set_provisional(false);
-        let generic = plan_cache::generic_plan(&environment, &parsed, make)?;
+        let generic = match Shortcut::SharedPlans.is_on() {
+            true => plan_cache::generic_plan(&environment, &parsed, make)?,
+            false => Arc::new(GenericPlan::of(make()?, &environment)),
+        };
         self.choose_plan((&parsed.syntax, &generic), usage, values).map(Planned::Rows)
     }
 
@@ -306,9 +310,20 @@ impl Call {
         &self,
         statement: &Statement,
         usage: Usage<'_>,
-        (values, is_reusable): (&[Datum], bool),
+        values: (&[Datum], bool),
     ) -> SqlResult<planner::plan::Statement> {
         session_requests::refuse_as_of(statement)?;
+        let plan =
+            |options: &planner::PlanOptions<'_>| plan_with(statement, options, &self.environment());
+        self.with_plan_options(usage, values, plan).map_err(without_position)
+    }
+
+    fn with_plan_options<T>(
+        &self,
+        usage: Usage<'_>,
+        (values, is_reusable): (&[Datum], bool),
+        plan: impl FnOnce(&planner::PlanOptions<'_>) -> T,
+    ) -> T {
         let Usage { variables, goal } = usage;
         let mut types: Vec<Oid> = vec![0; variables.len()];
         for variable in variables {
@@ -338,7 +353,7 @@ impl Call {
             is_interleaved: goal == Goal::Interleaved,
             ..planner::PlanOptions::default()
         };
-        plan_with(statement, &options, &self.environment()).map_err(without_position)
+        plan(&options)
     }
 
     /// Prepares a statement for direct evaluation, if it is `SELECT expression`.
@@ -500,9 +515,21 @@ impl Call {
             let generic = GenericPlan::of(planned, &environment);
             self.choose_plan((&explain.statement, &generic), usage, &parameters)
         };
-        let lines =
-            explain::run(|| plan().map(|plan| (plan, parameters.clone())), &environment, &options)
-                .map_err(without_position)?;
+        let rules = || {
+            let usage = Usage { variables, goal: Goal::AllRows };
+            let is_custom = plan()?.assumptions.is_some();
+            let values: &[Datum] = if is_custom { &parameters } else { &[] };
+            self.with_plan_options(usage, (values, is_custom), |options| {
+                planner::applied_rules(&explain.statement, &*environment, options)
+            })
+        };
+        let lines = explain::run(
+            || plan().map(|plan| (plan, parameters.clone())),
+            rules,
+            &environment,
+            &options,
+        )
+        .map_err(without_position)?;
         environment.transaction.finish_statement();
         let rows: Vec<Row> = lines.into_iter().map(|line| vec![Datum::text(line)]).collect();
         let column = explain::column(&explain.options);

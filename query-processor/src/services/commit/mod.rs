@@ -22,6 +22,7 @@ use crate::services::advisory::CommitTerms;
 use crate::services::commit::reservations::Admitted;
 use crate::services::distance::blocking;
 use crate::services::monitor::Monitor;
+use crate::shortcuts::Shortcut;
 use crate::statistics::trace::Origin;
 
 /// Table-level conflict checks use two ids for each relation. The OID stands for writes to the
@@ -126,7 +127,10 @@ impl Host for Threads {
     /// The statement is not charged for the memory that the task, or any task that it wakes,
     /// allocates on this thread.
     fn start_inline(&self, task: BoxFuture<()>) {
-        limits::uncharged(|| runtime::inline::start(&self.runtime, task));
+        match Shortcut::InlineCommits.is_on() {
+            true => limits::uncharged(|| runtime::inline::start(&self.runtime, task)),
+            false => self.spawn(task),
+        }
     }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {

@@ -10,6 +10,7 @@ use types::{Oid, SqlError, sqlstate};
 use crate::services::Services;
 use crate::services::sequences::counter::reserve;
 use crate::services::sequences::rows::Stored;
+use crate::shortcuts::Shortcut;
 
 /// A sequence is refilled only if it has room for this many blocks. Its last values are left to the
 /// nodes that need them.
@@ -33,6 +34,9 @@ pub fn start(
     size: i64,
 ) -> Receiver<Reserved> {
     let (sender, receiver) = mpsc::sync_channel(1);
+    if !Shortcut::PrefetchedSequences.is_on() {
+        return receiver;
+    }
     let (storage, committer) = (Arc::clone(&services.storage), Arc::clone(&services.committer));
     services.spawn(async move {
         let make = |tau| {

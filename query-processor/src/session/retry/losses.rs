@@ -21,6 +21,7 @@ use crate::services::commit::reservations::{LONGEST_LEASE, Reservation};
 use crate::services::peers::Request;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
+use crate::shortcuts::Shortcut;
 
 /// A reservation stops other writers for a few round trips. So a session makes one only after this many
 /// losses, and this long after the first. Short transactions that merely compete win before that.
@@ -165,7 +166,8 @@ fn may_reserve(catalog: &Catalog, role: Oid, key: &[u8]) -> bool {
 pub async fn reserve(session: &mut Session, environment: &StatementEnvironment) -> SqlResult<()> {
     let (services, transaction) = (&environment.services, &environment.transaction);
     let Some(streak) = session.retry.losses.streak.as_deref() else { return Ok(()) };
-    if !services.has(Feature::ReadReservations)
+    if !Shortcut::Reservations.is_on()
+        || !services.has(Feature::ReadReservations)
         || environment.modes.is_read_only()
         || transaction.is_snapshot_fixed()
     {

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use super::nodes::Node;
 use super::{Actuals, ExplainFormat, ExplainOptions};
+use crate::optimize::Rules;
 
 /// The counts of the whole statement that are not zero.
 fn totals(options: &ExplainOptions) -> impl Iterator<Item = (&'static str, u64)> {
@@ -21,6 +22,10 @@ pub fn write(
         ExplainFormat::Text => {
             let mut lines = Vec::new();
             text(root, 0, false, options, actuals, &mut lines);
+            lines.extend(options.rules.map(|rules| match rules {
+                Rules::NONE => "Rules: none".to_owned(),
+                rules => format!("Rules: {}", rules.names()),
+            }));
             lines.extend(totals(options).map(|(name, count)| format!("{name}: {count}")));
             if let Some(ms) = options.planning_ms {
                 lines.push(format!("Planning Time: {ms:.3} ms"));
@@ -33,6 +38,10 @@ pub fn write(
         format => {
             let value = structured(root, None, options, actuals);
             let mut fields = vec![("Plan".to_owned(), value)];
+            if let Some(rules) = options.rules {
+                let names = rules.members().map(|(_, name)| Value::Text(name.to_owned()));
+                fields.push(("Rules".to_owned(), Value::List("Item", names.collect())));
+            }
             for (name, count) in totals(options) {
                 fields.push((name.to_owned(), Value::Number(count.to_string())));
             }
@@ -320,6 +329,7 @@ fn yaml(value: &Value, indent: usize, out: &mut String) {
                 let _ = write!(out, "{pad}{name}: ");
                 match value {
                     Value::Text(_) | Value::Number(_) => yaml(value, indent, out),
+                    Value::List(_, items) if items.is_empty() => out.push_str("[]\n"),
                     _ => {
                         out.push('\n');
                         yaml(value, indent + 1, out);

@@ -3,7 +3,10 @@
 pub mod deparse;
 pub mod format;
 pub mod nodes;
+mod rules;
 
+pub use self::rules::applied_rules;
+use crate::optimize::Rules;
 use crate::plan::{Plan, Statement};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -32,6 +35,8 @@ pub struct ExplainOptions {
     pub cross_region_waits: Option<u64>,
     /// How many other nodes a scan of all slots asks; `None` if this node has all rows.
     pub remote_nodes: Option<usize>,
+    /// The rules that have changed the plan, if they are to be listed.
+    pub rules: Option<Rules>,
 }
 
 impl Default for ExplainOptions {
@@ -48,6 +53,7 @@ impl Default for ExplainOptions {
             rows_read: None,
             cross_region_waits: None,
             remote_nodes: None,
+            rules: None,
         }
     }
 }

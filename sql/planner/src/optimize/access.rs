@@ -4,6 +4,7 @@ use catalog::IndexState;
 use protocol::storage::Direction;
 use types::SqlType;
 
+use super::Rule;
 use super::bitmap::{BitmapAccess, bitmap_access, open_range_access};
 use super::cost::{self, DISABLED, Settings};
 use super::index_conditions::{holds_text_search, is_known};
@@ -103,7 +104,7 @@ pub fn access_paths(
         bitmap: None,
         nearest: None,
     }];
-    if planner.settings.is_reference {
+    if !planner.uses(Rule::UseIndexes) {
         return found;
     }
     found.extend(row_access(&planner.settings, table, &terms, &found[0]));

@@ -3,6 +3,7 @@
 
 use types::SqlResult;
 
+use super::Rule;
 use super::extremes::{extreme_probes, plan_extremes};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::{goal_before_grouping, input_order};
@@ -57,7 +58,7 @@ pub(super) fn plan_groups(
         let stops_early = goal.is_some_and(|goal| goal < groups) && presorted.streams();
         presorted.is_complete()
             || stops_early
-            || planner.settings.is_reference
+            || !planner.uses(Rule::HashGroups)
             || !planner.settings.hash_aggregate
     };
     if sorted {

@@ -29,10 +29,8 @@ pub struct Settings {
     pub sort: bool,
     pub hash_aggregate: bool,
     pub materialize: bool,
-    /// The setting `quorate.reference_plan`. If it is on, the query is not optimized: it runs as it
-    /// is written, with full scans, nested loops and sorts.
-    pub is_reference: bool,
-    /// The rules that `quorate.disabled_rules` leaves on. A reference plan has none.
+    /// The rules that `quorate.disabled_rules` leaves on. With `quorate.reference_plan` there are
+    /// none, so the query runs as it is written, with full scans, nested loops and sorts.
     pub rules: Rules,
 }
 
@@ -49,8 +47,11 @@ impl Settings {
         let flag = |name: &str| {
             setting(name).is_none_or(|text| !matches!(text.as_str(), "off" | "false" | "no" | "0"))
         };
-        let is_reference = setting("quorate.reference_plan").is_some_and(|text| text == "on");
         let disabled = setting("quorate.disabled_rules").and_then(|names| Rules::parse(&names));
+        let disabled = match setting("quorate.reference_plan").as_deref() {
+            Some("on") => Rules::ALL,
+            _ => disabled.unwrap_or(Rules::NONE),
+        };
         Settings {
             sequential_page: number("seq_page_cost", 1.0),
             random_page: number("random_page_cost", 4.0),
@@ -68,12 +69,7 @@ impl Settings {
             sort: flag("enable_sort"),
             hash_aggregate: flag("enable_hashagg"),
             materialize: flag("enable_material"),
-            is_reference,
-            rules: if is_reference {
-                Rules::NONE
-            } else {
-                disabled.unwrap_or(Rules::NONE).others()
-            },
+            rules: Rules::ALL.without(disabled),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::Rule;
 use super::order::{grouping_order, has_one_value};
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::goal_before_grouping;
@@ -35,7 +36,7 @@ pub(super) fn plan_distinct(
     let mut estimate = input.plan.estimate;
     // If all rows are equal, the first one is the result.
     if (0..columns.len()).all(|position| has_one_value(&input.plan, position))
-        && !planner.settings.is_reference
+        && planner.uses(Rule::LimitEqualRows)
         && !planner.columns.effects.is_volatile
     {
         let limit = Some(Expr::Constant { value: Datum::Int8(1), ty: SqlType::new(oid::INT8) });

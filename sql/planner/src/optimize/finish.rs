@@ -195,6 +195,9 @@ impl Planner<'_> {
         let planned = self.project_to(planned, columns)?.plan;
         (self.outer_references, self.evaluations, self.runs) = (references, evaluations, runs);
         plan.is_memoized = is_same_for_rows || may_memoize && self.is_worth_memoizing(&planned);
+        if plan.is_memoized {
+            self.note(Rule::MemoizeSubqueries);
+        }
         plan.plan = Arc::new(planned);
         Ok(())
     }

@@ -189,12 +189,11 @@ impl Pair {
         let mut free = Vec::new();
         free_columns(&mut right, &mut free);
         let is_lateral = free.iter().any(|id| left.makes(*id));
-        let is_reference = planner.settings.is_reference;
         // Turn a right join into a left join where that helps: a join can keep the order of only
         // its left side, and only left rows can drive index lookups in the other side.
         if kind == JoinKind::Right
             && !is_lateral
-            && !is_reference
+            && planner.uses(Rule::RightJoinsToLeft)
             && (!has_keys(&on, &left, &right)
                 || need.limit.is_some()
                 || size(planner, &right).0 * lookup_cost(false, false, 1.0)
@@ -231,7 +230,7 @@ impl Pair {
             }
             _ => None,
         };
-        let Conditions { keys, residual } = match is_lateral || is_reference {
+        let Conditions { keys, residual } = match is_lateral || !planner.uses(Rule::JoinByKeys) {
             true => Conditions { keys: Vec::new(), residual: on.clone() },
             false if kind == JoinKind::Full && never_holds(&on) => unmatched_keys(),
             false => split_conditions(planner, &on, (&left, &right), keeps_order),
@@ -241,8 +240,8 @@ impl Pair {
         let is_looping = keys.is_empty() && search.is_none() && !yields_left_only(kind);
         // The estimate for a search by a range is too uncertain to choose it for the first rows alone.
         let searches_range = keys.is_empty() && search.is_some();
-        let multiplies_rows =
-            !is_reference && (if is_looping { right_rows } else { growth }) >= SORTED_FROM_GROWTH;
+        let multiplies_rows = planner.uses(Rule::SortBeforeJoins)
+            && (if is_looping { right_rows } else { growth }) >= SORTED_FROM_GROWTH;
         if multiplies_rows && !searches_range {
             left = sorted_for_goal(planner, left, &left_need)?;
         }
@@ -666,7 +665,7 @@ fn nested_loop(
     }
     let layout = [&left_plan.layout[..], &right_plan.layout].concat();
     let may_keep_matches = !on.is_empty()
-        && !planner.settings.is_reference
+        && planner.uses(Rule::MemoizeMatches)
         && on.iter().all(|term| planner.is_deterministic(term))
         && right_plan.plan.estimate.rows >= kept_joins::HASHED_FROM_ROWS.get() as f64;
     let condition = finish_condition(planner, on, &layout)?;
@@ -720,6 +719,13 @@ fn nested_loop(
         true => may_keep_matches && matches!(inner.operator, Operator::Materialize { .. }),
         false => is_memoized,
     };
+    if is_memoized {
+        planner.note(if parameters.is_empty() {
+            Rule::MemoizeMatches
+        } else {
+            Rule::MemoizeSubqueries
+        });
+    }
     let node =
         NestedLoop { left: left_plan.plan, right: inner, kind, parameters, condition, is_memoized };
     Ok(planner.physical(Operator::NestedLoop(Box::new(node)), out_layout, estimate, order))

@@ -187,7 +187,9 @@ impl Cluster {
                 && !walk::is_volatile(term)
         };
         let once: Vec<Expr> = terms.extract_if(.., is_tested_once).collect();
-        equal_values::between_inputs(&mut terms, &leaves);
+        if planner.uses(Rule::PropagateEqualities) {
+            equal_values::between_inputs(&mut terms, &leaves);
+        }
         if planner.uses(Rule::PushFilters) {
             filter_inputs(&mut leaves, &mut terms, planner.settings.rules);
         }

@@ -2,6 +2,7 @@
 
 use types::{Datum, SqlResult, SqlType, oid};
 
+use super::Rule;
 use super::append::plan_append;
 use super::distinct::plan_distinct;
 use super::failures::Failure;
@@ -57,20 +58,21 @@ pub(super) fn plan_limit(
     estimate.total_cost =
         estimate.startup_cost + (estimate.total_cost - estimate.startup_cost) * wanted / rows;
     estimate.rows = wanted;
-    let is_reference = planner.settings.is_reference;
     if ties.is_none()
-        && !is_reference
+        && planner.uses(Rule::LimitScans)
         && let Some(total) = total
+        && limit_scan(&mut input.plan, total)
     {
-        limit_scan(&mut input.plan, total);
+        planner.note(Rule::LimitScans);
     }
     let (layout, order) = (input.layout, input.order);
     let operator = match input.plan.operator {
         Operator::Sort { input: below, keys, presorted }
             if count.is_some()
-                && !is_reference
+                && planner.uses(Rule::SortFirstRows)
                 && ties.as_deref().is_none_or(|ties| ties_alike(&keys, ties)) =>
         {
+            planner.note(Rule::SortFirstRows);
             Operator::TopN {
                 input: below,
                 keys,
@@ -180,13 +182,15 @@ fn below_projections(
     }
 }
 
-/// Passes a constant LIMIT down to the scan, if only projections lie between the two.
-fn limit_scan(plan: &mut Plan, total: u64) {
+/// Passes a constant LIMIT down to the scan, if only projections lie between the two. Returns whether
+/// it has.
+fn limit_scan(plan: &mut Plan, total: u64) -> bool {
     match &mut plan.operator {
         Operator::Scan(scan) => {
             scan.limit = Some(scan.limit.map_or(total, |known| known.min(total)));
+            true
         }
         Operator::Project { input, .. } => limit_scan(input, total),
-        _ => {}
+        _ => false,
     }
 }

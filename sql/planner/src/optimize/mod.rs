@@ -4,7 +4,7 @@
 //! [`physical`] chooses an operator for each node by cost: an access path for a table, and an order and
 //! a method for joins. It applies each rule of the third group at the nodes that the rule fits.
 //! A subquery that has not become a join passes
-//! through the last two groups when [`finish`] reaches its expression.
+//! through the second and the third group when [`finish`] reaches its expression.
 //!
 //! Every rule keeps these properties of the query as it is written:
 //!
@@ -18,6 +18,10 @@
 //! `SET quorate.disabled_rules = 'name, …'` turns rules off. A new rule needs the query of a real
 //! application in `tests/growth`. The examples use `users (id, name, age)` and
 //! `orders (id, user_id, total)`, with indexes on `id` and `user_id`. The test `planner_rules` runs them.
+//! Where SQL cannot express a rule's result, `After` names a node of the plan.
+//!
+//! `EXPLAIN (RULES)` lists the rules without which it would print another plan. A rule whose effect it
+//! does not print calls `Planner::note`.
 
 // What the rules may assume.
 pub mod failures;
@@ -174,6 +178,27 @@ define_rules! {
     /// After:  `SELECT user_id, sum(total) FROM orders WHERE user_id = 7 GROUP BY 1`
     PushFilters "push_filters" => |planner, tree, _| push::push_all(tree, planner.settings.rules);
 
+    /// While conditions move, passes a known value across an equality (`equal_values`).
+    ///
+    /// Before: `SELECT name, total FROM users u LEFT JOIN orders ON user_id = u.id WHERE u.id = 7`
+    /// After:  `SELECT name, total FROM users u LEFT JOIN orders ON user_id = 7 WHERE u.id = 7`
+    PropagateEqualities "propagate_equalities";
+
+    /// During `push_filters`, filters each side of a join by its part of an OR (`disjunctions`).
+    ///
+    /// Before: `SELECT name FROM users u JOIN orders ON user_id = u.id
+    ///          WHERE age = 11 AND total = 0 OR age = 12 AND total = 1`
+    /// After:  `SELECT name FROM users u JOIN orders ON user_id = u.id AND age IN (11, 12) AND total IN (0, 1)
+    ///          WHERE age = 11 AND total = 0 OR age = 12 AND total = 1`
+    FilterByDisjunctions "filter_by_disjunctions";
+
+    /// During `push_filters`, filters both sides of a FULL JOIN by its USING column (`using_columns`).
+    ///
+    /// Before: `SELECT name, total FROM users FULL JOIN orders USING (id) WHERE id = 7`
+    /// After:  `SELECT name, total FROM (SELECT * FROM users WHERE id = 7) u
+    ///          FULL JOIN (SELECT * FROM orders WHERE id = 7) o USING (id)`
+    FilterByUsingColumns "filter_by_using_columns";
+
     /// Computes a column that may fail only for the rows that the joins keep.
     ///
     /// Before: `SELECT n FROM users JOIN (SELECT id, total * 2 AS n FROM orders) o ON o.id = age WHERE name = 'u7'`
@@ -261,6 +286,96 @@ define_rules! {
     /// Before: `SELECT id FROM users WHERE (age, name) IN ((11, 'u1'), (12, 'u2'), …)`
     /// After:  `SELECT id FROM users WHERE (age, name) IN (VALUES (11, 'u1'), (12, 'u2'), …)`
     HashKeyLists "hash_key_lists";
+
+    /// Reads a table by an index, also for a join or for the nearest vectors (`access`, `nearest`).
+    ///
+    /// Before: `SELECT name FROM users WHERE id = 7`
+    /// After:  `Index Scan`
+    UseIndexes "use_indexes";
+
+    /// Omits a sort, or its first keys, if the input has that order (`order`).
+    ///
+    /// Before: `SELECT id FROM (SELECT id FROM users ORDER BY id LIMIT 5) u ORDER BY id`
+    /// After:  `SELECT id FROM users ORDER BY id LIMIT 5`
+    SkipSorts "skip_sorts";
+
+    /// Keeps only the rows within a LIMIT while it sorts (`limiting`).
+    ///
+    /// Before: `SELECT name FROM users ORDER BY name LIMIT 1`
+    /// After:  `SELECT min(name) FROM users`
+    SortFirstRows "sort_first_rows";
+
+    /// Passes a constant LIMIT to the scan below it (`limiting`).
+    ///
+    /// Before: `SELECT id + 1 FROM users ORDER BY id LIMIT 3`
+    /// After:  `SELECT id + 1 FROM (SELECT id FROM users ORDER BY id LIMIT 3) u`
+    LimitScans "limit_scans";
+
+    /// Ends a DISTINCT at its first row if all rows are equal (`distinct`).
+    ///
+    /// Before: `SELECT DISTINCT user_id FROM orders WHERE user_id = 7`
+    /// After:  `SELECT user_id FROM orders WHERE user_id = 7 LIMIT 1`
+    LimitEqualRows "limit_equal_rows";
+
+    /// Groups rows in a hash table, instead of sorting them (`aggregation`).
+    ///
+    /// Before: `SELECT age, count(*) FROM users GROUP BY age`
+    /// After:  `HashAggregate`
+    HashGroups "hash_groups";
+
+    /// Joins by hashing or merging the operands of equalities, instead of testing all pairs (`join_methods`).
+    ///
+    /// Before: `SELECT name FROM users JOIN orders ON total = age`
+    /// After:  `Hash Join`
+    JoinByKeys "join_by_keys";
+
+    /// Swaps the sides of a RIGHT JOIN, so that it can search an index or keep an order (`join_methods`).
+    ///
+    /// Before: `SELECT total FROM orders RIGHT JOIN users u ON u.id = user_id WHERE name = 'u7'`
+    /// After:  `SELECT total FROM users u LEFT JOIN orders ON u.id = user_id WHERE name = 'u7'`
+    RightJoinsToLeft "right_joins_to_left";
+
+    /// Sorts before a join that multiplies rows, if only the first rows are wanted (`join_methods`).
+    ///
+    /// Before: `SELECT name FROM users LEFT JOIN orders ON total < age ORDER BY name LIMIT 3`
+    /// After:  `SELECT name FROM (SELECT * FROM users ORDER BY name LIMIT 3) u
+    ///          LEFT JOIN orders ON total < age ORDER BY name LIMIT 3`
+    SortBeforeJoins "sort_before_joins";
+
+    /// Reuses the matches of a nested loop for left rows with identical values (`join_methods`).
+    ///
+    /// Before: `SELECT count(*) FROM users JOIN orders ON total < age`
+    /// After:  `SELECT sum(n) FROM (SELECT age, count(*) AS n FROM users GROUP BY age) u JOIN orders ON total < age`
+    MemoizeMatches "memoize_matches";
+
+    /// Orders the conditions that read no column by the cost of their subqueries (`physical`).
+    ///
+    /// Before: `SELECT name FROM users
+    ///          WHERE EXISTS (SELECT FROM orders WHERE total = 7) AND EXISTS (SELECT FROM users WHERE id = 7)`
+    /// After:  `SELECT name FROM users
+    ///          WHERE EXISTS (SELECT FROM users WHERE id = 7) AND EXISTS (SELECT FROM orders WHERE total = 7)`
+    TestCheapestFirst "test_cheapest_first";
+
+    /// Skips a costly condition that reads no column if a short look finds no row to filter (`physical`).
+    ///
+    /// Before: `SELECT name FROM users WHERE id = 7 AND EXISTS (SELECT FROM orders WHERE total = 7)`
+    /// After:  `SELECT name FROM users WHERE id = 7
+    ///          AND EXISTS (SELECT FROM users WHERE id = 7) AND EXISTS (SELECT FROM orders WHERE total = 7)`
+    PeekAtInputs "peek_at_inputs";
+
+    /// Does not load a large value that is only tested for NULL, or that a write does not use (`unread`).
+    ///
+    /// Before: `SELECT id FROM users WHERE name IS NOT NULL`
+    /// After:  `SELECT id FROM (SELECT id, name IS NOT NULL AS has_name FROM users) u WHERE has_name`
+    SkipUnreadValues "skip_unread_values";
+
+    // 4. On the finished plan.
+
+    /// Computes an expression once if it has the same value for all rows (`fold::invariants`).
+    ///
+    /// Before: `SELECT name FROM users WHERE age > length(current_setting('DateStyle'))`
+    /// After:  `SELECT name FROM users WHERE age > (SELECT length(current_setting('DateStyle')))`
+    ComputeInvariantsOnce "compute_invariants_once";
 }
 
 /// Runs the passes of the rules that are on, in their order.

@@ -37,6 +37,7 @@ pub fn plan_statement(
     columns.effects = crate::tree::effects(&mut bound, &mut columns);
     columns.effects.is_interleaved = options.is_cursor || options.is_interleaved;
     let mut planner = Planner::new(catalog, columns);
+    planner.settings.rules = planner.settings.rules.without(options.without_rules);
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);
     planner.settings_may_change = planner.columns.effects.is_interleaved
         || planner.columns.effects.is_volatile
@@ -89,7 +90,7 @@ pub fn plan_statement(
         effects: planner.columns.effects,
         assumptions,
     };
-    if !statement.is_trivial && !planner.settings.is_reference {
+    if !statement.is_trivial && planner.settings.rules.has(Rule::ComputeInvariantsOnce) {
         // The planner shares the plans of uncorrelated subqueries, which prevents changes to them.
         drop(planner.init_plans);
         fold::invariants::mark(&mut statement);

@@ -5,6 +5,7 @@
 
 use catalog::{Index, IndexState, VectorLayout};
 
+use super::Rule;
 use super::access::{Access, table_size};
 use super::cost::DISABLED;
 use super::index_conditions::is_known;
@@ -67,7 +68,7 @@ pub(super) fn nearest_accesses(
 ) -> Vec<Access> {
     let first = order.first().filter(|key| !key.descending && !key.nulls_first);
     let (Some(key), Some(limit)) = (first, planner.enclosing_limit) else { return Vec::new() };
-    if planner.settings.is_reference || !is_distance(&key.expression) {
+    if !planner.uses(Rule::UseIndexes) || !is_distance(&key.expression) {
         return Vec::new();
     }
     let table_rows = table_size(planner, table).0;

@@ -177,6 +177,11 @@ impl<'a> Planner<'a> {
         self.settings.rules.has(rule)
     }
 
+    /// Records that `rule` has changed the plan in a way that EXPLAIN does not print.
+    pub(super) fn note(&mut self, rule: Rule) {
+        self.columns.effects.unprinted_rules.add(rule);
+    }
+
     /// Records the row estimate of a WITH query that was just planned. WITH queries must be planned
     /// in the order of their ids.
     pub(super) fn record_cte(&mut self, plan: &Plan) {
@@ -220,7 +225,7 @@ impl<'a> Planner<'a> {
     ) -> SqlResult<Physical> {
         super::rewrite(self, &mut node, Reader { columns: &need.columns, is_set })?;
         let is_infallible = !self.columns.subqueries.is_empty()
-            && !self.settings.is_reference
+            && self.uses(Rule::PeekAtInputs)
             && !self.columns.effects.is_volatile
             && Failure::of_tree(&mut node) <= Failure::Negligible;
         let outer = std::mem::replace(&mut self.is_infallible, is_infallible);
@@ -502,9 +507,12 @@ impl<'a> Planner<'a> {
         let unread = match &self.unread {
             _ if nearest.is_some() => Vec::new(),
             Some((first, unread)) if *first == table.first => unread.clone(),
-            _ if access.bitmap.is_some() || self.settings.is_reference => Vec::new(),
+            _ if access.bitmap.is_some() || !self.uses(Rule::SkipUnreadValues) => Vec::new(),
             _ => super::unread::tested_for_null(table, &access.rest, need),
         };
+        if !unread.is_empty() {
+            self.note(Rule::SkipUnreadValues);
+        }
         let mut rest = access.rest;
         key_lists::hash_lists(self, &mut rest);
         let mut filter = ordered_conjunction(rest);
@@ -555,7 +563,7 @@ impl<'a> Planner<'a> {
 
     pub fn filter(&mut self, input: Physical, mut conditions: Vec<Expr>) -> SqlResult<Physical> {
         let never_holds = |term: &Expr| super::fold::truth(term) == Some(Some(false));
-        if !self.settings.is_reference
+        if self.uses(Rule::FoldConstants)
             && let Some(never) = conditions.iter().position(never_holds)
         {
             conditions = vec![conditions.swap_remove(never)];
@@ -576,7 +584,7 @@ impl<'a> Planner<'a> {
                 &current.layout,
                 if one_time { 1.0 } else { rows },
             )?;
-            if one_time && !self.settings.is_reference {
+            if one_time && self.uses(Rule::TestCheapestFirst) {
                 test_cheapest_first(&mut condition);
             }
             let mut estimate = current.plan.estimate;
@@ -584,6 +592,9 @@ impl<'a> Planner<'a> {
             let may_peek = one_time && self.is_infallible && !self.is_repeated();
             let at_risk = || highest_cost(&condition).min(subqueries * LATE_MATCH_FACTOR);
             let peek_budget = if may_peek { at_risk() * PEEKED_SHARE } else { 0.0 };
+            if peek_budget > 0.0 {
+                self.note(Rule::PeekAtInputs);
+            }
             estimate.total_cost += estimate.rows * self.settings.cpu_operator + subqueries;
             if !one_time {
                 estimate.rows *= selectivity;
@@ -634,9 +645,9 @@ impl<'a> Planner<'a> {
             let position = input.layout.iter().position(|id| id == index);
             position.is_some_and(|position| has_one_value(&input.plan, position))
         };
-        let mut ready = match self.settings.is_reference {
-            true => 0,
-            false => provided(&input.order, &unique, &|key| input.is_never_null(key), &constant),
+        let mut ready = match self.uses(Rule::SkipSorts) {
+            true => provided(&input.order, &unique, &|key| input.is_never_null(key), &constant),
+            false => 0,
         };
         let is_fixed = |key: &SortKey| constant(crate::sort_keys::without_key(&key.expression));
         if ready < unique.len() && unique[..ready].iter().all(is_fixed) {

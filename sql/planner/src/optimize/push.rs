@@ -30,7 +30,7 @@ pub fn push(node: Logical, conditions: Vec<Expr>, rules: Rules) -> Logical {
             all.extend(conditions);
             push(*input, all, rules)
         }
-        Logical::Table(table) => push_into_table(table, conditions),
+        Logical::Table(table) => push_into_table(table, conditions, rules),
         Logical::Barrier { input } => {
             let (through, above) =
                 split(conditions, |term| !walk::has_subplan(term) && !walk::leaks(term));
@@ -145,9 +145,11 @@ fn by_grouping_keys(groups: &Aggregation, mut conditions: Vec<Expr>) -> Vec<Expr
 /// the scan if it follows one that uses a column and an uncorrelated subquery. It is then not
 /// evaluated for rows that the earlier condition rejects. This rule does not apply if the table has
 /// a partial, inverted or expression index (see `may_fail_without_index`).
-fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>) -> Logical {
+fn push_into_table(mut table: Box<Table>, mut conditions: Vec<Expr>, rules: Rules) -> Logical {
     // Conditions from different clauses may contradict each other.
-    equal_values::by_constants(&mut conditions);
+    if rules.has(Rule::PropagateEqualities) {
+        equal_values::by_constants(&mut conditions);
+    }
     super::conditions::simplify(&mut conditions);
     let mut follows_subquery = !table.guarded && table.filter.iter().any(walk::has_subplan);
     let (own, above): (Vec<Expr>, Vec<Expr>) = conditions.into_iter().partition(|term| {
@@ -224,7 +226,9 @@ fn push_through_projection(
     // Normalize again after substituting the projection's expressions: `flag = true` may have
     // become `(a = 1) = true`.
     booleans::normalize_terms(&mut through);
-    equal_values::by_constants(&mut through);
+    if rules.has(Rule::PropagateEqualities) {
+        equal_values::by_constants(&mut through);
+    }
     super::conditions::simplify(&mut through);
     Logical::Project { input: Box::new(push(input, through, rules)), items }.filtered(above)
 }
@@ -405,27 +409,38 @@ fn only(term: &Expr, side: &Logical, other: &Logical) -> bool {
     mine && !foreign && !walk::is_volatile(term)
 }
 
-fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
-    let reduces = rules.has(Rule::ReduceOuterJoins);
-    if reduces {
-        outer_joins::reduce_by_filter(&mut join, &conditions);
-    }
-    let Join { kind, mut left, mut right, on, keeps_order } = join;
-    let (mut to_left, mut to_right, mut stay, mut above) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    if kind == JoinKind::Inner {
-        for term in on.iter().chain(&conditions) {
-            to_left.extend(disjunctions::implied(term, &left));
-            to_right.extend(disjunctions::implied(term, &right));
+/// The additional filters of the left and the right side that follow from the join's own conditions and
+/// from the `conditions` above it.
+fn implied_filters(join: &Join, conditions: &[Expr], rules: Rules) -> (Vec<Expr>, Vec<Expr>) {
+    let Join { kind, left, right, on, .. } = join;
+    let (mut to_left, mut to_right) = (Vec::new(), Vec::new());
+    if *kind == JoinKind::Inner && rules.has(Rule::FilterByDisjunctions) {
+        for term in on.iter().chain(conditions) {
+            to_left.extend(disjunctions::implied(term, left));
+            to_right.extend(disjunctions::implied(term, right));
         }
     }
-    if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full) {
-        let derived = |term| using_columns::side_filters(term, &on, [&left, &right]);
+    if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full)
+        && rules.has(Rule::FilterByUsingColumns)
+    {
+        let derived = |term| using_columns::side_filters(term, on, [left, right]);
         for [of_left, of_right] in conditions.iter().filter_map(derived) {
             to_left.push(of_left);
             to_right.push(of_right);
         }
     }
+    (to_left, to_right)
+}
+
+fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
+    let reduces = rules.has(Rule::ReduceOuterJoins);
+    if reduces {
+        outer_joins::reduce_by_filter(&mut join, &conditions);
+    }
+    let (mut to_left, mut to_right) = implied_filters(&join, &conditions, rules);
+    let Join { kind, mut left, mut right, on, keeps_order } = join;
+    let (mut stay, mut above) = (Vec::new(), Vec::new());
+    let propagates = rules.has(Rule::PropagateEqualities);
     // A gate above a table would prevent an index join by an equality.
     let has_equality = on
         .iter()
@@ -466,9 +481,11 @@ fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
         }
     }
     if kind == JoinKind::Inner && stay.len() > 1 {
-        equal_values::within_sides(&mut stay, &|term| {
-            only(term, &left, &right) || only(term, &right, &left)
-        });
+        if propagates {
+            equal_values::within_sides(&mut stay, &|term| {
+                only(term, &left, &right) || only(term, &right, &left)
+            });
+        }
         to_left.extend(stay.extract_if(.., |term| only(term, &left, &right)));
         to_right.extend(stay.extract_if(.., |term| only(term, &right, &left)));
     }
@@ -478,8 +495,10 @@ fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
             outer_joins::reduce_by_join(&mut left, &stay);
             outer_joins::reduce_by_join(&mut right, &stay);
         }
-        let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
-        equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
+        if propagates {
+            let known = |id| right.makes(id).then(|| equal_values::among(&to_right, id))?;
+            equal_values::transfer(&mut stay, &known, (&left, &mut to_left));
+        }
     }
     if reduces && matches!(kind, JoinKind::Left | JoinKind::Right) {
         let (preserved, nullable) =
@@ -488,7 +507,9 @@ fn push_join(mut join: Join, conditions: Vec<Expr>, rules: Rules) -> Logical {
         outer_joins::reduce_by_join(nullable, &stay);
     }
     let left = push(left, to_left, rules);
-    if matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti) {
+    if propagates
+        && matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti)
+    {
         let known = |id| equal_values::within(&left, id);
         equal_values::transfer(&mut stay, &known, (&right, &mut to_right));
     }

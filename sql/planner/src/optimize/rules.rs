@@ -35,7 +35,7 @@ macro_rules! define_rules {
 pub(super) use define_rules;
 
 /// A set of rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules(u64);
 
 impl Rules {
@@ -58,13 +58,21 @@ impl Rules {
         self.0 >> rule as u32 & 1 == 1
     }
 
-    pub(super) fn others(self) -> Rules {
-        Rules(Rules::ALL.0 & !self.0)
+    pub(crate) fn add(&mut self, rule: Rule) {
+        self.0 |= 1 << rule as u32;
+    }
+
+    pub(super) fn without(self, others: Rules) -> Rules {
+        Rules(self.0 & !others.0)
+    }
+
+    /// The rules and their names, in their order.
+    pub(crate) fn members(self) -> impl Iterator<Item = (Rule, &'static str)> {
+        RULES.iter().filter(move |known| self.has(known.rule)).map(|known| (known.rule, known.name))
     }
 
     /// The names, in the order of the rules and separated by commas.
     pub fn names(self) -> String {
-        let members = RULES.iter().filter(|known| self.has(known.rule));
-        members.map(|known| known.name).collect::<Vec<_>>().join(", ")
+        self.members().map(|(_, name)| name).collect::<Vec<_>>().join(", ")
     }
 }

@@ -6,6 +6,7 @@ use catalog::triggers::{DELETE, UPDATE};
 use types::vector::VectorType;
 use types::{SqlResult, oid};
 
+use super::Rule;
 use super::physical::{Need, Physical, Planner};
 use crate::expression::Expr;
 use crate::logical::{
@@ -23,7 +24,7 @@ fn used_by_triggers(planner: &Planner<'_>, target: &Target, events: i16) -> Opti
     let relation = &target.relation;
     if relation.is_partitioned()
         || !relation.inheritance.children().is_empty()
-        || planner.settings.is_reference
+        || !planner.uses(Rule::SkipUnreadValues)
     {
         return None;
     }

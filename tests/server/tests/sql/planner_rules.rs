@@ -16,6 +16,16 @@ const EXAMPLE_TABLES: &str = "create table users (id int primary key, name text,
     insert into orders select n, n % 140 + 1, n % 100 from generate_series(1, 600) n;
     create function is_adult(age int) returns bool immutable return age >= 18";
 
+/// The rules whose effects not even EXPLAIN ANALYZE need show.
+const UNPRINTED: [&str; 6] = [
+    "sort_first_rows",
+    "limit_scans",
+    "memoize_matches",
+    "peek_at_inputs",
+    "skip_unread_values",
+    "compute_invariants_once",
+];
+
 async fn start(options: Options, tables: &str) -> (Server, Client) {
     let server = Server::start(options);
     let client = connect(&server).await;
@@ -39,6 +49,13 @@ async fn sorted_rows(client: &Client, query: &str) -> Vec<String> {
     found
 }
 
+async fn applied_rules(client: &Client, query: &str) -> Vec<String> {
+    let plan = rows(client, &format!("explain (rules) {query}")).await;
+    let names =
+        plan.iter().find_map(|line| line.strip_prefix("Rules: ")).expect("rules are listed");
+    names.split(", ").map(str::to_owned).collect()
+}
+
 #[tokio::test]
 async fn each_rule_changes_the_plan_of_its_example_but_not_its_rows() {
     let (_server, client) = start(Options::default(), EXAMPLE_TABLES).await;
@@ -53,12 +70,49 @@ async fn each_rule_changes_the_plan_of_its_example_but_not_its_rows() {
         let (plan, expected) = (rows(&client, &explain).await, sorted_rows(&client, &before).await);
         assert!(!expected.is_empty(), "{rule}");
         assert_eq!(rows(&client, &explain).await, plan, "the plan must not contain times");
+        assert!(!applied_rules(&client, &before).await.iter().any(|name| name == rule), "{rule}");
         rows(&client, "reset quorate.disabled_rules").await;
-        assert_ne!(rows(&client, &explain).await, plan, "{rule}");
+        assert!(applied_rules(&client, &before).await.iter().any(|name| name == rule), "{rule}");
+        let changed = rows(&client, &explain).await;
+        assert!(changed != plan || UNPRINTED.contains(&rule), "{rule}");
         assert_eq!(sorted_rows(&client, &before).await, expected, "{rule}");
-        assert_eq!(sorted_rows(&client, &after).await, expected, "{rule}");
+        if after.contains("SELECT") {
+            assert_eq!(sorted_rows(&client, &after).await, expected, "{rule}");
+        } else {
+            assert!(changed.concat().contains(&after) && !plan.concat().contains(&after), "{rule}");
+        }
     }
     check_cases(&client, &[("set quorate.disabled_rules = 'push_filter'", "ERROR 22023")]).await;
+}
+
+#[tokio::test]
+async fn explain_lists_the_rules_in_each_format_and_in_functions() {
+    let (_server, client) = start(Options::default(), EXAMPLE_TABLES).await;
+    let query = "select name from users where id = 7";
+    for (format, some, none) in [
+        ("text", "Rules: push_filters, use_indexes", "Rules: none"),
+        ("json", "\"Rules\": [\"push_filters\", \"use_indexes\"]", "\"Rules\": []"),
+        ("yaml", "Rules: - \"push_filters\" - \"use_indexes\"", "Rules: []"),
+        (
+            "xml",
+            "<Rules> <Item>push_filters</Item> <Item>use_indexes</Item> </Rules>",
+            "<Rules> </Rules>",
+        ),
+    ] {
+        for (disabled, expected) in [("all", none), ("", some)] {
+            rows(&client, &format!("set quorate.disabled_rules = '{disabled}'")).await;
+            let plan = rows(&client, &format!("explain (rules, format {format}) {query}")).await;
+            let words = plan.join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
+            assert!(words.contains(expected), "{words}");
+        }
+    }
+    let function = "create function plan_of(wanted int) returns setof text language plpgsql
+        as 'begin return query explain (rules) select name from users where id = wanted; end';
+        prepare by_id as select name from users where id = $1";
+    rows(&client, function).await;
+    for query in ["select plan_of(7)", "explain (analyze, rules) execute by_id (7)"] {
+        assert!(rows(&client, query).await.concat().contains("use_indexes"), "{query}");
+    }
 }
 
 const PLAYS: &str =

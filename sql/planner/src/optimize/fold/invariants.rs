@@ -18,6 +18,7 @@ use protocol::threshold::Threshold;
 use types::{Datum, SqlType, oid};
 
 use crate::expression::{ExecParameter, Expr};
+use crate::optimize::Rule;
 use crate::plan::{HashJoinMode, IndexRange, Operator, Plan, PolicyCheck, Scan, Statement};
 use crate::walk;
 
@@ -41,6 +42,9 @@ pub(crate) fn mark(statement: &mut Statement) {
     let mut marker = Marker { count: 0, is_volatile: statement.effects.is_volatile };
     statement.ctes.iter_mut().for_each(|cte| marker.plan(&mut cte.plan, false));
     marker.plan(&mut statement.root, false);
+    if marker.count > 0 {
+        statement.effects.unprinted_rules.add(Rule::ComputeInvariantsOnce);
+    }
 }
 
 /// What an expression is evaluated for. PostgreSQL may call a STABLE user-defined function in a
