@@ -5,6 +5,8 @@
 //! would cost more than the work. A statement that runs long keeps that thread, and the other
 //! connections move to a new one.
 
+pub(crate) mod counted_map;
+
 use std::cell::Cell;
 use std::error::Error;
 use std::sync::Arc;

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use catalog::privileges::is_superuser;
 use catalog::scope::role_name;
-use dashmap::DashMap;
 use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
 use session::state::ServerInfo;
@@ -14,6 +13,7 @@ use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::identity::role_to_set;
 use crate::execution::transaction_modes::note_requested_isolation;
+use crate::governor::counted_map::CountedMap;
 use crate::logical::slots::may_replicate;
 use crate::protocol::run_session;
 use crate::services::Services;
@@ -30,15 +30,15 @@ use crate::wire;
 pub struct Processor {
     services: Arc<Services>,
     draining: Arc<AtomicBool>,
-    sessions: Arc<DashMap<i32, SessionHandle>>,
+    sessions: Arc<CountedMap<i32, SessionHandle>>,
 }
 
 /// Removes a session from the processor's list when dropped.
-struct Registration(Arc<DashMap<i32, SessionHandle>>, i32);
+struct Registration(Arc<CountedMap<i32, SessionHandle>>, i32);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.0.remove(&self.1);
+        self.0.held().remove(&self.1);
     }
 }
 
@@ -52,7 +52,7 @@ impl Processor {
     }
 
     fn handles(&self) -> Vec<SessionHandle> {
-        self.sessions.iter().map(|entry| entry.value().clone()).collect()
+        self.sessions.held().iter().map(|entry| entry.value().clone()).collect()
     }
 }
 
@@ -67,7 +67,7 @@ impl session::ManagedProcessor for Processor {
     }
 
     fn sessions(&self) -> usize {
-        self.sessions.len()
+        self.sessions.held().len()
     }
 
     fn terminate(&self) {
@@ -102,7 +102,7 @@ impl session::QueryProcessor for Processor {
     ) -> BoxFuture<Served> {
         let services = Arc::clone(&self.services);
         let draining = Arc::clone(&self.draining);
-        self.sessions.insert(handle.process_id, handle.clone());
+        self.sessions.held().insert(handle.process_id, handle.clone());
         let registration = Registration(Arc::clone(&self.sessions), handle.process_id);
         Box::pin(async move {
             let _registration = registration;

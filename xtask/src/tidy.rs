@@ -17,6 +17,7 @@
 //! | [`seams`] | clock reads, sleeps and process exits outside the allowed paths |
 //! | [`leaks`] | an explicit memory leak in product code |
 //! | [`plans`] | a second place that starts a plan |
+//! | [`shared_locks`] | an uncounted lock, map or initializer in state that sessions share |
 //! | [`versions`] | a numbered cluster version in product code, in place of a named feature |
 //!
 //! Each rule is a function from text to findings, so its tests need no files.
@@ -33,6 +34,7 @@ pub mod links;
 mod plans;
 mod properties;
 mod seams;
+mod shared_locks;
 mod sizes;
 mod structure;
 mod tiers;
@@ -108,6 +110,7 @@ fn check(root: &Path) -> Result<Vec<Finding>, String> {
     findings.extend(seams::check(&files));
     findings.extend(leaks::check(&files));
     findings.extend(plans::check(&files));
+    findings.extend(shared_locks::check(&files));
     findings.extend(versions::check(&files));
     findings.extend(layers::check(&files));
     let metadata = crate::tiers::metadata()?;

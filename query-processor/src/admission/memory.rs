@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use types::{Oid, Severity, SqlError, SqlResult, sqlstate};
 
 use crate::admission::{RoleUsage, UsageByRole};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use limits::Exceeded;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use tokio::sync::oneshot;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 

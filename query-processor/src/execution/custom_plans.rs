@@ -7,6 +7,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use limits::shared::Publish;
 use planner::CatalogView;
 use planner::expression::Expr;
 use planner::parameters::{self, Dependence};
@@ -42,7 +43,7 @@ impl GenericPlan {
 
     /// See [`parameters::casts`].
     pub fn parameter_casts(&self) -> &[Expr] {
-        self.parameter_casts.get_or_init(|| parameters::casts(&self.plan))
+        self.parameter_casts.get_or_publish(|| parameters::casts(&self.plan))
     }
 
     /// Whether the generic plan is used for all parameter values.

@@ -89,15 +89,15 @@ fn cached(
     }
     let (cache, index) = (&environment.services.vector_lists, &relation.indexes[position]);
     let key = (index.oid, relation.table_id, index.number);
-    if let Some(found) = cache.get(&key).filter(|found| found.0 == version) {
+    if let Some(found) = cache.held().get(&key).filter(|found| found.0 == version) {
         return Ok(Arc::clone(&found.1));
     }
     let lists = Arc::new(read()?);
-    let bytes = cache.iter().map(|other| other.1.bytes()).sum::<usize>() + lists.bytes();
-    if cache.len() >= MAXIMUM_CACHED.get() || bytes > MAXIMUM_CACHED_BYTES {
-        cache.clear();
+    let bytes = cache.held().iter().map(|other| other.1.bytes()).sum::<usize>() + lists.bytes();
+    if cache.held().len() >= MAXIMUM_CACHED.get() || bytes > MAXIMUM_CACHED_BYTES {
+        cache.held().clear();
     }
-    cache.insert(key, (version, Arc::clone(&lists)));
+    cache.held().insert(key, (version, Arc::clone(&lists)));
     Ok(lists)
 }
 

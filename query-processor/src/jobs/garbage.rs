@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use commit::reclaim::{reclaim_key, remove};
 use commit::staged::abandoned;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::Timestamp;
 use protocol::key::{
     FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, STAGED_CONTENT_TABLE, is_temporary,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use catalog::SessionActivity;
 use dashmap::DashMap;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::TransactionId;
 use protocol::journal::BoxFuture;
 use serde::de::DeserializeOwned;

@@ -11,8 +11,8 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use limits::shared::Mutex;
 use limits::{Account, Supervisor};
-use parking_lot::Mutex;
 use rustix::net::{RecvFlags, recv};
 use serde::de::DeserializeOwned;
 use types::{SqlError, SqlResult, sqlstate};

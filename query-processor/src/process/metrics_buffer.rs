@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dashmap::DashMap;
+use limits::shared::Mutex;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Label, Level, Metadata, Recorder,
     SharedString, Unit,
 };
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::governor::counted_map::CountedMap;
 use crate::process::messages::AsyncRequest;
 use crate::process::rpc::RpcClient;
 use crate::statistics::usage::Usage;
@@ -35,8 +35,8 @@ impl HistogramFn for Samples {
 
 #[derive(Default)]
 struct Inner {
-    counters: DashMap<Key, Arc<AtomicU64>>,
-    histograms: DashMap<Key, Arc<Samples>>,
+    counters: CountedMap<Key, Arc<AtomicU64>>,
+    histograms: CountedMap<Key, Arc<Samples>>,
 }
 
 /// The metrics recorder of a query processor process. It buffers metrics until they are sent to the
@@ -59,7 +59,7 @@ impl Recorder for MetricsBuffer {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::clone(&self.0.counters.entry(key.clone()).or_default()))
+        Counter::from_arc(Arc::clone(&self.0.counters.held().entry(key.clone()).or_default()))
     }
 
     /// Gauges are ignored in a query processor process, because only the node sets them.
@@ -68,7 +68,7 @@ impl Recorder for MetricsBuffer {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::clone(&self.0.histograms.entry(key.clone()).or_default()))
+        Histogram::from_arc(Arc::clone(&self.0.histograms.held().entry(key.clone()).or_default()))
     }
 }
 
@@ -80,11 +80,12 @@ impl MetricsBuffer {
             let labels = key.labels().map(label).collect();
             Entry { name: key.name().to_owned(), labels, count, samples }
         };
-        let counted = self.0.counters.iter().filter_map(|one| {
+        let (counters, histograms) = (self.0.counters.held(), self.0.histograms.held());
+        let counted = counters.iter().filter_map(|one| {
             let count = one.value().swap(0, Ordering::Relaxed);
             (count > 0).then(|| entry(one.key(), count, Vec::new()))
         });
-        let measured = self.0.histograms.iter().filter_map(|one| {
+        let measured = histograms.iter().filter_map(|one| {
             let samples = std::mem::take(&mut *one.value().0.lock());
             (!samples.is_empty()).then(|| entry(one.key(), 0, samples))
         });

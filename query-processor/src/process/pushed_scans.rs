@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::paging::{PAGE_BYTES, Page};
 use protocol::pushdown::{Pushdown, RangeRows};
 use protocol::storage::{ReadError, ScanCursor, StoredRow};
@@ -70,7 +70,8 @@ impl PushedScans {
     }
 
     pub fn close(&self, number: u64) {
-        self.0.lock().remove(&number);
+        // The cursor is dropped after the lock is released.
+        let _closed = self.0.lock().remove(&number);
     }
 }
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::Sequence;
-use dashmap::DashMap;
-use parking_lot::Mutex;
 use protocol::Timestamp;
 use types::{Oid, SqlResult};
 
+use crate::governor::counted_map::CountedMap;
 use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{Request, WireError};
 use crate::process::rpc::RpcClient;
+use crate::services::interruptible::WaitMutex;
 use crate::services::sequences::{BlockPosition, OrderedRequest, SequenceAllocator, ValueRange};
 use crate::services::{Services, interruptible};
 
@@ -41,17 +41,23 @@ struct Run {
 pub struct RemoteSequences {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,
-    runs: DashMap<Oid, Arc<Mutex<Option<Run>>>>,
+    runs: CountedMap<Oid, Arc<WaitMutex<Option<Run>>>>,
 }
 
 impl RemoteSequences {
     pub fn new(rpc: Arc<RpcClient>) -> RemoteSequences {
-        RemoteSequences { rpc, requests: InterruptibleRequests::default(), runs: DashMap::new() }
+        RemoteSequences {
+            rpc,
+            requests: InterruptibleRequests::default(),
+            runs: CountedMap::default(),
+        }
     }
 
     fn return_unused(&self, sequence: Oid) -> SqlResult<()> {
-        let slot = self.runs.get(&sequence).map(|slot| Arc::clone(&slot));
-        match slot.and_then(|slot| slot.lock().take()).filter(|run| !run.unused.is_empty()) {
+        let slot = self.runs.held().get(&sequence).map(|slot| Arc::clone(&slot));
+        let Some(slot) = slot else { return Ok(()) };
+        let run = interruptible::lock(&slot)?.take();
+        match run.filter(|run| !run.unused.is_empty()) {
             Some(run) => {
                 Ok(self.rpc.call(&Request::ReturnValues { sequence, values: run.unused })?)
             }
@@ -68,7 +74,7 @@ impl SequenceAllocator for RemoteSequences {
         name: &str,
         definition: &Sequence,
     ) -> SqlResult<i64> {
-        let slot = Arc::clone(&self.runs.entry(sequence).or_default());
+        let slot = Arc::clone(&self.runs.held().entry(sequence).or_default());
         let mut held = interruptible::lock(&slot)?;
         let (generation, changed_at) = (definition.generation, self.rpc.known.changed_at());
         let mut size = 1;
@@ -117,7 +123,7 @@ impl SequenceAllocator for RemoteSequences {
     }
 
     fn forget(&self, sequence: Oid) {
-        self.runs.remove(&sequence);
+        self.runs.held().remove(&sequence);
         // Ignore a failure. If the node is unreachable, it has exited, and so it has already lost
         // the sequence values that it had reserved.
         let _ = self.rpc.call::<()>(&Request::ForgetSequence { sequence });

@@ -16,7 +16,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::storage::ReadError;
 use protocol::{ActiveVersion, ClusterVersion, Timestamp};
 use runtime::SystemClock;

@@ -9,9 +9,8 @@ use bytes::Bytes;
 use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use commit::snapshots::Age;
-use dashmap::DashMap;
 use executor::vector_lists::Lists;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::Timestamp;
 use protocol::storage::StoredRow;
 use protocol::threshold::Threshold;
@@ -19,11 +18,14 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use self::changes::DescriptorChanges;
 use crate::errors;
+use crate::governor::counted_map::CountedMap;
 use crate::services::Services;
+use crate::services::interruptible::WaitMutex;
 
 /// The centroids of vector indexes, by the index's OID and its key prefix in storage. Those of a growing
 /// index follow their version.
-pub type CentroidCache = DashMap<(Oid, protocol::TableId, u16), (Option<bytes::Bytes>, Arc<Lists>)>;
+pub type CentroidCache =
+    CountedMap<(Oid, protocol::TableId, u16), (Option<bytes::Bytes>, Arc<Lists>)>;
 
 /// How many catalog snapshots are cached per database: the newest, and older ones that open
 /// transactions may still read.
@@ -54,7 +56,7 @@ pub struct CatalogCache {
     recent: Mutex<VecDeque<Arc<Catalog>>>,
     /// Locked while a catalog is loaded, so that concurrent sessions wait for that load instead of
     /// repeating it.
-    sources: Mutex<Sources>,
+    sources: WaitMutex<Sources>,
 }
 
 /// The successive catalogs of one database, for a reader of commits. Once that reader has been behind,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::privileges::has_database_privilege;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use session::{DatabaseAccess, Directory, RoleCredentials};

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::threshold::Threshold;
 
 /// How long a key counts as hot (contended) after the last conflict on it or wait for it.

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use commit::outcome::{self, Xid, XidAllocator};
-use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, renumbered};
 use protocol::threshold::Threshold;
@@ -16,6 +15,7 @@ use types::oid::FIRST_USER_OID;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
+use crate::services::interruptible::WaitMutex;
 use crate::services::temporary_tables::TemporaryTables;
 use crate::services::{Services, interruptible};
 
@@ -25,7 +25,7 @@ const BLOCK: Threshold = Threshold::new(1_024, 4..=64);
 /// The reserved block of OIDs.
 #[derive(Default)]
 pub struct ObjectIdentifiers {
-    block: Mutex<Range<Oid>>,
+    block: WaitMutex<Range<Oid>>,
 }
 
 /// The key of the OID counter. It sorts before the counters of all sequences.

@@ -4,7 +4,7 @@
 use std::pin::{Pin, pin};
 
 pub use ::commit::interruptible::{POLL_INTERVAL, check_thread, commit, wait};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use types::SqlResult;
 
 use crate::services::Services;
@@ -34,9 +34,14 @@ pub fn block_on<T>(
     services.block_on(wait(pin!(future), check_thread))?
 }
 
+/// A mutex that makes sessions take turns at a wait, such as a commit. Unlike the locks of
+/// [`limits::shared`], it may be held across waits and limit checks, so a waiter must first hand off
+/// its thread, as [`lock`] does.
+pub type WaitMutex<T> = parking_lot::Mutex<T>;
+
 /// Locks a mutex without blocking a worker thread of the runtime. The mutex's holder may be waiting
 /// for a commit, and that commit needs the workers to make progress.
-pub fn lock<T>(mutex: &Mutex<T>) -> SqlResult<MutexGuard<'_, T>> {
+pub fn lock<T>(mutex: &WaitMutex<T>) -> SqlResult<MutexGuard<'_, T>> {
     if let Some(guard) = mutex.try_lock() {
         return Ok(guard);
     }

@@ -20,8 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use dashmap::DashMap;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::journal::BoxFuture;
 use protocol::key::{NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, prefix_end};
 use protocol::storage::{Direction, ScanRequest};
@@ -34,6 +33,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
 use crate::errors;
+use crate::governor::counted_map::CountedMap;
 use crate::services::Services;
 use crate::wire::Notification;
 
@@ -199,7 +199,7 @@ struct Pump {
 /// The node's listeners, and the state of delivery.
 #[derive(Default)]
 pub struct Notifications {
-    listeners: DashMap<i32, Arc<Mailbox>>,
+    listeners: CountedMap<i32, Arc<Mailbox>>,
     pump: tokio::sync::Mutex<Pump>,
     /// The keys of the notification rows that this node's commits have written and that are not
     /// delivered yet.
@@ -299,10 +299,10 @@ pub trait NotificationService: Send + Sync {
 
 impl NotificationService for Notifications {
     fn listener(&self, process_id: i32) -> Option<Arc<Mailbox>> {
-        if self.listeners.is_empty() {
+        if self.listeners.held().is_empty() {
             return None;
         }
-        self.listeners.get(&process_id).map(|mailbox| Arc::clone(&mailbox))
+        self.listeners.held().get(&process_id).map(|mailbox| Arc::clone(&mailbox))
     }
 
     fn channels(&self, mailbox: &Mailbox) -> Vec<String> {
@@ -310,7 +310,7 @@ impl NotificationService for Notifications {
     }
 
     fn mailbox(&self, process_id: i32, database: Oid) -> Arc<Mailbox> {
-        if let Some(known) = self.listeners.get(&process_id) {
+        if let Some(known) = self.listeners.held().get(&process_id) {
             return Arc::clone(&known);
         }
         Mailbox::new(process_id, database)
@@ -339,11 +339,11 @@ impl NotificationService for Notifications {
         let listens = !waiting.channels.is_empty();
         drop(waiting);
         if listens {
-            self.listeners.insert(mailbox.process_id, Arc::clone(mailbox));
+            self.listeners.held().insert(mailbox.process_id, Arc::clone(mailbox));
             services.check_listener_role(mailbox.process_id);
             self.poll(services);
         } else {
-            self.listeners.remove(&mailbox.process_id);
+            self.listeners.held().remove(&mailbox.process_id);
         }
         before
     }
@@ -357,19 +357,19 @@ impl NotificationService for Notifications {
         let listens = !channels.is_empty();
         mailbox.waiting.lock().channels = channels;
         if listens {
-            self.listeners.insert(mailbox.process_id, Arc::clone(mailbox));
+            self.listeners.held().insert(mailbox.process_id, Arc::clone(mailbox));
             services.check_listener_role(mailbox.process_id);
         } else {
-            self.listeners.remove(&mailbox.process_id);
+            self.listeners.held().remove(&mailbox.process_id);
         }
     }
 
     fn forget(&self, process_id: i32) {
-        self.listeners.remove(&process_id);
+        self.listeners.held().remove(&process_id);
     }
 
     fn usage(&self) -> f64 {
-        self.listeners.iter().map(|mailbox| mailbox.usage()).fold(0.0, f64::max)
+        self.listeners.held().iter().map(|mailbox| mailbox.usage()).fold(0.0, f64::max)
     }
 
     fn committing(&self, key: Bytes) {
@@ -398,12 +398,12 @@ impl Notifications {
                 tokio::time::sleep(POLL).await;
                 let Some(services) = weak.upgrade() else { return };
                 let own = &self;
-                if own.listeners.is_empty() {
+                if own.listeners.held().is_empty() {
                     own.polls.store(false, Ordering::SeqCst);
                     // Check for listeners again. A session that started to listen just before
                     // `polls` was cleared has started no polling task of its own, and relies on
                     // this task.
-                    if own.listeners.is_empty() || own.polls.swap(true, Ordering::SeqCst) {
+                    if own.listeners.held().is_empty() || own.polls.swap(true, Ordering::SeqCst) {
                         return;
                     }
                 }
@@ -420,14 +420,14 @@ impl Notifications {
     async fn pump(&self, services: &Arc<Services>) -> SqlResult<()> {
         let mut pump = self.pump.lock().await;
         self.clean(services, &mut pump);
-        self.listeners.retain(|process_id, _| services.registry.contains(*process_id));
+        self.listeners.held().retain(|process_id, _| services.registry.contains(*process_id));
         // Read notifications only up to a timestamp that every new snapshot includes. A client that
         // receives a notification and then runs a query thus sees the commit that sent it.
         let tau = services.committer.readable_up_to();
         let oldest = younger_than(services, WINDOW);
         pump.handled = pump.handled.split_off(&oldest);
         let rows = match services.node.others_commit() {
-            true if self.listeners.is_empty() => Vec::new(),
+            true if self.listeners.held().is_empty() => Vec::new(),
             true => rows_since(services, oldest.clone(), tau)?,
             false => self.pending_rows(services, tau)?,
         };
@@ -451,7 +451,7 @@ impl Notifications {
         }
         found.sort_by(|left, right| (left.0, &left.1).cmp(&(right.0, &right.1)));
         for (at, key, database, notifications) in found {
-            for mailbox in &self.listeners {
+            for mailbox in self.listeners.held().iter() {
                 for notification in &notifications {
                     mailbox.put(database, notification, at);
                 }

@@ -7,9 +7,10 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use dashmap::DashMap;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::threshold::Threshold;
+
+use crate::governor::counted_map::CountedMap;
 
 const MAXIMUM_BYTES: Threshold = Threshold::new(256 << 20, (256 << 10)..=(2 << 20));
 /// The cache takes at most this part of the node's memory.
@@ -33,7 +34,7 @@ struct Entry {
 /// The statements, plans and compiled functions that the sessions of a process share.
 #[derive(Default)]
 pub struct PlanCache {
-    entries: DashMap<Box<[u8]>, Entry>,
+    entries: CountedMap<Box<[u8]>, Entry>,
     bytes: AtomicUsize,
     /// Counts insertions, so that a hit usually writes nothing.
     clock: AtomicU64,
@@ -50,7 +51,8 @@ fn capacity() -> usize {
 impl PlanCache {
     /// The value of `key`, if it has the type `T`.
     pub(crate) fn get<T: Any + Send + Sync>(&self, key: &[u8]) -> Option<Arc<T>> {
-        let entry = self.entries.get(key)?;
+        let entries = self.entries.held();
+        let entry = entries.get(key)?;
         let now = self.clock.load(Ordering::Relaxed);
         if entry.used_at.load(Ordering::Relaxed) != now {
             entry.used_at.store(now, Ordering::Relaxed);
@@ -96,7 +98,7 @@ impl PlanCache {
         limits::release(bytes);
         limits::uncharged(|| {
             let entry = self.counted_entry(value, largest.min(key.len() + bytes + held));
-            self.forget(self.entries.insert(key.into(), entry));
+            self.forget(self.entries.held().insert(key.into(), entry));
             self.evict_if_full(capacity);
         });
         true
@@ -116,7 +118,8 @@ impl PlanCache {
         }
         let stored: Value = limits::uncharged(|| {
             let new = || self.counted_entry(Arc::<T>::clone(&value), key.len() + bytes);
-            let stored = Arc::clone(&self.entries.entry(key.into()).or_insert_with(new).value);
+            let stored =
+                Arc::clone(&self.entries.held().entry(key.into()).or_insert_with(new).value);
             self.evict_if_full(capacity);
             stored
         });
@@ -150,7 +153,8 @@ impl PlanCache {
     fn shrink_to(&self, wanted: usize) {
         let Some(_only) = self.evicting.try_lock() else { return };
         let used_at = |entry: &Entry| entry.used_at.load(Ordering::Relaxed);
-        let mut ages: Vec<_> = self.entries.iter().map(|one| (used_at(&one), one.bytes)).collect();
+        let mut ages: Vec<_> =
+            self.entries.held().iter().map(|one| (used_at(&one), one.bytes)).collect();
         ages.sort_unstable_by(|left, right| right.cmp(left));
         let mut kept = 0;
         let is_beyond = |(_, bytes): &(u64, usize)| {
@@ -160,7 +164,7 @@ impl PlanCache {
         let Some((newest, _)) = ages.into_iter().find(is_beyond) else { return };
         // The values are dropped after the map's locks have been released.
         let mut removed = Vec::new();
-        self.entries.retain(|_, entry| {
+        self.entries.held().retain(|_, entry| {
             let is_kept = used_at(entry) > newest;
             if !is_kept {
                 self.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
@@ -205,7 +209,7 @@ mod tests {
         for key in 0..100_u8 {
             assert!(cache.insert_within(&[key], Arc::new(key), (10, CAPACITY / 4), CAPACITY));
         }
-        assert!(cache.entries.len() <= ENTRY_DIVISOR);
+        assert!(cache.entries.held().len() <= ENTRY_DIVISOR);
         assert!(cache.get::<u8>(&[99]).is_some());
     }
 }

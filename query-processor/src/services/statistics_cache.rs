@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use dashmap::DashMap;
 use planner::Statistics;
 use protocol::Timestamp;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STATISTICS_TABLE, SystemIndex, prefix};
@@ -23,6 +22,7 @@ use protocol::storage::StoredRow;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlResult};
 
+use crate::governor::counted_map::CountedMap;
 use crate::services::Services;
 use crate::statistics::analyzed::{Analyzed, Cause, decode, encode};
 use crate::statistics::growth::{Table, TableGrowth};
@@ -39,7 +39,7 @@ const UNCOMMITTED_MICROSECONDS: i64 = 3_600_000_000;
 pub struct StatisticsCache {
     /// The cached statistics by relation. The value is `None` for a relation that has no
     /// statistics.
-    known: DashMap<Oid, Option<Arc<Analyzed>>>,
+    known: CountedMap<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
     /// A checksum of the stored stamps at the last comparison.
     checksum: AtomicU64,
@@ -66,7 +66,7 @@ impl StatisticsCache {
     }
 
     pub fn of(&self, services: &Services, relation: Oid) -> Option<Arc<Analyzed>> {
-        if let Some(known) = self.known.get(&relation) {
+        if let Some(known) = self.known.held().get(&relation) {
             return known.clone();
         }
         let found = match read(services, relation) {
@@ -78,7 +78,7 @@ impl StatisticsCache {
             }
         };
         // An ANALYZE that ended during the read has cached newer statistics.
-        self.known.entry(relation).or_insert(found).clone()
+        self.known.held().entry(relation).or_insert(found).clone()
     }
 
     /// Stores the result of an ANALYZE, and waits for the commit. Returns `false` if the result of
@@ -112,7 +112,7 @@ impl StatisticsCache {
             })
             .await?;
         let is_stored = Arc::ptr_eq(&analyzed.statistics, &statistics);
-        self.known.insert(relation, Some(Arc::new(analyzed)));
+        self.known.held().insert(relation, Some(Arc::new(analyzed)));
         self.growth.forget(relation);
         self.epoch.fetch_add(1, Ordering::Relaxed);
         Ok(is_stored)
@@ -135,7 +135,7 @@ impl StatisticsCache {
             self.stored_changes.fetch_add(1, Ordering::Release);
         }
         let mut has_evicted = false;
-        self.known.retain(|relation, known| {
+        self.known.held().retain(|relation, known| {
             let is_same = known.as_ref().map(|known| known.stamp) == stored.get(relation).copied();
             if !is_same {
                 self.growth.forget(*relation);
@@ -154,7 +154,7 @@ impl StatisticsCache {
         let recent = services.now() - UNCOMMITTED_MICROSECONDS;
         let mut relations = Vec::new();
         for relation in missing {
-            self.known.remove(&relation);
+            self.known.held().remove(&relation);
             if read(services, relation)?.is_none_or(|stored| stored.times.last < recent) {
                 relations.push(relation);
             }

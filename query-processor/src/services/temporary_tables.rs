@@ -18,12 +18,12 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, table_of};
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::services::interruptible::WaitMutex;
 use crate::services::node::Start;
 use crate::services::{Services, interruptible};
 
@@ -39,7 +39,7 @@ const TAG: u8 = 2;
 /// reserved.
 #[derive(Default)]
 pub struct TemporaryTables {
-    range: Mutex<Range<u32>>,
+    range: WaitMutex<Range<u32>>,
     /// How many ids of local tables have been allocated.
     local: AtomicU32,
 }

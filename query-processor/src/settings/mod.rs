@@ -17,10 +17,11 @@ mod table_tests;
 mod values;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use catalog::SettingRow;
 use functions::context::{ByteaFormat, Formats, IntervalFormat};
+use functions::static_tables::StaticTable;
 use session::connection::Keepalive;
 use types::charset::Charset;
 use types::{Severity, SqlError, SqlResult, sqlstate};
@@ -132,7 +133,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 
 /// All settings, by canonical name and by lower-case name.
 fn by_name() -> &'static HashMap<String, &'static Setting> {
-    static INDEX: LazyLock<HashMap<String, &'static Setting>> = LazyLock::new(|| {
+    static INDEX: StaticTable<HashMap<String, &'static Setting>> = StaticTable::new(|| {
         let exact = SETTINGS.iter().map(|setting| (setting.name.to_owned(), setting));
         let lower = SETTINGS.iter().map(|setting| (setting.name.to_ascii_lowercase(), setting));
         exact.chain(lower).chain([(SEED.name.to_owned(), &SEED)]).collect()

@@ -5,8 +5,8 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
-use std::sync::LazyLock;
 
+use functions::static_tables::StaticTable;
 use planner::optimize::cost;
 
 use super::find;
@@ -34,7 +34,7 @@ const NAMES: [&str; 19] = [
 ];
 
 pub fn is_in_key(name: &str) -> bool {
-    static ALL: LazyLock<HashSet<String>> = LazyLock::new(|| {
+    static ALL: StaticTable<HashSet<String>> = StaticTable::new(|| {
         let all = RefCell::new(HashSet::from(NAMES.map(str::to_owned)));
         cost::Settings::read(&|name| {
             all.borrow_mut().insert(name.to_owned());

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use catalog::SessionActivity;
-use dashmap::DashMap;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use serde::{Deserialize, Serialize};
 use session::LastStatement;
 
 use super::database::{Counter, DatabaseCounters};
+use crate::governor::counted_map::CountedMap;
 
 /// Bytes of a statement's text that are shown (`track_activity_query_size`).
 const SHOWN_QUERY_BYTES: usize = 1_024;
@@ -201,25 +201,26 @@ impl LiveSession {
 
 /// The sessions that this process serves, by process id.
 #[derive(Default)]
-pub struct SessionList(DashMap<i32, Arc<LiveSession>>);
+pub struct SessionList(CountedMap<i32, Arc<LiveSession>>);
 
 impl SessionList {
     pub fn insert(&self, process_id: i32, session: Arc<LiveSession>) {
-        self.0.insert(process_id, session);
+        self.0.held().insert(process_id, session);
     }
 
     pub fn remove(&self, process_id: i32) {
-        self.0.remove(&process_id);
+        self.0.held().remove(&process_id);
     }
 
     pub fn get(&self, process_id: i32) -> Option<Arc<LiveSession>> {
-        self.0.get(&process_id).map(|session| Arc::clone(&session))
+        self.0.held().get(&process_id).map(|session| Arc::clone(&session))
     }
 
     /// The transaction with the oldest snapshot. With `counts_begin`, a transaction counts from its
     /// first statement, even if that took no snapshot.
     pub fn oldest_snapshot(&self, counts_begin: bool) -> Option<OpenSnapshot> {
-        let times = self.0.iter().map(|session| {
+        let sessions = self.0.held();
+        let times = sessions.iter().map(|session| {
             let begun = counts_begin.then(|| session.current.lock().transaction_started_at);
             let snapshot = session.snapshot_time.load(Ordering::Relaxed);
             (snapshot.min(begun.flatten().unwrap_or(NO_SNAPSHOT)), *session.key())
@@ -231,6 +232,6 @@ impl SessionList {
     }
 
     pub fn shown(&self) -> Vec<SessionActivity> {
-        self.0.iter().map(|session| session.value().shown()).collect()
+        self.0.held().iter().map(|session| session.value().shown()).collect()
     }
 }

@@ -3,12 +3,13 @@
 //! Each node counts only its own commits. With n writing nodes, an ANALYZE can therefore take n
 //! times as many changes, but no election is needed.
 
-use dashmap::DashMap;
 use protocol::TableId;
 use protocol::key::{
     FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, table_of,
 };
 use protocol::transaction::CommitRequest;
+
+use crate::governor::counted_map::CountedMap;
 
 /// Whether changes to the table are counted for auto-analyze. System tables are not counted, nor
 /// are temporary tables, which only their session can analyze.
@@ -19,7 +20,7 @@ fn is_counted(table: TableId) -> bool {
 /// Rows written through this node to each table since its last ANALYZE.
 #[derive(Default)]
 pub struct ChangeCounts {
-    changes: DashMap<TableId, u64>,
+    changes: CountedMap<TableId, u64>,
 }
 
 impl ChangeCounts {
@@ -47,18 +48,18 @@ impl ChangeCounts {
 
     fn add_changes(&self, run: Option<(TableId, u64)>) {
         if let Some((table, rows)) = run {
-            *self.changes.entry(table).or_default() += rows;
+            *self.changes.held().entry(table).or_default() += rows;
         }
     }
 
     /// Rows written through this node since the table was analyzed.
     pub fn changes(&self, table: TableId) -> u64 {
-        self.changes.get(&table).map_or(0, |rows| *rows)
+        self.changes.held().get(&table).map_or(0, |rows| *rows)
     }
 
     /// Subtracts `rows` from the table's count of changed rows. `rows` is the number of changes
     /// that a finished ANALYZE has taken into account.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
-        self.changes.entry(table).and_modify(|left| *left -= rows.min(*left));
+        self.changes.held().entry(table).and_modify(|left| *left -= rows.min(*left));
     }
 }

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::{TableId, Timestamp, TransactionId};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError};

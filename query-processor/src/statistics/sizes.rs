@@ -8,9 +8,10 @@
 use std::time::{Duration, Instant};
 
 use catalog::system::Measurement;
-use dashmap::DashMap;
 use protocol::TableId;
 use types::SqlResult;
+
+use crate::governor::counted_map::CountedMap;
 
 const SLOW: Duration = Duration::from_millis(10);
 const REUSE_FACTOR: u32 = 100;
@@ -43,7 +44,7 @@ type Key = (TableId, Option<u16>);
 
 /// A cache of the sizes of tables and indexes in bytes, each with the time at which it expires.
 #[derive(Default)]
-pub struct RecentSizes(DashMap<Key, (u64, Instant)>);
+pub struct RecentSizes(CountedMap<Key, (u64, Instant)>);
 
 impl RecentSizes {
     pub fn get(
@@ -52,14 +53,14 @@ impl RecentSizes {
         measure: impl FnOnce() -> SqlResult<Measurement>,
     ) -> SqlResult<u64> {
         let begun = Instant::now();
-        if let Some(known) = self.0.get(&key).filter(|known| begun < known.1) {
+        if let Some(known) = self.0.held().get(&key).filter(|known| begun < known.1) {
             return Ok(known.0);
         }
         let (found, took) = (measure()?, begun.elapsed());
         let bytes = found.key_bytes + found.value_bytes;
         if took >= SLOW && (found.count >= FIRST_ENTRIES || found.value_bytes >= FIRST_BYTES) {
-            self.0.retain(|_, (_, expiry)| begun < *expiry);
-            self.0.insert(key, (bytes, begun + took * REUSE_FACTOR));
+            self.0.held().retain(|_, (_, expiry)| begun < *expiry);
+            self.0.held().insert(key, (bytes, begun + took * REUSE_FACTOR));
         }
         Ok(bytes)
     }

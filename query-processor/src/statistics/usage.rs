@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dashmap::DashMap;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row};
 
 use super::database::{Counts, DatabaseCounters};
 use super::sizes::RecentSizes;
+use crate::governor::counted_map::CountedMap;
 
 /// The maximum number of statements that are tracked, like `pg_stat_statements.max`. At this limit
 /// the statements with the fewest calls are evicted.
@@ -197,9 +197,9 @@ impl RelationUse {
 /// All cumulative statistics of a process.
 #[derive(Default)]
 pub struct Usage {
-    statements: DashMap<Statement, Arc<Counters>>,
-    relations: DashMap<Oid, RelationUse>,
-    databases: DashMap<Oid, Arc<DatabaseCounters>>,
+    statements: CountedMap<Statement, Arc<Counters>>,
+    relations: CountedMap<Oid, RelationUse>,
+    databases: CountedMap<Oid, Arc<DatabaseCounters>>,
     /// When `pg_stat_reset` last ran; 0 means never.
     databases_reset_at: AtomicI64,
     sizes: RecentSizes,
@@ -247,40 +247,40 @@ impl Usage {
     }
 
     fn counters_of(&self, statement: Statement) -> Arc<Counters> {
-        if let Some(known) = self.statements.get(&statement) {
+        if let Some(known) = self.statements.held().get(&statement) {
             return Arc::clone(&known);
         }
-        if self.statements.len() >= MAXIMUM_STATEMENTS {
+        if self.statements.held().len() >= MAXIMUM_STATEMENTS {
             self.evict_least_frequent();
         }
         let id = StatementId { role: statement.user, number: statement.number() };
         let new = || Arc::new(Counters(Mutex::default(), id));
-        Arc::clone(&self.statements.entry(statement).or_insert_with(new))
+        Arc::clone(&self.statements.held().entry(statement).or_insert_with(new))
     }
 
     fn evict_least_frequent(&self) {
-        let calls = self.statements.iter().map(|one| one.value().0.lock().attempts());
-        let mut calls: Vec<u64> = calls.collect();
+        let mut calls: Vec<u64> =
+            self.statements.held().iter().map(|one| one.value().0.lock().attempts()).collect();
         let place = EVICTION_BATCH.min(calls.len().saturating_sub(1));
         let least = if calls.is_empty() { 0 } else { *calls.select_nth_unstable(place).1 };
-        let before = self.statements.len();
+        let before = self.statements.held().len();
         // Evict all statements with fewer than `least` calls, and then those with exactly `least`
         // calls until `EVICTION_BATCH` are gone.
-        self.statements.retain(|_, counters| counters.0.lock().attempts() >= least);
-        let mut left = EVICTION_BATCH.saturating_sub(before - self.statements.len());
-        self.statements.retain(|_, counters| {
+        self.statements.held().retain(|_, counters| counters.0.lock().attempts() >= least);
+        let mut left = EVICTION_BATCH.saturating_sub(before - self.statements.held().len());
+        self.statements.held().retain(|_, counters| {
             let is_rare = left > 0 && counters.0.lock().attempts() == least;
             left -= usize::from(is_rare);
             !is_rare
         });
-        let evicted = before.saturating_sub(self.statements.len());
+        let evicted = before.saturating_sub(self.statements.held().len());
         self.evicted.fetch_add(evicted as u64, Ordering::Relaxed);
         self.epoch.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Adds to the counters of a table or an index.
     pub fn add(&self, relation: Oid, more: &RelationUse) {
-        self.relations.entry(relation).or_default().add(more);
+        self.relations.held().entry(relation).or_default().add(more);
     }
 
     /// Implements `pg_stat_statements_reset`: removes the statements with this user, database and
@@ -292,6 +292,7 @@ impl Usage {
                 && (number == 0 || id.number == number)
         };
         self.statements
+            .held()
             .retain(|statement, counters| !is_selected((statement.database, counters.id())));
         self.plans.lock().retain(|plan| !is_selected(plan.statement));
         self.epoch.fetch_add(1, Ordering::Relaxed);
@@ -303,8 +304,8 @@ impl Usage {
 
     pub fn forget_relations(&self, now: i64) {
         self.databases_reset_at.store(now, Ordering::Relaxed);
-        self.relations.clear();
-        for counts in &self.databases {
+        self.relations.held().clear();
+        for counts in self.databases.held().iter() {
             counts.take();
         }
     }
@@ -314,22 +315,23 @@ impl Usage {
     }
 
     pub fn database(&self, database: Oid) -> Arc<DatabaseCounters> {
-        Arc::clone(&self.databases.entry(database).or_default())
+        Arc::clone(&self.databases.held().entry(database).or_default())
     }
 
     /// Returns the counts since the last call, and resets them. The caller sends them to the node.
     pub fn take(&self) -> Counted {
-        let statements = self.statements.iter().filter_map(|one| {
+        let (statements, databases) = (self.statements.held(), self.databases.held());
+        let statements = statements.iter().filter_map(|one| {
             let times = std::mem::take(&mut *one.value().0.lock());
             (times != Times::default()).then(|| (one.key().clone(), times))
         });
         let statements = statements.collect();
         let mut relations = Vec::new();
-        self.relations.retain(|relation, used| {
+        self.relations.held().retain(|relation, used| {
             relations.push((*relation, *used));
             false
         });
-        let databases = self.databases.iter().map(|one| (*one.key(), one.take()));
+        let databases = databases.iter().map(|one| (*one.key(), one.take()));
         Counted {
             statements,
             relations,
@@ -369,7 +371,8 @@ impl Usage {
 
     /// The statements that have run, and whose database and id `is_wanted` accepts.
     pub fn entries(&self, is_wanted: impl Fn(Oid, StatementId) -> bool) -> Vec<Entry> {
-        let wanted = self.statements.iter().filter(|one| is_wanted(one.key().database, one.id()));
+        let statements = self.statements.held();
+        let wanted = statements.iter().filter(|one| is_wanted(one.key().database, one.id()));
         let entries = wanted.map(|one| {
             let Statement { database, text, .. } = one.key();
             let text = text[..text.floor_char_boundary(REPORTED_TEXT_BYTES)].to_owned();
@@ -382,25 +385,28 @@ impl Usage {
     pub fn rows(&self, relation: &str) -> Option<Vec<Row>> {
         Some(match relation {
             "pg_stat_statements" => {
-                let measured = self.statements.iter().filter_map(|one| {
+                let measured = Vec::from_iter(self.statements.held().iter().filter_map(|one| {
                     let times = *one.value().0.lock();
                     // An entry has no calls while its first execution is still running.
-                    (times.calls > 0).then(|| row(one.key(), &times))
-                });
-                measured.collect()
+                    (times.calls > 0).then(|| (one.key().clone(), times))
+                }));
+                // Making a row checks limits, so the map is released first.
+                measured.into_iter().map(|(statement, times)| row(&statement, &times)).collect()
             }
             "pg_stat_statements_info" => {
                 vec![vec![count(self.evicted()), time(&self.reset_at)]]
             }
             "database_use" => {
-                let rows = self.databases.iter().map(|one| {
+                let databases = self.databases.held();
+                let rows = databases.iter().map(|one| {
                     let reset = time(&self.databases_reset_at);
                     [vec![Datum::Oid(*one.key())], one.columns(), vec![reset]].concat()
                 });
                 rows.collect()
             }
             "placement_use" => {
-                let rows = self.relations.iter().map(|one| {
+                let relations = self.relations.held();
+                let rows = relations.iter().map(|one| {
                     let written = one.inserted + one.updated + one.deleted;
                     let counts = [one.scans, one.leading_scans, one.inserted, written].map(count);
                     [Datum::Oid(*one.key())].into_iter().chain(counts).collect()
@@ -418,7 +424,7 @@ impl Usage {
                     row.push(Datum::TimestampTz(last_scan));
                     row
                 };
-                self.relations.iter().map(row).collect()
+                self.relations.held().iter().map(row).collect()
             }
             _ => return None,
         })

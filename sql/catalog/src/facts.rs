@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 use functions::context::NoSession;
+use functions::static_tables::BuildOnce;
 use protocol::TableId;
 use types::io::{InputContext, input};
 use types::{Datum, Oid, Row, oid};
@@ -107,7 +108,7 @@ fn parse_relation(line: &str, schema: Oid) -> Option<Relation> {
 /// All system relations, parsed on first use.
 pub fn relations() -> &'static [Relation] {
     static RELATIONS: OnceLock<Vec<Relation>> = OnceLock::new();
-    RELATIONS.get_or_init(|| {
+    RELATIONS.get_or_build(|| {
         let schemas = [
             (PG_CATALOG_COLUMNS, PG_CATALOG),
             (INFORMATION_SCHEMA_COLUMNS, INFORMATION_SCHEMA),
@@ -125,7 +126,7 @@ pub fn relations() -> &'static [Relation] {
 /// Rows of a relation of `pg_catalog` that are the same in every database.
 pub fn rows(relation: &str) -> &'static [Row] {
     static TABLES: OnceLock<HashMap<&'static str, Vec<Row>>> = OnceLock::new();
-    TABLES.get_or_init(parse_rows).get(relation).map_or(&[], Vec::as_slice)
+    TABLES.get_or_build(parse_rows).get(relation).map_or(&[], Vec::as_slice)
 }
 
 fn parse_rows() -> HashMap<&'static str, Vec<Row>> {
@@ -222,7 +223,7 @@ pub struct TypeFunction {
 
 pub fn type_functions() -> &'static [TypeFunction] {
     static FUNCTIONS: OnceLock<Vec<TypeFunction>> = OnceLock::new();
-    FUNCTIONS.get_or_init(|| {
+    FUNCTIONS.get_or_build(|| {
         TYPE_FUNCTIONS
             .lines()
             .filter_map(|line| {
@@ -241,7 +242,7 @@ type FunctionNames = (HashMap<Oid, &'static str>, HashMap<&'static str, Oid>);
 
 fn names() -> &'static FunctionNames {
     static NAMES: OnceLock<FunctionNames> = OnceLock::new();
-    NAMES.get_or_init(|| {
+    NAMES.get_or_build(|| {
         let pairs = || {
             FUNCTION_NAMES.lines().filter_map(|line| {
                 let (number, name) = line.split_once('\t')?;

@@ -18,11 +18,12 @@ mod locales;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use icu_casemap::CaseMapper;
 use icu_collator::{Collator, CollatorBorrowed, CollatorPreferences};
 use icu_locale_core::Locale;
+use limits::shared::RwLock;
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 pub use keys::KeyFormat;
@@ -34,6 +35,7 @@ use crate::context::EvalContext;
 use crate::definition::{
     AggregateDef, FunctionBody, FunctionDef, FunctionKind, ScalarFn, Volatility,
 };
+use crate::static_tables::{BuildOnce, StaticTable};
 
 pub const DEFAULT: Oid = 100;
 pub const C: Oid = 950;
@@ -66,7 +68,7 @@ pub struct IcuCollation {
 /// All built-in ICU collations.
 pub fn icu() -> &'static [IcuCollation] {
     static COLLATIONS: OnceLock<Vec<IcuCollation>> = OnceLock::new();
-    COLLATIONS.get_or_init(|| {
+    COLLATIONS.get_or_build(|| {
         let unicode = IcuCollation { oid: UNICODE, name: "unicode".to_owned(), locale: "und" };
         let named = LOCALES.lines().zip(FIRST_LOCALE..).map(|(locale, oid)| IcuCollation {
             oid,
@@ -103,7 +105,7 @@ pub fn by_name(name: &str) -> Option<Oid> {
         "POSIX" => Some(951),
         "ucs_basic" => Some(962),
         _ => NAMES
-            .get_or_init(|| icu().iter().map(|known| (known.name.as_str(), known.oid)).collect())
+            .get_or_build(|| icu().iter().map(|known| (known.name.as_str(), known.oid)).collect())
             .get(name)
             .copied()
             .or_else(|| user_oid(name)),
@@ -136,24 +138,20 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
 pub fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
     /// Users can name any number of locales, so the cache is cleared when it reaches this size.
     const MAXIMUM_COLLATORS: usize = 1_024;
-    static CACHE: OnceLock<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
-        OnceLock::new();
-    let cache = CACHE.get_or_init(RwLock::default);
-    if let Ok(cache) = cache.read()
-        && let Some(known) = cache.get(locale)
-    {
+    static CACHE: StaticTable<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
+        StaticTable::new(RwLock::default);
+    if let Some(known) = CACHE.read().get(locale) {
         return Ok(known.clone());
     }
     let preferences = CollatorPreferences::from(&parsed(locale)?);
     let collator = Collator::try_new(preferences, locales::options(locale)?)
         .map_err(|failure| unusable(locale, &failure.to_string()))?;
     let collator = Arc::new(collator);
-    if let Ok(mut cache) = cache.write() {
-        if cache.len() >= MAXIMUM_COLLATORS {
-            cache.clear();
-        }
-        cache.insert(locale.to_owned(), collator.clone());
+    let mut cache = CACHE.write();
+    if cache.len() >= MAXIMUM_COLLATORS {
+        cache.clear();
     }
+    cache.insert(locale.to_owned(), collator.clone());
     Ok(collator)
 }
 

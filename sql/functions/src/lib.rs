@@ -19,6 +19,7 @@ pub mod leakproof;
 pub mod polymorphism;
 pub mod record_shapes;
 pub mod resolve;
+pub mod static_tables;
 pub mod tables;
 pub mod type_catalog;
 mod user_defined_aggregate;

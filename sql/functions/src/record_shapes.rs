@@ -9,14 +9,19 @@
 //! in rotation, so a number is not reused soon.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 
+use limits::shared::RwLock;
 use types::oid::{FIRST_RECORD_SHAPE, RECORD};
 use types::{Oid, SqlType};
 
+use crate::static_tables::StaticTable;
+
 /// The highest number that an anonymous record's shape can have. The shape's OID is
 /// `FIRST_RECORD_SHAPE` plus that number, and must fit in 32 bits.
-const LAST_NUMBER: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
+const LAST_NUMBER: i32 = MIXED_NAMES - 1;
+/// The modifier of a type whose records differ in their field names. It has no shape.
+const MIXED_NAMES: i32 = (Oid::MAX - FIRST_RECORD_SHAPE) as i32;
 
 /// The *shape* of an anonymous record: its field names and, if they are known, its field types.
 type Shape = Arc<(Arc<[String]>, Option<Vec<SqlType>>)>;
@@ -30,15 +35,7 @@ struct Shapes {
     next_number: i32,
 }
 
-static SHAPES: LazyLock<RwLock<Shapes>> = LazyLock::new(RwLock::default);
-
-fn read() -> RwLockReadGuard<'static, Shapes> {
-    SHAPES.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn write() -> RwLockWriteGuard<'static, Shapes> {
-    SHAPES.write().unwrap_or_else(PoisonError::into_inner)
-}
+static SHAPES: StaticTable<RwLock<Shapes>> = StaticTable::new(RwLock::default);
 
 /// Keeps the field names of an anonymous record type registered in [`SHAPES`]. Dropping a
 /// registration takes the write lock of `SHAPES`, so it must not be dropped while that lock is
@@ -50,7 +47,7 @@ struct Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut shapes = write();
+        let mut shapes = SHAPES.write();
         shapes.by_number.remove(&self.number);
         // Remove the shape's entry only if it still has this registration's number. Another session
         // may have registered the same shape under a new number while this thread waited for the
@@ -98,7 +95,7 @@ pub fn row_type(names: Vec<String>) -> SqlType {
 
 /// Whether the registry holds the entry that [`row_type`] makes for these field names.
 pub fn is_registered(names: Vec<String>) -> bool {
-    read().numbers.contains_key(&Arc::new((names.into(), None)))
+    SHAPES.read().numbers.contains_key(&Arc::new((names.into(), None)))
 }
 
 /// The type of rows whose fields have these names and types.
@@ -115,8 +112,8 @@ pub fn fields(ty: SqlType) -> Option<Vec<(String, SqlType)>> {
 }
 
 fn intern(shape: Shape) -> SqlType {
-    let known = read().find(&shape);
-    let registration = known.unwrap_or_else(|| write().register(shape));
+    let known = SHAPES.read().find(&shape);
+    let registration = known.unwrap_or_else(|| SHAPES.write().register(shape));
     let number = registration.number;
     limits::retain(registration);
     SqlType::with_modifier(RECORD, number)
@@ -124,7 +121,7 @@ fn intern(shape: Shape) -> SqlType {
 
 fn shape_of(type_oid: Oid) -> Option<Shape> {
     let number = type_oid.checked_sub(FIRST_RECORD_SHAPE)? as i32;
-    read().by_number.get(&number).cloned()
+    SHAPES.read().by_number.get(&number).cloned()
 }
 
 /// Returns an OID that identifies the type. For an anonymous record whose field names are
@@ -140,6 +137,28 @@ pub fn identifier(ty: SqlType) -> Oid {
 /// The field names of an anonymous record type, given the OID that [`identifier`] returned for it.
 pub fn names(type_oid: Oid) -> Option<Arc<[String]>> {
     shape_of(type_oid).map(|shape| Arc::clone(&shape.0))
+}
+
+/// The modifier of the common type of records that differ in their field names. Each is given by its
+/// [`identifier`]. It is -1 if neither is known to have other names than `f1`, `f2` and so on.
+pub fn mixed_names(one: Oid, other: Oid) -> i32 {
+    let are_numbered =
+        |names: Arc<[String]>| names.iter().zip(1..).all(|(name, at)| *name == format!("f{at}"));
+    let is_unnamed = |ty: Oid| !has_mixed_names(ty) && names(ty).is_none_or(are_numbered);
+    if is_unnamed(one) && is_unnamed(other) { -1 } else { MIXED_NAMES }
+}
+
+/// Whether an [`identifier`] stands for records whose names [`mixed_names`] has lost.
+pub fn has_mixed_names(type_oid: Oid) -> bool {
+    type_oid == FIRST_RECORD_SHAPE + MIXED_NAMES as Oid
+}
+
+/// The element type of an array of records that have these two [`identifier`]s.
+pub fn common_identifier(one: Oid, other: Oid) -> Oid {
+    if one == other || !has_mixed_names(other) && names(one) == names(other) {
+        return one;
+    }
+    identifier(SqlType::with_modifier(RECORD, mixed_names(one, other)))
 }
 
 /// The type that [`identifier`] has encoded.

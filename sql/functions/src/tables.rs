@@ -2,11 +2,12 @@
 //! use.
 
 use std::collections::HashMap;
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 
 use types::Oid;
 
 use crate::definition::{CastDef, FunctionDef, FunctionRow, OperatorDef};
+use crate::static_tables::{BuildOnce, StaticTable};
 mod aggregate_rows;
 mod arithmetic_rows;
 mod arrays_rows;
@@ -128,7 +129,7 @@ struct Indexes {
 
 fn indexes() -> &'static Indexes {
     static INDEXES: OnceLock<Indexes> = OnceLock::new();
-    INDEXES.get_or_init(|| {
+    INDEXES.get_or_build(|| {
         let mut indexes = Indexes {
             functions: HashMap::new(),
             function_names: HashMap::new(),
@@ -153,7 +154,7 @@ fn indexes() -> &'static Indexes {
 
 /// All built-in rows of `pg_proc`.
 pub fn all_functions() -> impl Iterator<Item = &'static FunctionDef> {
-    static FUNCTIONS: LazyLock<Vec<FunctionDef>> = LazyLock::new(|| {
+    static FUNCTIONS: StaticTable<Vec<FunctionDef>> = StaticTable::new(|| {
         FUNCTION_TABLES.iter().flat_map(|table| table.iter()).map(FunctionRow::definition).collect()
     });
     FUNCTIONS.iter()

@@ -8,6 +8,7 @@ use types::builtin::{self, TYPE_INFO};
 use types::{Oid, oid};
 
 use crate::definition::CastDef;
+use crate::static_tables::BuildOnce;
 
 /// A type's kind, as in `pg_type.typtype`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +152,7 @@ pub fn array_type(types: &dyn TypeCatalog, type_oid: Oid) -> Oid {
 pub fn builtin_type_by_name(name: &str) -> Option<Oid> {
     static NAMES: OnceLock<HashMap<&'static str, Oid>> = OnceLock::new();
     NAMES
-        .get_or_init(|| TYPE_INFO.iter().map(|info| (info.name, info.oid)).collect())
+        .get_or_build(|| TYPE_INFO.iter().map(|info| (info.name, info.oid)).collect())
         .get(name)
         .copied()
 }

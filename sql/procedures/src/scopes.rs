@@ -9,8 +9,9 @@
 //! A plan's key is the statement's number and that of its scope. Beyond 256 scopes in a function,
 //! and for `EXECUTE`, the key contains the statement's text.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use limits::shared::Mutex;
 use types::{Datum, SqlType, oid};
 
 use crate::host::{Binding, StatementId};
@@ -80,18 +81,14 @@ fn has_same_fields(one: &Variable, other: &Variable) -> bool {
 pub struct Scopes(Mutex<Vec<Arc<Scope>>>);
 
 impl Scopes {
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Scope>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn find(&self, variables: &[Variable]) -> Option<Arc<Scope>> {
-        let known = self.lock();
+        let known = self.0.lock();
         known.iter().find(|one| one.has_types_of(variables) && one.has_names_of(variables)).cloned()
     }
 
     /// Numbers and caches a scope that was resolved from `variables`, unless the cache is full.
     fn add(&self, scope: Scope, variables: &[Variable]) -> Arc<Scope> {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         let bindings: usize = known.iter().map(|one| one.bindings.len()).sum();
         if known.len() >= MAXIMUM_SCOPES || bindings + scope.bindings.len() > MAXIMUM_BINDINGS {
             return Arc::new(scope);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use catalog::Catalog;
 use functions::EvalContext;
-use parking_lot::RwLock;
+use limits::shared::RwLock;
 use planner::CatalogView;
 use planner::plan::Statement;
 

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use limits::Retained;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use planner::plan::{Statement, Target};
 use smallvec::SmallVec;
 use syntax::ast;
@@ -126,11 +126,15 @@ impl Parsed {
     /// The statement's counters in `pg_stat_statements`. `text` is one way to write it.
     pub fn counters(&self, usage: &Usage, user: Oid, database: Oid, text: &str) -> Arc<Counters> {
         let counted_as = (user, database, usage.epoch());
-        let mut known = self.counters.lock();
-        if let Some((_, counters)) = known.iter().find(|(same, _)| *same == counted_as) {
+        if let Some((_, counters)) =
+            self.counters.lock().iter().find(|(same, _)| *same == counted_as)
+        {
             return Arc::clone(counters);
         }
+        // Normalizing the text checks limits, so it runs without the lock.
         let counters = usage.counters(user, database, text);
+        let mut known = self.counters.lock();
+        known.retain(|(same, _)| *same != counted_as);
         known.truncate(REMEMBERED_COUNTERS - 1);
         known.insert(0, (counted_as, Arc::clone(&counters)));
         counters

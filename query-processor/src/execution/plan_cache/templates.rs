@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use executor::evaluate::{Scope, evaluate};
 use functions::input_output;
+use limits::shared::Publish;
 use smallvec::SmallVec;
 use syntax::parameterize::{Constant, Kind, Pattern, parse_one};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -68,7 +69,7 @@ impl History {
             {
                 continue;
             }
-            let groups = self.groups.get_or_init(|| pattern.replaceable());
+            let groups = self.groups.get_or_publish(|| pattern.replaceable());
             let Some(changed) = groups[position] else {
                 is_familiar = false;
                 continue;

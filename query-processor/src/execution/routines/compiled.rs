@@ -9,7 +9,7 @@ use catalog::{Relation, Routine, bound};
 use functions::RoutineCall;
 use functions::record_shapes::typed_row;
 use limits::Retained;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use planner::CatalogView;
 use procedures::{Block, Scopes, StatementId, VariableConflict};
 use protocol::threshold::Threshold;
@@ -126,11 +126,12 @@ impl Compiled {
 
     /// Returns the definition of a transition table that earlier calls used, if it is equal.
     pub fn transition_table(&self, table: Relation) -> Arc<Relation> {
-        let mut known = self.transitions.lock();
-        if let Some(same) = known.iter().find(|known| ***known == table) {
-            return Arc::clone(same);
+        // Comparing definitions may check limits, so it runs without the lock.
+        let known = self.transitions.lock().clone();
+        if let Some(same) = known.into_iter().find(|known| **known == table) {
+            return same;
         }
-        let table = Arc::new(table);
+        let (table, mut known) = (Arc::new(table), self.transitions.lock());
         if known.len() < MAXIMUM_KEPT {
             known.push(Arc::clone(&table));
         }

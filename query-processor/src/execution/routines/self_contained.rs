@@ -11,6 +11,7 @@ use catalog::triggers::ROW;
 use catalog::{Relation, UserTypeKind};
 use executor::modify::triggers::{Event, Firing};
 use executor::spill::RowBuffer;
+use limits::shared::Publish;
 use planner::CatalogView;
 use planner::plan::{Operator, Statement};
 use protocol::threshold::Threshold;
@@ -78,7 +79,7 @@ fn is_proven(
     let notices = environment.session.notices.mark();
     let holds = guarded(|| prove(environment, table, events)).unwrap_or(false);
     environment.session.notices.undo(notices);
-    Ok(*proof.holds.get_or_init(|| holds))
+    Ok(*proof.holds.get_or_publish(|| holds))
 }
 
 fn prove(

@@ -7,6 +7,7 @@ use catalog::bound::{Reference, Tree};
 use catalog::publications::{self, Conditions, Identity, Operations, Publication, Published};
 use catalog::{Catalog, Column, ConstraintKind, Generated, IndexKey, Relation};
 use executor::RowCodec;
+use limits::shared::Publish;
 use protocol::TableId;
 use types::{Oid, SqlResult};
 
@@ -121,7 +122,7 @@ impl Table {
     /// The same table with the replica identity FULL.
     fn with_full_identity(&self) -> Arc<Table> {
         let as_key = |column: &SentColumn| SentColumn { is_key: true, ..column.clone() };
-        Arc::clone(self.full.get_or_init(|| {
+        Arc::clone(self.full.get_or_publish(|| {
             Arc::new(Table {
                 catalog: Arc::clone(&self.catalog),
                 codec: Arc::clone(&self.codec),

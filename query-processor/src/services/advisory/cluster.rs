@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 use catalog::AdvisoryLock;
 use commit::{CommitFailure, new_commit_id, request_at};
+use limits::shared::Mutex;
 use locks::advisory::{Holder, Scope};
-use parking_lot::Mutex;
 use protocol::key::LOCK_TABLE;
 use protocol::transaction::{Refusal, Write};
 use protocol::{Feature, Timestamp, TransactionId};

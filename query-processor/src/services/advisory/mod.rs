@@ -21,8 +21,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use catalog::{AdvisoryKey, AdvisoryLock};
+use limits::shared::Mutex;
 use locks::advisory::{ReentrantLock, Scope};
-use parking_lot::Mutex;
 use protocol::TransactionId;
 use protocol::transaction::{Check, Refusal, Write};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use commit::{CommitFailure, micros_of};
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::{Timestamp, TransactionId};
 use types::{Datum, Oid, Row};
 
@@ -162,7 +162,9 @@ impl History {
                 Datum::Oid(one.database),
             ]
         };
-        self.0.lock().records.iter().rev().take(SHOWN).map(row).collect()
+        // Making a row checks limits, so the lock is released first.
+        let shown = Vec::from_iter(self.0.lock().records.iter().rev().take(SHOWN).cloned());
+        shown.iter().map(row).collect()
     }
 }
 

@@ -24,7 +24,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::Timestamp;
 use protocol::transaction::{CommitRequest, ConflictClass};
 use serde::{Deserialize, Serialize};

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use catalog::SessionActivity;
 use commit::outcome::Xid;
 use futures::future::join_all;
+use limits::shared::Publish;
 use protocol::journal::BoxFuture;
 use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -136,7 +137,7 @@ pub struct Peers {
 
 impl Peers {
     pub fn connect(&self, network: Arc<dyn PeerNetwork>) {
-        self.network.get_or_init(|| network);
+        self.network.get_or_publish(|| network);
     }
 
     pub(crate) fn network(&self) -> Option<&Arc<dyn PeerNetwork>> {
@@ -150,7 +151,7 @@ impl Peers {
     /// Registers `processes` as the source from which the node lists the sessions in its child
     /// processes. Only the first call has an effect.
     pub(crate) fn use_processes(&self, processes: Arc<dyn SessionSource>) {
-        self.processes.get_or_init(|| processes);
+        self.processes.get_or_publish(|| processes);
     }
 }
 

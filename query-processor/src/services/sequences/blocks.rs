@@ -9,12 +9,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use catalog::Sequence;
-use dashmap::DashMap;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
+use crate::governor::counted_map::CountedMap;
+use crate::services::interruptible::WaitMutex;
 use crate::services::peers::{Request, Response};
 use crate::services::sequences::SequenceAllocator;
 use crate::services::sequences::counter::{Counter, limit_error, reserve};
@@ -216,10 +217,9 @@ fn size_for(wanted: i64) -> i64 {
     wanted.saturating_mul(2).clamp(SMALLEST_BLOCK, LARGEST_BLOCK)
 }
 
-type Slot = Mutex<Option<Block>>;
+type Slot = WaitMutex<Option<Block>>;
 
-/// Locks `slot` without blocking a worker thread of the runtime. The mutex's holder may be waiting
-/// for a commit, and that commit needs the workers to make progress.
+/// As [`interruptible::lock`], for callers that cannot fail.
 fn lock(slot: &Slot) -> MutexGuard<'_, Option<Block>> {
     slot.try_lock().unwrap_or_else(|| tokio::task::block_in_place(|| slot.lock()))
 }
@@ -227,12 +227,12 @@ fn lock(slot: &Slot) -> MutexGuard<'_, Option<Block>> {
 /// The blocks of sequence values that this node has reserved, at most one for each sequence.
 #[derive(Default)]
 pub struct Blocks {
-    slots: DashMap<Oid, Arc<Slot>>,
+    slots: CountedMap<Oid, Arc<Slot>>,
 }
 
 impl Blocks {
     fn existing(&self, oid: Oid) -> Option<Arc<Slot>> {
-        self.slots.get(&oid).map(|slot| Arc::clone(&slot))
+        self.slots.held().get(&oid).map(|slot| Arc::clone(&slot))
     }
 
     /// Discards this node's reserved block of sequence values if another node has reserved a later
@@ -262,7 +262,7 @@ impl SequenceAllocator for Blocks {
         definition: &Sequence,
         wanted: i64,
     ) -> SqlResult<ValueRange> {
-        let slot = Arc::clone(&self.slots.entry(oid).or_default());
+        let slot = Arc::clone(&self.slots.held().entry(oid).or_default());
         let mut held = interruptible::lock(&slot)?;
         let wanted = wanted.min(LARGEST_BLOCK);
         let mut size = SMALLEST_BLOCK;
@@ -381,7 +381,7 @@ impl SequenceAllocator for Blocks {
         is_called: bool,
     ) -> SqlResult<()> {
         let stored = Stored::in_new_epoch(Counter::set(definition, name, value, is_called)?);
-        let slot = Arc::clone(&self.slots.entry(oid).or_default());
+        let slot = Arc::clone(&self.slots.held().entry(oid).or_default());
         let mut held = interruptible::lock(&slot)?;
         interruptible::block_on(
             services,
@@ -432,6 +432,6 @@ impl SequenceAllocator for Blocks {
     }
 
     fn forget(&self, oid: Oid) {
-        self.slots.remove(&oid);
+        self.slots.held().remove(&oid);
     }
 }

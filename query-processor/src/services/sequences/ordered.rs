@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use catalog::Sequence;
-use parking_lot::Mutex;
+use limits::shared::Mutex;
 use protocol::TableId;
 use protocol::key::{PRIMARY_INDEX, prefix};
 use serde::{Deserialize, Serialize};

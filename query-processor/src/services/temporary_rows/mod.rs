@@ -28,7 +28,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use commit::overlay::Change;
-use parking_lot::{Mutex, RwLock};
+use limits::shared::{Mutex, RwLock};
 use protocol::TableId;
 use protocol::key::table_of;
 use protocol::threshold::Threshold;
@@ -75,7 +75,9 @@ pub trait TemporaryRowService: Send + Sync {
     fn end_session(&self, process_id: i32);
 }
 
-type SharedTable = Arc<Mutex<Table>>;
+/// Only one session uses it, so its holder may check limits and wait for the disk.
+type SessionMutex<T> = parking_lot::Mutex<T>;
+type SharedTable = Arc<SessionMutex<Table>>;
 
 pub struct TemporaryRows {
     disk: Disk,
@@ -83,7 +85,7 @@ pub struct TemporaryRows {
     /// The role of each session that has written, and the memory of its rows.
     memory: Mutex<HashMap<i32, (Oid, usize)>>,
     /// The file of each session that has written. It is locked before any table.
-    files: Mutex<HashMap<i32, Arc<Mutex<SessionFile>>>>,
+    files: Mutex<HashMap<i32, Arc<SessionMutex<SessionFile>>>>,
 }
 
 #[derive(Default)]
@@ -140,7 +142,7 @@ impl TemporaryRows {
 
     fn write(&self, process_id: i32, share: Share, commit: u64, rows: &[Change]) -> SqlResult<()> {
         let bytes_max = self.allowance(process_id, share);
-        let new_file = || Arc::new(Mutex::new(SessionFile::new(self.disk.clone())));
+        let new_file = || Arc::new(SessionMutex::new(SessionFile::new(self.disk.clone())));
         let file = Arc::clone(self.files.lock().entry(process_id).or_insert_with(new_file));
         let mut file = file.lock();
         for rows in rows.chunk_by(|left, right| table_of(&left.0) == table_of(&right.0)) {

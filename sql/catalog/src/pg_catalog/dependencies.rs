@@ -1,7 +1,6 @@
 //! Builds `pg_depend`, the dependencies between objects. pg_dump uses them to order its output.
 
-use std::sync::LazyLock;
-
+use functions::static_tables::StaticTable;
 use types::{Datum, Oid, Row, oid};
 
 use super::constraints::{
@@ -319,7 +318,7 @@ fn of_indexes(relation: &Relation, rows: &mut Vec<Row>) {
 /// Lists the schema `sys` and its objects as members of the extension `plpgsql`, so that pg_dump
 /// omits them.
 fn sys_dependencies(scope: &Scope<'_>, rows: &mut Vec<Row>) {
-    static FUNCTIONS: LazyLock<Vec<Oid>> = LazyLock::new(|| {
+    static FUNCTIONS: StaticTable<Vec<Oid>> = StaticTable::new(|| {
         let in_sys = functions::tables::all_functions()
             .filter(|function| super::routines::function_schema(function) == SYS);
         in_sys.map(|function| function.oid).collect()

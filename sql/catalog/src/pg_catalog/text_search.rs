@@ -1,12 +1,13 @@
 //! Text search configurations and dictionaries, built in and user-defined, and their system
 //! catalogs.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use functions::bodies::text_search::{
     Dictionary, LANGUAGES, Mappings, SIMPLE_CONFIGURATION, SIMPLE_DICTIONARY, SIMPLE_TEMPLATE,
     SNOWBALL_TEMPLATE, UNACCENT_DICTIONARY, UNACCENT_TEMPLATE, builtin_mappings,
 };
+use functions::static_tables::StaticTable;
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, Row, SqlError, SqlResult, oid, sqlstate};
 
@@ -115,7 +116,7 @@ fn dictionary(template: Oid, options: &[&str], value: &str) -> Definition {
     }
 }
 
-static BUILTIN: LazyLock<Vec<Arc<TextSearchObject>>> = LazyLock::new(|| {
+static BUILTIN: StaticTable<Vec<Arc<TextSearchObject>>> = StaticTable::new(|| {
     let configuration = |oid, name| {
         builtin(
             oid,

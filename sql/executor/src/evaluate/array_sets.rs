@@ -1,8 +1,9 @@
 //! Speeds up `= ANY (array)` and `<> ALL (array)` with a hash set of the array's elements. This
 //! applies if many rows use the same array, such as a constant or a parameter.
 
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use functions::static_tables::StaticTable;
 use functions::{OperatorDef, tables};
 use types::{Array, Datum, Oid, oid};
 
@@ -26,7 +27,7 @@ struct Membership {
 }
 
 /// The functions of the built-in `=` and `<>` that agree with the equality of `HashKey`.
-static MEMBERSHIPS: LazyLock<FastMap<Oid, Membership>> = LazyLock::new(|| {
+static MEMBERSHIPS: StaticTable<FastMap<Oid, Membership>> = StaticTable::new(|| {
     let mut found = FastMap::default();
     let agrees = |equal: &&&OperatorDef| equal.hashes || equal.merges && equal.left == equal.right;
     for equal in tables::operators_named("=").iter().filter(agrees) {

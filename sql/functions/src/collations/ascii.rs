@@ -10,6 +10,7 @@ use types::{Datum, Oid, Row, SqlResult};
 
 use crate::context::EvalContext;
 use crate::definition::{FunctionBody, FunctionDef};
+use crate::static_tables::BuildOnce;
 use crate::tables;
 
 /// Whether a built-in collation uses the C locale: `C`, `POSIX` or `ucs_basic`.
@@ -62,7 +63,7 @@ macro_rules! variants {
 /// The C-locale variant of a function; `None` if the function does not depend on the locale.
 pub fn variant(function: &FunctionDef) -> Option<&'static FunctionDef> {
     static VARIANTS: OnceLock<Vec<FunctionDef>> = OnceLock::new();
-    let variants = VARIANTS.get_or_init(|| {
+    let variants = VARIANTS.get_or_build(|| {
         variants! {
             // The OIDs below are, in this order: lower, upper, initcap and casefold; ILIKE; the
             // regular expression operators; the regular expression functions.

@@ -1,10 +1,9 @@
 //! The operator classes of `gin`, `gist`, `spgist` and `brin`, and the entries that each stores.
 
-use std::sync::LazyLock;
-
 use types::{Oid, oid};
 
 use super::InvertedClass;
+use crate::static_tables::StaticTable;
 
 pub struct OperatorClass {
     pub method: &'static str,
@@ -88,7 +87,7 @@ const SCALARS: &[(&str, Oid)] = &[
     ("varbit", oid::VARBIT),
 ];
 
-static ALL: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
+static ALL: StaticTable<Vec<OperatorClass>> = StaticTable::new(|| {
     let listed = |&(method, name, input, is_default, extension, class): &Row| OperatorClass {
         method,
         name: name.to_owned(),

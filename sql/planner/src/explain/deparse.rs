@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use functions::static_tables::BuildOnce;
 use functions::type_catalog::{BuiltinTypes, name_of};
 use functions::{context::NoSession, input_output, tables};
 use types::{Datum, Oid, oid};
@@ -13,7 +14,7 @@ use crate::expression::{Expr, RowOperator, SortKey, SubPlanKind, Subscript, Subs
 pub fn operator_name(function: Oid) -> Option<&'static str> {
     static NAMES: OnceLock<HashMap<Oid, &'static str>> = OnceLock::new();
     NAMES
-        .get_or_init(|| {
+        .get_or_build(|| {
             let mut names = HashMap::new();
             for operator in tables::all_operators() {
                 names.entry(operator.function).or_insert(&*operator.name);

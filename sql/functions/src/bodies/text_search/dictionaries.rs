@@ -12,6 +12,7 @@ use super::configuration::SIMPLE_CONFIGURATION;
 use crate::bodies::arguments::invalid_parameter;
 use crate::bodies::strings::lower_case;
 use crate::context::EvalContext;
+use crate::static_tables::BuildOnce;
 
 pub const SIMPLE_TEMPLATE: Oid = 3727;
 pub const SNOWBALL_TEMPLATE: Oid = 12_347;
@@ -102,7 +103,7 @@ impl Language {
                 .collect();
             &listed ^ &differences.split_whitespace().collect()
         };
-        self.stop_words.get_or_init(load).contains(word)
+        self.stop_words.get_or_build(load).contains(word)
     }
 }
 

@@ -3,10 +3,11 @@
 //! replaced by ASCII spellings.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
 
 use limits::Checked;
 use unicode_normalization::char::decompose_compatible;
+
+use crate::static_tables::StaticTable;
 
 /// Each entry is an ASCII replacement followed by the characters that it replaces.
 const SPELLINGS: &str = r#"
@@ -43,7 +44,7 @@ const DECOMPOSED: [(u32, u32); 18] = [
     (0x1f100, 0x1f129),
 ];
 
-static RULES: LazyLock<HashMap<char, String>> = LazyLock::new(|| {
+static RULES: StaticTable<HashMap<char, String>> = StaticTable::new(|| {
     let mut rules =
         HashMap::from([('\u{ad}', "-".to_owned()), ('℃', "°C".to_owned()), ('℉', "°F".to_owned())]);
     for character in
