@@ -152,6 +152,9 @@ impl Services {
         config: ProcessorConfig,
         shared: impl FnOnce(&Weak<Services>) -> SharedServices,
     ) -> Arc<Services> {
+        // The first parse of a process builds the table of keywords. In a session, that table would
+        // be measured as part of the syntax tree, and charged to everyone who prepares the statement.
+        let _ = syntax::parse("SELECT");
         Arc::new_cyclic(|services| {
             let shared = shared(services);
             let (runtime, monitor) =

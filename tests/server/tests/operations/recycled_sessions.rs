@@ -13,6 +13,22 @@ use tests::{Options, Server};
 use crate::LIMIT;
 
 #[test]
+fn first_statement_that_a_process_restores_is_charged_as_before() {
+    for server in servers(&[]) {
+        let (mut admin, mut app) = (Wire::start(&server), Wire::open(&server));
+        admin.run("create role app login");
+        app.start_up(3 << 16, &[("user", "app"), ("database", "postgres")]);
+        app.exchange(&[frontend::parse("only", "select $1::int * 2", &[]), frontend::sync()]);
+        let memory = "select memory_bytes from sys.role_usage where role_name = 'app'";
+        let before = values(&admin.run(memory));
+        recycle(&server);
+        // The answer shows that the statement was restored before the process parsed any other.
+        app.exchange(&[frontend::sync()]);
+        assert_eq!(values(&admin.run(memory)), before);
+    }
+}
+
+#[test]
 fn session_keeps_its_memory_and_counters_through_recycles() {
     for server in servers(&[]) {
         let (mut admin, mut app) = (Wire::start(&server), Wire::open(&server));
