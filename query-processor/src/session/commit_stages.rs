@@ -2,7 +2,7 @@
 //!
 //! | stage | does | when it fails |
 //! | --- | --- | --- |
-//! | 1. [`finish_statements`] | deferred checks, ON COMMIT actions, the validation of READ COMMITTED | nothing was submitted |
+//! | 1. [`finish_statements`] | deferred checks, WITH HOLD cursors, ON COMMIT actions, the validation of READ COMMITTED | nothing was submitted |
 //! | 2. [`build_request`] | the commit request; a large transaction stages its writes first | the same |
 //! | 3. [`wait_for_turn`] | all waits: lagging standbys, DDL leases, reservations | the same |
 //! | 4. [`decide`] | submits; after a refusal it may merge DDL, and return to stage 3 | the outcome may be unknown |
@@ -43,6 +43,7 @@ use crate::session::locking::{note_commit, release_with_commit, validate_stateme
 use crate::session::snapshot::statement_environment;
 use crate::session::standby::wait_for_standby;
 use crate::session::table_locks::{note_refusal, wait_for_leases};
+use crate::statements::cursors::finish_held_cursors;
 use crate::transaction::{Transaction, notify};
 
 /// These counters are registered once, to keep the metric lookup off the commit path.
@@ -113,22 +114,16 @@ async fn finish_statements(
     if session.block.get().is_some_and(|block| block.elapsed() >= age_limit) {
         return Err(errors::transaction_too_old(age_limit));
     }
+    if session.portals.unfinished_held().is_some() {
+        Box::pin(finish_deferred(session, transaction)).await?;
+        Box::pin(finish_held_cursors(session)).await?;
+    }
     let has_temporary = session.block.catalog().is_some_and(|all| all.has_temporary_objects());
     if transaction.has_only_read() && !has_temporary {
         // The transaction may have dropped the last temporary object.
         return count_temporary_objects(session).map(|()| false);
     }
-    transaction.finish_statement();
-    // Checks and triggers may queue further ones. Those that lock the group of an exclusion
-    // constraint run last, because other commits wait for these locks.
-    while transaction.deferred_count() > 0 {
-        let mut deferred = transaction.take_deferred(|check| check.group.is_none());
-        if deferred.is_empty() {
-            deferred = transaction.take_deferred(|_| true);
-        }
-        Box::pin(run_deferred_checks(session, deferred)).await?;
-        transaction.finish_statement();
-    }
+    finish_deferred(session, transaction).await?;
     session.cell.audit.check_complete()?;
     if has_temporary {
         Box::pin(apply_on_commit_actions(session, transaction)).await?;
@@ -143,6 +138,22 @@ async fn finish_statements(
         Box::pin(local.write(session, transaction)).await?;
     }
     Ok(true)
+}
+
+/// Runs the deferred checks and triggers.
+async fn finish_deferred(session: &mut Session, transaction: &Arc<Transaction>) -> SqlResult<()> {
+    transaction.finish_statement();
+    // Checks and triggers may queue further ones. Those that lock the group of an exclusion
+    // constraint run last, because other commits wait for these locks.
+    while transaction.deferred_count() > 0 {
+        let mut deferred = transaction.take_deferred(|check| check.group.is_none());
+        if deferred.is_empty() {
+            deferred = transaction.take_deferred(|_| true);
+        }
+        Box::pin(run_deferred_checks(session, deferred)).await?;
+        transaction.finish_statement();
+    }
+    Ok(())
 }
 
 /// Stage 2. Returns `None` if there is nothing to commit.

@@ -145,6 +145,15 @@ impl Portals {
         })
     }
 
+    /// The name of a `WITH HOLD` cursor of this transaction that has not read all its rows.
+    pub fn unfinished_held(&self) -> Option<String> {
+        let is_unfinished = |(_, portal, buffer): &(&str, &Portal, &CursorRows)| {
+            !buffer.committed
+                && matches!(portal.state, PortalState::Running(_) | PortalState::Failed)
+        };
+        self.held().find(is_unfinished).map(|(name, ..)| name.to_owned())
+    }
+
     fn retain(&mut self, mut keep: impl FnMut(&str, &mut Portal) -> bool) {
         if self.unnamed.as_mut().is_some_and(|portal| !keep("", portal)) {
             self.unnamed = None;

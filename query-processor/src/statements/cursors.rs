@@ -1,8 +1,8 @@
 //! DECLARE, FETCH, MOVE and CLOSE. A cursor is a named portal.
 //!
 //! Execution only goes forward, so a cursor moves backward within its buffered rows: all rows with
-//! SCROLL, otherwise a window. A WITH HOLD cursor reads all its rows at DECLARE, so that it can
-//! outlive its transaction.
+//! SCROLL, otherwise a window. A WITH HOLD cursor must have read all its rows to outlive its
+//! transaction. It reads them at DECLARE or, if it calls a volatile function, at FETCH and COMMIT.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -67,12 +67,13 @@ pub async fn declare_cursor(
     let mut prepared =
         arguments.prepare(text, Statement::Query(Box::new(query)), session.services.now());
     prepared.is_cursor = wants_first_rows_early(declare);
-    prepared.is_interleaved = !declare.hold;
+    prepared.is_interleaved = session.in_transaction_block() || !declare.hold;
     let plan = guarded(|| prepared.plan_for(&arguments.values, &environment))?;
     if plan.ctes.iter().any(|cte| cte.modifies) {
         let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
     }
+    let reads_now = declare.hold && !(prepared.is_interleaved && plan.effects.calls_volatile);
     let formats = vec![i16::from(declare.binary)];
     let running =
         start_plan(session, &prepared, environment, plan, arguments.values, &formats).await?;
@@ -102,7 +103,7 @@ pub async fn declare_cursor(
         savepoint_depth: session.block.savepoint_depth(),
         charge: None,
     });
-    if declare.hold {
+    if reads_now {
         read_rows(session, &mut portal, 1, i64::MAX).await?;
     }
     session.portals.admit(&declare.name, &mut portal)?;
@@ -300,6 +301,21 @@ pub async fn hold_loop_cursors(session: &mut Session) -> SqlResult<()> {
         read_rows(session, &mut portal, 1, i64::MAX).await?;
         session.portals.admit(&name, &mut portal)?;
         portal.buffer.iter_mut().for_each(|buffer| (buffer.hold, buffer.committed) = (true, true));
+        session.portals.insert(name, portal);
+    }
+    Ok(())
+}
+
+/// Before COMMIT, reads the rest of each WITH HOLD cursor. Closes those whose query has failed.
+pub async fn finish_held_cursors(session: &mut Session) -> SqlResult<()> {
+    while let Some(name) = session.portals.unfinished_held() {
+        let Some(mut portal) = session.portals.remove(&name) else { break };
+        if matches!(portal.state, PortalState::Failed) {
+            session.cell.set_cursor_position(&name, None);
+            continue;
+        }
+        read_rows(session, &mut portal, 1, i64::MAX).await?;
+        session.portals.admit(&name, &mut portal)?;
         session.portals.insert(name, portal);
     }
     Ok(())

@@ -393,6 +393,38 @@ impl Members {
         Ok(found.map(|(oid, _)| *oid).or_else(|| self.default_partition()))
     }
 
+    /// As [`Members::find`] for a list or range partitioning, but ignores the trailing blanks of the
+    /// key columns that `is_padded` accepts.
+    pub fn find_unpadded(
+        &self,
+        key: &[Datum],
+        is_padded: impl Fn(usize) -> bool,
+    ) -> SqlResult<Option<Oid>> {
+        let trim = |column: usize, value: &mut Datum| {
+            if is_padded(column) {
+                *value = without_padding(value);
+            }
+        };
+        let mut key = self.keyed_row(key)?.into_owned();
+        key.iter_mut().enumerate().for_each(|(column, value)| trim(column, value));
+        let found = self.members.iter().find(|(_, bound)| {
+            let mut bound = bound.clone();
+            match &mut bound {
+                Bound::List(values) => values.iter_mut().for_each(|value| trim(0, value)),
+                Bound::Range { from, to } => {
+                    for (at, end) in from.iter_mut().enumerate().chain(to.iter_mut().enumerate()) {
+                        if let End::Value(value) = end {
+                            trim(at, value);
+                        }
+                    }
+                }
+                Bound::Default | Bound::Hash { .. } => {}
+            }
+            bound.holds(&key, None)
+        });
+        Ok(found.map(|(oid, _)| *oid).or_else(|| self.default_partition()))
+    }
+
     /// Whether a row with this key belongs to the partition.
     pub fn is_in(&self, partition: Oid, key: &[Datum]) -> SqlResult<bool> {
         let key = &*self.keyed_row(key)?;

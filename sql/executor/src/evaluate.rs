@@ -390,13 +390,9 @@ fn evaluate_any(expression: &Expr, row: &[Datum], scope: &Scope<'_>) -> SqlResul
         Expr::Array { elements, element, nested } => {
             // The type `record` has no field names, so an array of anonymous records would lose
             // them. To keep the names, use as the element type an internal OID that identifies the
-            // first record's fields. An empty array keeps the type `record`.
-            let element = match elements.first() {
-                Some(first) if *element == oid::RECORD && !nested => {
-                    functions::record_shapes::identifier(expression_type(first))
-                }
-                _ => *element,
-            };
+            // records' fields.
+            let is_shaped = *element == oid::RECORD && !nested;
+            let element = if is_shaped { collections::record_type(elements) } else { *element };
             collections::array(elements, element, *nested, row, scope)
         }
         Expr::Row { fields, .. } => record(fields, row, scope),

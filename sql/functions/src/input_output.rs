@@ -8,7 +8,7 @@ use types::{Array, Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::text_search;
 use crate::collations::bounds::{self, SORT_KEYS};
-use crate::context::EvalContext;
+use crate::context::{EvalContext, TypeLayout};
 
 /// Types whose text form is the name of a catalog object.
 pub fn names_an_object(type_oid: Oid) -> bool {
@@ -26,6 +26,17 @@ pub fn names_an_object(type_oid: Oid) -> bool {
             | oid::REGCONFIG
             | oid::REGDICTIONARY
     )
+}
+
+/// The base type of a domain, following nested domains. Any other type is returned unchanged.
+fn below_domains(context: &dyn EvalContext, mut type_oid: Oid) -> Oid {
+    while type_oid >= oid::FIRST_USER_OID
+        && let Some(TypeLayout::Domain { base, .. }) = context.type_layout(type_oid)
+    {
+        limits::check();
+        type_oid = base;
+    }
+    type_oid
 }
 
 /// Maps each element of an array, keeping its dimensions.
@@ -54,6 +65,8 @@ pub fn append_output(
     out: &mut String,
 ) -> SqlResult<()> {
     limits::check();
+    let is_oid = matches!(value, Datum::Oid(_));
+    let type_oid = if is_oid { below_domains(context, type_oid) } else { type_oid };
     match value {
         Datum::Oid(object) if names_an_object(type_oid) => out.push_str(&match *object {
             // For `regoper` and `regoperator`, OID 0 prints as `0`, because the usual `-` would be
@@ -109,7 +122,7 @@ fn with_labels(
     let named = |type_oid: Oid, item: &Datum| -> SqlResult<Option<Datum>> {
         match item {
             Datum::Enum(_) => output(context, type_oid, item).map(Datum::text).map(Some),
-            Datum::Oid(_) if with_objects && names_an_object(type_oid) => {
+            Datum::Oid(_) if with_objects && names_an_object(below_domains(context, type_oid)) => {
                 output(context, type_oid, item).map(Datum::text).map(Some)
             }
             Datum::Bytea(_) if type_oid == SORT_KEYS => bounds::value_of(type_oid, item).map(Some),

@@ -237,6 +237,15 @@ impl EvalContext for StatementEnvironment {
         row: &[(Oid, Datum)],
     ) -> SqlResult<Option<Arc<[String]>>> {
         let returned = &self.session.returned_records;
+        if functions::record_shapes::has_mixed_names(type_oid) {
+            let known = returned.type_of(row).map(functions::record_shapes::identifier);
+            let known = known.filter(|ty| *ty != type_oid).ok_or_else(|| {
+                let message = "records with different field names cannot be combined here";
+                SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+                    .hint("Convert each record before the UNION, VALUES, CASE, COALESCE or ARRAY.")
+            })?;
+            return Ok(self.field_names(known));
+        }
         if type_oid != types::oid::RECORD || row.is_empty() || !returned.has_named_rows() {
             return Ok(self.field_names(type_oid));
         }

@@ -4,10 +4,15 @@
 //! unique index would admit equal values, and a partition key would separate them. An index that
 //! enforces nothing is harmless, because the planner does not search it by such a comparison.
 //!
+//! A domain over `bpchar` without a length is refused for the same reason: its stored key has the
+//! trailing blanks that `=` ignores. Foreign keys and hash partitioning do ignore them.
+//!
 //! The check looks at a statement's result, and so also covers a type that gains such a field.
 
 use std::collections::BTreeSet;
 
+use catalog::partitions::Strategy;
+use catalog::user_values::under_domain;
 use catalog::{
     Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexColumn, IndexKey, Relation,
 };
@@ -31,9 +36,6 @@ struct UnenforcedKey {
 /// and is still inherited by new partitions.
 pub(crate) fn refuse_new_unenforced_keys(scope: &Scope<'_>) -> SqlResult<()> {
     let (before, catalog) = (scope.environment().catalog(), scope.catalog());
-    if !catalog.collations().any(|collation| collation.is_nondeterministic) {
-        return Ok(());
-    }
     for table in affected_tables(scope).into_iter().filter_map(|oid| catalog.relation(oid)) {
         let old = before.relation(table.oid).map(|old| unenforced_keys(before, old));
         let is_new = |key: &UnenforcedKey| {
@@ -42,12 +44,17 @@ pub(crate) fn refuse_new_unenforced_keys(scope: &Scope<'_>) -> SqlResult<()> {
         };
         if let Some(key) = unenforced_keys(catalog, table).into_iter().find(is_new) {
             let (kind, shown) = (key.kind, display::type_name(scope, key.type_oid));
-            return Err(unsupported(format!(
-                "{kind} of table \"{}\" cannot contain type {shown}",
-                table.name
-            ))
-            .detail("The type has a field with a nondeterministic collation.")
-            .hint("Use the fields as separate parts of the key."));
+            let name = &table.name;
+            let error =
+                unsupported(format!("{kind} of table \"{name}\" cannot contain type {shown}"));
+            return Err(match has_unsized_domain(catalog, key.type_oid) {
+                true => error
+                    .detail("The type is or contains a domain over bpchar without a length.")
+                    .hint("Define the domain over character(n) or text."),
+                false => error
+                    .detail("The type has a field with a nondeterministic collation.")
+                    .hint("Use the fields as separate parts of the key."),
+            });
         }
     }
     Ok(())
@@ -66,7 +73,7 @@ fn affected_tables(scope: &Scope<'_>) -> BTreeSet<Oid> {
         } else {
             continue;
         };
-        if has_nondeterministic_field(catalog, ty) {
+        if has_nondeterministic_field(catalog, ty) || has_unsized_domain(catalog, ty) {
             tables.extend(tables_storing(catalog, ty).map(|table| table.oid));
         }
     }
@@ -83,25 +90,38 @@ fn unenforced_keys(catalog: &Catalog, table: &Relation) -> Vec<UnenforcedKey> {
         parts.iter().map(type_of).collect()
     };
     let mut keys = Vec::new();
-    let mut check = |owner: Oid, kind: &'static str, types: Vec<Oid>| {
-        let found = types.into_iter().find(|ty| has_nondeterministic_field(catalog, *ty));
+    let mut check = |owner: Oid, kind: &'static str, types: Vec<Oid>, keeps_blanks: bool| {
+        let found = types.into_iter().find(|ty| {
+            has_nondeterministic_field(catalog, *ty)
+                || keeps_blanks && has_unsized_domain(catalog, *ty)
+        });
         keys.extend(found.map(|type_oid| UnenforcedKey { owner, kind, type_oid }));
     };
     if let Some(partitioning) = &table.partitioning {
-        check(table.oid, "partition key", types_of(&partitioning.keys));
+        check(
+            table.oid,
+            "partition key",
+            types_of(&partitioning.keys),
+            partitioning.strategy != Strategy::Hash,
+        );
     }
     for index in table.indexes.iter().filter(|index| table.is_key(index)) {
-        check(index.oid, "unique key", types_of(&index.columns));
+        check(index.oid, "unique key", types_of(&index.columns), true);
     }
     for constraint in &table.constraints {
         match &constraint.kind {
             ConstraintKind::ForeignKey(key) => {
                 let types = key.columns.iter().map(|number| column_type(*number));
-                check(constraint.oid, "foreign key", types.collect());
+                check(constraint.oid, "foreign key", types.collect(), false);
             }
             ConstraintKind::Exclude(exclusion) => {
                 let columns = table.index_by_oid(exclusion.index).map(|one| &one.columns[..]);
-                check(exclusion.index, "exclusion constraint", types_of(columns.unwrap_or(&[])));
+                check(
+                    exclusion.index,
+                    "exclusion constraint",
+                    types_of(columns.unwrap_or(&[])),
+                    true,
+                );
             }
             ConstraintKind::Check { .. }
             | ConstraintKind::PrimaryKey { .. }
@@ -111,8 +131,17 @@ fn unenforced_keys(catalog: &Catalog, table: &Relation) -> Vec<UnenforcedKey> {
     keys
 }
 
+/// Whether the type is or contains a domain over `bpchar` without a length.
+fn has_unsized_domain(catalog: &Catalog, ty: Oid) -> bool {
+    let is_unsized = |part| matches!(under_domain(catalog, part, -1), (oid::BPCHAR, ..0));
+    contained_types(catalog, ty).into_iter().any(is_unsized)
+}
+
 /// Looks through domains, arrays, ranges and other composite types.
 fn has_nondeterministic_field(catalog: &Catalog, ty: Oid) -> bool {
+    if !catalog.collations().any(|collation| collation.is_nondeterministic) {
+        return false;
+    }
     contained_types(catalog, ty).into_iter().any(|composite| {
         let declared = |field: &str| match catalog.relation_of_row_type(composite) {
             Some(table) => table.column(field)?.collation.as_deref(),
@@ -120,10 +149,9 @@ fn has_nondeterministic_field(catalog: &Catalog, ty: Oid) -> bool {
         };
         let fields = type_names::composite_fields(catalog, composite);
         fields.into_iter().flatten().any(|(name, field)| {
-            // `=` can follow the domain's collation even if the field declares `C`.
-            let stored = declared(&name).into_iter().chain(domain_collation(catalog, field.oid));
-            let mut found = stored.filter_map(|one| catalog.collation(collations::by_name(one)?));
-            found.any(|collation| collation.is_nondeterministic)
+            let stored = declared(&name).or_else(|| domain_collation(catalog, field.oid));
+            let found = stored.and_then(|one| catalog.collation(collations::by_name(one)?));
+            found.is_some_and(|collation| collation.is_nondeterministic)
         })
     })
 }

@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use functions::FunctionDef;
+use functions::{FunctionDef, record_shapes};
 use planner::expression::{Expr, Subscript, SubscriptBounds};
 use types::json::{Jsonb, Value};
 use types::{Array, ArrayDimension, Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use super::{Scope, evaluate, evaluate_borrowed, test_borrowed};
+use crate::inspect::expression_type;
 
 /// Evaluates `operand op ANY (array)`, or `operand op ALL (array)` if `all` is set.
 pub(super) fn any_all(
@@ -45,6 +46,14 @@ pub(super) fn any_all(
         }
     }
     Ok(if unknown { Datum::Null } else { Datum::Bool(all) })
+}
+
+/// The OID that identifies the field names of an array constructor's records.
+pub(super) fn record_type(elements: &[Expr]) -> Oid {
+    let is_record = |item: &&Expr| !matches!(item, Expr::Constant { value: Datum::Null, .. });
+    let records = elements.iter().filter(is_record);
+    let types = records.map(|item| record_shapes::identifier(expression_type(item)));
+    types.reduce(record_shapes::common_identifier).unwrap_or(types::oid::RECORD)
 }
 
 /// Evaluates the array constructor `ARRAY[…]`.

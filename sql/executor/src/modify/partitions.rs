@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::Relation;
+use catalog::partitions::Strategy;
 use catalog::publications::RowChange;
 use planner::plan::{PartitionBound, Partitions, Target};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
@@ -23,6 +24,7 @@ use super::writer::{TableWriter, TargetRef};
 use crate::context::internal;
 use crate::environment::Environment;
 use crate::evaluate::{Scope, evaluate};
+use crate::inspect::expression_type;
 use crate::keys::FastMap;
 
 /// A callback that fails if the user may not write the given row. The row has the column order of
@@ -213,12 +215,37 @@ pub fn route(
         let (relation, partitions, row) = &current;
         let key = key_of(&partitions.key, row, scope)?;
         let found = partitions.members.find(&key)?;
+        refuse_routing_by_blanks(relation, partitions, &key, found)?;
         let partition = found.ok_or_else(|| no_partition(env, relation, &key))?;
         let next = env.target(partition)?;
         let Some(below) = &next.partitions else { return Ok(partition) };
         let row = Layout::new(relation, &next.relation).to_partition(row.clone());
         current = (Arc::clone(&next.relation), Arc::clone(below), row);
     }
+}
+
+/// Stored rows were routed with the trailing blanks of a `bpchar` without a length, which comparisons
+/// ignore. Fails if those blanks decide that `key` belongs to the partition `found`.
+fn refuse_routing_by_blanks(
+    relation: &Relation,
+    partitions: &Partitions,
+    key: &[Datum],
+    found: Option<Oid>,
+) -> SqlResult<()> {
+    let is_padded = |column: usize| {
+        let ty = partitions.key.get(column).map(expression_type);
+        ty.is_some_and(|ty| ty.oid == types::oid::BPCHAR && ty.modifier < 0)
+    };
+    if partitions.members.strategy == Strategy::Hash
+        || !(0..key.len()).any(is_padded)
+        || partitions.members.find_unpadded(key, is_padded)? == found
+    {
+        return Ok(());
+    }
+    let name = &relation.name;
+    let message = format!("the partition of a row of \"{name}\" cannot depend on trailing blanks");
+    Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
+        .hint("Remove the blanks, or give the bpchar partition key a length."))
 }
 
 /// Whether a row satisfies the bounds of its partition and of all ancestors.

@@ -7,7 +7,7 @@ use types::{Collation, Datum, Oid, SqlResult, SqlType, oid, sqlstate};
 
 use super::collations::{is_collatable, with_derived_collation};
 use super::expressions::bind_expr;
-use super::key_formats::{collation_of, declared_collation, has_language_order};
+use super::key_formats::{collation_of, field_collation, has_language_order};
 use super::scope::Clause;
 use super::state::{Privileges, TextOrigin};
 use super::stored::qualify::{Object, note_name};
@@ -284,7 +284,7 @@ pub(super) fn composite_fields(
     let user = catalog.user_type_by_oid(ty)?;
     let catalog::UserTypeKind::Composite(fields) = &user.kind else { return None };
     let field = |(name, ty, modifier): &(String, Oid, i32)| {
-        let declared = user.collation_of(name).map(|stored| declared_collation(catalog, stored));
+        let declared = user.collation_of(name).map(|stored| field_collation(catalog, stored, *ty));
         let collation = declared.unwrap_or(Collation::Default);
         (name.clone(), SqlType::with_modifier(*ty, *modifier).collated(collation))
     };

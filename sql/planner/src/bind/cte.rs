@@ -25,7 +25,14 @@ pub enum CteKind {
     Shared { id: usize, columns: Vec<(String, SqlType)>, returns: bool },
     /// A WITH query that is bound again at each reference, because it refers to an outer query or
     /// is declared NOT MATERIALIZED.
-    Inline { table: Rc<ast::CommonTable>, recursive: bool, levels: usize, visible: usize },
+    Inline {
+        table: Rc<ast::CommonTable>,
+        recursive: bool,
+        levels: usize,
+        visible: usize,
+        /// A volatile query may have only one reference.
+        is_volatile: bool,
+    },
     /// A volatile WITH query that refers to an outer query. Its rows are collected in an array, so
     /// that all references see the same rows.
     Buffered(Box<super::cte_buffers::CteBuffer>),
@@ -128,6 +135,7 @@ fn bind_common_table(
     recursive: bool,
 ) -> SqlResult<CteKind> {
     let working_uses = binder.columns.working_uses.clone();
+    let volatile_reads = binder.ctes.volatile_reads();
     binder.scopes.push(Boundary::SubPlan(Vec::new())).of_with = true;
     let bound = binder.nested(|binder| bind_common_statement(binder, table, recursive));
     let boundary = binder.scopes.pop();
@@ -140,8 +148,9 @@ fn bind_common_table(
             let message = "a function is not inlined if a WITH query refers to an outer query";
             return Err(unsupported(message, table.location));
         }
+        let is_volatile = crate::tree::is_volatile(bound.input_mut());
         if let Bound::Query { mut input, outputs } = bound
-            && crate::tree::is_volatile(&mut input)
+            && is_volatile
             && !(recursive && may_be_endless(&mut input))
         {
             let columns = outputs
@@ -158,9 +167,11 @@ fn bind_common_table(
             );
             return Ok(CteKind::Buffered(Box::new(buffer)));
         }
+        binder.ctes.forget_volatile_reads(volatile_reads);
         return Ok(CteKind::Inline {
             table: Rc::new(table.clone()),
             recursive,
+            is_volatile,
             levels: binder.scopes.depth(),
             visible: binder.ctes.count(),
         });
@@ -185,6 +196,7 @@ fn bind_common_table(
         return Ok(CteKind::Inline {
             table: Rc::new(table.clone()),
             recursive,
+            is_volatile: false,
             levels: binder.scopes.depth(),
             visible: binder.ctes.count(),
         });
@@ -307,27 +319,41 @@ pub(super) fn bind_cte_reference(
                 table.location,
             ));
         }
-        CteKind::Inline { table: common, recursive, levels, visible } => {
-            let later = binder.ctes.suspend(visible);
-            let hidden = binder.scopes.hide(levels);
-            let bound =
-                binder.nested(|binder| match bind_common_statement(binder, &common, recursive)? {
-                    Bound::Query { input, outputs } => Ok(BoundQuery { input, outputs }),
-                    _ => Err(unsupported(
-                        "a data-modifying WITH query cannot refer to outer columns",
-                        common.location,
-                    )),
-                });
-            binder.scopes.unhide(levels, hidden);
-            binder.ctes.resume(later);
-            let mut bound = bound?;
-            for (output, name) in bound.outputs.iter_mut().zip(&common.columns) {
-                output.name.clone_from(name);
+        CteKind::Inline { table: common, recursive, levels, visible, is_volatile } => {
+            if is_volatile && !binder.ctes.note_volatile_read(&common) {
+                let message = format!("volatile WITH query \"{name}\" can be referenced only once");
+                return Err(unsupported(message, table.location)
+                    .detail("It uses columns of an outer query, and may be recursive."));
             }
-            bound
+            bind_again(binder, &common, recursive, (levels, visible))?
         }
     };
     query_as_source(&mut binder.columns, query, table.alias.as_ref(), name).map(Some)
+}
+
+/// Binds a reference to a [`CteKind::Inline`] query, in the scope of its WITH clause.
+fn bind_again(
+    binder: &mut Binder<'_>,
+    common: &ast::CommonTable,
+    recursive: bool,
+    (levels, visible): (usize, usize),
+) -> SqlResult<BoundQuery> {
+    let later = binder.ctes.suspend(visible);
+    let hidden = binder.scopes.hide(levels);
+    let bound = binder.nested(|binder| match bind_common_statement(binder, common, recursive)? {
+        Bound::Query { input, outputs } => Ok(BoundQuery { input, outputs }),
+        _ => Err(unsupported(
+            "a data-modifying WITH query cannot refer to outer columns",
+            common.location,
+        )),
+    });
+    binder.scopes.unhide(levels, hidden);
+    binder.ctes.resume(later);
+    let mut bound = bound?;
+    for (output, name) in bound.outputs.iter_mut().zip(&common.columns) {
+        output.name.clone_from(name);
+    }
+    Ok(bound)
 }
 
 pub(super) fn allocate_outputs(

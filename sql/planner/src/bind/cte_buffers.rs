@@ -2,8 +2,12 @@
 //!
 //! All references to such a query must see the same rows, but the rows must be computed again for
 //! each outer row. So the query that has the WITH clause first collects the rows in an array, and
-//! each reference unnests that array.
+//! each reference unnests that array. A query that is [read only once](unbuffer_sole_input) needs no
+//! array.
 
+use std::rc::Rc;
+
+use syntax::ast;
 use types::{SqlResult, SqlType, oid};
 
 use super::Binder;
@@ -15,6 +19,7 @@ use super::subqueries::{make_subplan, pack_into_record};
 use crate::expression::{ExecParameter, Expr, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Join, Logical, Output};
 use crate::plan::{JoinKind, SetCall};
+use crate::syntax_walk::{self, Place};
 
 const UNNEST: types::Oid = 2_331;
 
@@ -56,6 +61,39 @@ pub(super) fn buffer_cte(
     );
     let array = (plan_columns.add("rows", ty), value);
     CteBuffer { array, level: scopes.depth() - 1, columns, is_read: false }
+}
+
+/// If the FROM clause of `query` is just one of its buffered WITH queries, and nothing else refers to
+/// that, makes it a subquery. It is then computed only as far as it is read. The WITH queries of `query`
+/// start at position `first`.
+pub(super) fn unbuffer_sole_input(binder: &mut Binder<'_>, query: &ast::Query, first: usize) {
+    let Some(with) = query.with.as_ref().filter(|with| !with.recursive) else { return };
+    let ast::QueryBody::Select(select) = &query.body else { return };
+    let [ast::FromItem::Table(input)] = select.from.as_slice() else { return };
+    let name = input.relation.name.name();
+    let Some(index) = with.tables.iter().position(|table| table.name == name) else { return };
+    if !matches!(binder.ctes.kind(first + index), CteKind::Buffered(_)) {
+        return;
+    }
+    let mut references = 0;
+    syntax_walk::query(&mut query.clone(), &mut |place| {
+        if let Place::From(ast::FromItem::Table(table)) = place {
+            references += usize::from(table.relation.name.name() == name);
+        }
+    });
+    if references != 1 {
+        return;
+    }
+    let mut table = with.tables[index].clone();
+    if let ast::Statement::Query(own) = &mut *table.statement {
+        // OFFSET 0 keeps the reader's conditions out of the subquery.
+        let zero = ast::Literal { value: ast::LiteralValue::Integer(0), location: 0 };
+        own.offset.get_or_insert(ast::Expr::Literal(zero));
+    }
+    let (levels, visible) = (binder.scopes.depth(), first + index);
+    let table = Rc::new(table);
+    let kind = CteKind::Inline { table, recursive: false, levels, visible, is_volatile: false };
+    binder.ctes.set_kind(first + index, kind);
 }
 
 pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResult<BoundQuery> {

@@ -6,7 +6,7 @@ use functions::type_catalog::{TypeKind, base_type, element_type};
 use types::{Collation, Oid, SqlResult, SqlType, oid};
 
 use super::Binder;
-use super::coerce::composite_fields;
+use super::coerce::{composite_fields, domain_base};
 use super::collations::{is_collatable, undetermined};
 use super::record_names::{is_anonymous, shaped_type};
 use crate::CatalogView;
@@ -36,6 +36,32 @@ pub(super) fn text_format(catalog: &dyn CatalogView, collation: Oid) -> Option<K
 pub(super) fn declared_collation(catalog: &dyn CatalogView, stored: &str) -> Collation {
     let matters = |own: &Oid| has_language_order(catalog) || text_format(catalog, *own).is_some();
     collations::by_name(stored).filter(matters).map_or(Collation::Default, Collation::Implicit)
+}
+
+/// As [`declared_collation`], for a field of type `ty`. The field's collation always overrides a
+/// nondeterministic one of its domain.
+pub(super) fn field_collation(catalog: &dyn CatalogView, stored: &str, ty: Oid) -> Collation {
+    let inherited = collation_of(catalog, SqlType::new(ty)).applied();
+    if inherited.and_then(|own| catalog.collation(own)).is_some_and(|own| own.is_nondeterministic) {
+        return collations::by_name(stored).map_or(Collation::Default, Collation::Implicit);
+    }
+    declared_collation(catalog, stored)
+}
+
+/// The format that removes the trailing blanks of a domain over `bpchar` without a length, or of an
+/// array of it. Plan nodes ignore those blanks only in values of type `bpchar` itself.
+pub(super) fn unpadded_format(catalog: &dyn CatalogView, ty: Oid) -> Option<KeyFormat> {
+    if ty < oid::FIRST_USER_OID {
+        return None;
+    }
+    let element = element_type(catalog.types(), ty);
+    let base = domain_base(catalog, SqlType::new(if element == 0 { ty } else { element }));
+    let is_unsized = element != oid::BPCHAR && base.oid == oid::BPCHAR && base.modifier < 0;
+    is_unsized.then(|| KeyFormat {
+        is_padded: true,
+        is_compound: element != 0,
+        ..KeyFormat::new("", false)
+    })
 }
 
 /// The collation of a value. If it has none of its own, that is the collation of its type: `C` for
@@ -90,6 +116,7 @@ pub(super) fn has_field_collations(catalog: &dyn CatalogView, ty: SqlType) -> bo
         let is_name = matches!(field.oid, oid::NAME | oid::NAME_ARRAY);
         let usual = if is_name { collations::C } else { collations::DEFAULT };
         match collation_of(catalog, field).applied() {
+            Some(_) if unpadded_format(catalog, field.oid).is_some() => true,
             Some(own) if own != 0 && is_collatable(catalog, field.oid) => {
                 text_format(catalog, own) != text_format(catalog, usual)
             }
@@ -114,10 +141,13 @@ pub(super) fn compared_type(catalog: &dyn CatalogView, value: &Expr) -> SqlType 
 /// values themselves are.
 pub(super) fn key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Option<KeyFormat>> {
     if !has_field_collations(catalog, ty) {
-        return stored_key_format(catalog, ty);
+        return Ok(stored_key_format(catalog, ty)?.or_else(|| unpadded_format(catalog, ty.oid)));
     }
-    let fields = field_types(catalog, ty).into_iter().map(|field| key_format(catalog, field));
-    Ok(Some(KeyFormat::of_fields(&fields.collect::<SqlResult<Vec<_>>>()?)))
+    let fields = field_types(catalog, ty);
+    let formats = fields.iter().map(|field| key_format(catalog, *field));
+    let mut format = KeyFormat::of_fields(&formats.collect::<SqlResult<Vec<_>>>()?);
+    format.is_deterministic &= fields.iter().all(|own| unpadded_format(catalog, own.oid).is_none());
+    Ok(Some(format))
 }
 
 /// The format of the sort keys in an index or a partition key. There, the strings in records have the
@@ -146,13 +176,13 @@ pub fn stored_key_format(catalog: &dyn CatalogView, ty: SqlType) -> SqlResult<Op
 }
 
 /// The format of the sort keys by which values of this type and collation are tested for equality.
-/// There is one only under a nondeterministic collation.
+/// There is one only under a nondeterministic collation, and for an [`unpadded_format`].
 pub(super) fn equality_format(catalog: &dyn CatalogView, ty: SqlType) -> Option<KeyFormat> {
     let collation = catalog.collation(collation_of(catalog, ty).applied()?);
     let may_have =
         collation.is_some_and(|own| own.is_nondeterministic) || has_field_collations(catalog, ty);
-    let format = may_have.then(|| key_format(catalog, ty).ok()?)?;
-    format.filter(|format| !format.is_deterministic)
+    let format = may_have.then(|| key_format(catalog, ty).ok()?).flatten();
+    format.filter(|format| !format.is_deterministic).or_else(|| unpadded_format(catalog, ty.oid))
 }
 
 /// [`equality_format`] for a plan node that computes the sort keys itself. Records have none in a

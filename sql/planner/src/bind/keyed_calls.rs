@@ -7,6 +7,7 @@ use types::{Collation, SqlResult, oid};
 
 use super::key_formats::{
     compared_type, equality_format, has_field_collations, has_language_order, key_format,
+    unpadded_format,
 };
 use super::unsupported;
 use crate::explain::deparse::operator_name;
@@ -91,9 +92,9 @@ pub(super) fn use_sort_keys(
         Some(&(oid::RECORD | oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY | oid::ANYCOMPATIBLE))
     );
     let operands = arguments.iter().take(if may_compare_records { 2 } else { 0 });
-    let record = operands
-        .map(|operand| compared_type(catalog, operand))
-        .find(|ty| has_field_collations(catalog, *ty));
+    let record = operands.map(|operand| compared_type(catalog, operand)).find(|ty| {
+        has_field_collations(catalog, *ty) || unpadded_format(catalog, ty.oid).is_some()
+    });
     if record.is_none() && collation == Collation::Default && !has_language_order(catalog) {
         return Ok(false);
     }

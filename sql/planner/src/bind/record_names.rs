@@ -1,7 +1,9 @@
 //! Propagates the field names and types of anonymous records through function calls.
 
 use functions::ResolvedFunction;
-use functions::record_shapes::{fields, identifier, names, row_type, typed_row};
+use functions::record_shapes::{
+    fields, has_mixed_names, identifier, mixed_names, names, row_type, typed_row,
+};
 use types::{Collation, Oid, SqlType, oid};
 
 use super::collations::combined;
@@ -51,7 +53,7 @@ pub fn is_anonymous(ty: Oid) -> bool {
 
 /// Returns the type modifier for the common type of these values, if they are anonymous records or
 /// arrays of them. The modifier identifies their field names, and also their field types if those
-/// agree. It is -1 if the names differ or are unknown.
+/// agree. For names that differ or are unknown, see [`mixed_names`].
 pub fn common_shape(values: &[Expr]) -> i32 {
     let values = values.iter().filter(|value| !super::expressions::is_null_constant(value));
     let shapes = values.map(shaped_type).filter(|ty| is_anonymous(ty.oid)).map(|ty| ty.modifier);
@@ -61,7 +63,8 @@ pub fn common_shape(values: &[Expr]) -> i32 {
         } else if names_only(one) == names_only(other) {
             merged_shape(one, other).unwrap_or_else(|| names_only(one))
         } else {
-            -1
+            let [one, other] = [one, other].map(|shape| SqlType::with_modifier(oid::RECORD, shape));
+            mixed_names(identifier(one), identifier(other))
         }
     });
     common.unwrap_or(-1)
@@ -88,8 +91,11 @@ pub fn merged_shape(one: i32, other: i32) -> Option<i32> {
 /// identifies the record's field names and types. Returns the modifier that identifies the names
 /// alone.
 pub fn names_only(shape: i32) -> i32 {
-    names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
-        .map_or(-1, |names| row_type(names.to_vec()).modifier)
+    let ty = identifier(SqlType::with_modifier(oid::RECORD, shape));
+    if has_mixed_names(ty) {
+        return shape;
+    }
+    names(ty).map_or(-1, |names| row_type(names.to_vec()).modifier)
 }
 
 /// The type of an expression. For an anonymous record, the type also identifies the record's fields

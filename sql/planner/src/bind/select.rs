@@ -8,7 +8,7 @@ use super::coerce::{coerce_to_boolean, display_type, unknown_to_text};
 use super::collations::collate_sort_keys;
 use super::column_names::figure_name;
 use super::cte::with_ctes;
-use super::cte_buffers::add_buffers;
+use super::cte_buffers::{add_buffers, unbuffer_sole_input};
 use super::expressions::{bind_expr, location_of};
 use super::from::{bind_from_list, bind_row_count};
 use super::grouping::{
@@ -86,6 +86,7 @@ fn bind_query_with_locks(
 ) -> SqlResult<BoundQuery> {
     let first_cte = binder.ctes.count();
     with_ctes(binder, query.with.as_ref(), |binder| {
+        unbuffer_sole_input(binder, query, first_cte);
         let outer = binder.scopes.depth();
         binder.scopes.push(Boundary::Open);
         let bound = with_row_locks(binder, locks, |binder| {

@@ -13,3 +13,10 @@ select (with x as (select nextval('drawn') + g n) select g) from generate_series
 -- An endless query stops at its reader's LIMIT.
 select (with recursive n (i) as (select 1 union all select i + 1 from n), try as (select nextval('drawn') + g v from n) select v from try where v % 5 = 0 limit 1) from generate_series(1, 2) g order by g;
 select currval('drawn');
+-- So does a query that uses outer columns, if it is the only input of its reader.
+alter sequence drawn restart;
+select (with x as (select nextval('drawn') + g n from generate_series(1, 5)) select n from x limit 1) from generate_series(1, 2) g order by g;
+select exists (with x as (select nextval('drawn') + g n from generate_series(1, 5)) select from x where n > 0) from generate_series(1, 2) g order by g;
+select (with x (i, n) as (select i, nextval('drawn') + g from generate_series(1, 5) i) select n + n from x where i = 3 limit 1) from generate_series(1, 2) g order by g;
+select (with x as (select nextval('drawn') + g n from generate_series(1, 5)) select count(*) from x) from generate_series(1, 2) g order by g;
+select currval('drawn');

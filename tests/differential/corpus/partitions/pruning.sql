@@ -22,7 +22,7 @@ create table hashed_1 partition of hashed for values with (modulus 3, remainder 
 create table hashed_2 partition of hashed for values with (modulus 3, remainder 1);
 create table hashed_3 partition of hashed for values with (modulus 3, remainder 2);
 create table unsized (k bpchar) partition by list (k);
-create table unsized_1 partition of unsized for values in ('eu');
+create table unsized_1 partition of unsized for values in ('eu', 'eu ');
 create table unsized_2 partition of unsized default;
 create domain region as char(3);
 create table regions (k region) partition by list (k);

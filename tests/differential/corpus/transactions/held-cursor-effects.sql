@@ -1,0 +1,44 @@
+-- A WITH HOLD cursor calls volatile functions as it is fetched, and for its other rows at COMMIT.
+create table source (id int primary key);
+insert into source values (1), (2), (3);
+create table factor (n int);
+insert into factor values (1);
+create table written (id int, n int);
+create function note(id int) returns int language plpgsql as $$ begin insert into written select id, n from factor; return id; end $$;
+begin;
+declare closed no scroll cursor with hold for select note(id) from source;
+fetch 1 from closed;
+close closed;
+commit;
+select count(*) from written;
+truncate written;
+begin;
+declare kept no scroll cursor with hold for select note(id) from generate_series(1, 3) id;
+fetch 1 from kept;
+update factor set n = 2;
+commit;
+select * from written order by id;
+fetch all from kept;
+close kept;
+-- The query keeps its snapshot, and the transaction may have only read so far.
+truncate written;
+begin;
+declare unread cursor with hold for select note(id) from source order by id;
+commit;
+select * from written order by id;
+fetch all from unread;
+close unread;
+truncate written;
+begin;
+declare older cursor with hold for select note(id) from source order by id;
+delete from source where id = 3;
+commit;
+select * from written order by id;
+close older;
+-- An error in the remaining rows fails the COMMIT.
+truncate written;
+begin;
+declare failing cursor with hold for select 1 / (note(id) - 2) from source;
+commit;
+select count(*) from written;
+fetch 1 from failing;
