@@ -90,7 +90,8 @@ pub struct Chosen {
 impl Prepared {
     /// Whether Describe returns a RowDescription. A query gets one even if it has no columns.
     pub fn returns_rows(&self) -> bool {
-        let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
+        let is_query =
+            matches!(self.statement.as_deref(), Some(Statement::Query(_) | Statement::Fetch(_)));
         self.columns.as_ref().is_some_and(|columns| is_query || !columns.is_empty())
     }
 
@@ -263,6 +264,16 @@ impl Prepared {
         environment: &StatementEnvironment,
     ) -> SqlResult<Arc<planner::plan::Statement>> {
         Ok(Arc::clone(&self.generic_plan(environment)?.plan))
+    }
+
+    /// The generic plan, which the next execution reuses if it has the same `environment`.
+    pub fn plan_ahead(
+        &self,
+        environment: &Arc<StatementEnvironment>,
+    ) -> SqlResult<Arc<planner::plan::Statement>> {
+        let generic = self.generic_plan(environment)?;
+        *self.next_plan.lock() = Some((Arc::downgrade(environment), Arc::clone(&generic)));
+        Ok(Arc::clone(&generic.plan))
     }
 
     /// As [`Prepared::choose`], for a statement that is not an instance of a template.

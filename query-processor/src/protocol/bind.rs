@@ -1,7 +1,7 @@
 //! The Bind and Describe messages of the extended query protocol.
 //!
 //! Both check that a statement from an earlier Parse still fits the catalog. The check at Bind
-//! shares its environment with the Execute that follows.
+//! shares its environment and plan with the Execute that follows.
 
 use std::sync::Arc;
 
@@ -118,10 +118,10 @@ fn may_be_stale(session: &Session, prepared: &Arc<Prepared>) -> bool {
 fn check_plan(
     prepared: &Prepared,
     parameters: &[Datum],
-    environment: &StatementEnvironment,
+    environment: &Arc<StatementEnvironment>,
 ) -> SqlResult<()> {
     let left = [sqlstate::INSUFFICIENT_PRIVILEGE, sqlstate::SERIALIZATION_FAILURE];
-    let planned = guarded(|| match prepared.plan(environment) {
+    let planned = guarded(|| match prepared.plan_ahead(environment) {
         // Only the statement's own text gives the position of the error.
         Err(_) if prepared.is_shared => Ok(prepared.choose_again(parameters, environment)?.plan),
         planned => planned,

@@ -343,7 +343,7 @@ impl Running {
     pub fn is_query(&self) -> bool {
         match &self.source {
             Source::Plan { kind, .. } => *kind == StatementKind::Select,
-            Source::Rows { tag, .. } => tag.starts_with("SELECT "),
+            Source::Rows { tag, .. } => tag.starts_with("SELECT ") || tag.starts_with("FETCH "),
         }
     }
 }

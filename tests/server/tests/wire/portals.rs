@@ -97,12 +97,13 @@ fn prepared_fetch_has_the_columns_of_the_present_cursor() {
     let answer =
         wire.exchange(&[parse("f", "fetch c", &[]), parse("e", "execute missing", &[]), sync()]);
     assert_eq!(shape(&answer), "11Z");
-    for (list, count) in [("id", 1), ("id, v", 2)] {
+    for (list, count) in [("id", 1), ("id, v", 2), ("", 0)] {
         wire.run(&format!("begin; declare c cursor for select {list} from t"));
         let answer =
             wire.exchange(&[bind("", "f", &[]), describe('P', ""), execute("", 0), sync()]);
         assert_eq!(shape(&answer), "2TDCZ");
         assert_eq!(answer[1].body[..2], [0, count]);
+        assert_eq!(shape(&wire.run("fetch c")), "TDCZ");
         wire.run("commit");
     }
 }
