@@ -102,7 +102,9 @@ impl<'a> Database<'a> {
             self.holder.run(sql)?;
             self.held.push(*lock);
         }
-        Client::open(&self.address, self.transport, sequence.mode)
+        // Quorate ends a login after ten seconds, which a stall of the machine can exceed.
+        let open = || Client::open(&self.address, self.transport, sequence.mode);
+        open().or_else(|_| open())
     }
 
     /// Waits until the session has ended, because it may still be working through its input.
@@ -158,8 +160,7 @@ impl<'a> Database<'a> {
             self.act(&mut client, action)?;
             let awaited = self.await_backend(&mut client)?;
             let replies = &client.transcript.replies;
-            // Quorate can alter a table that an open portal reads.
-            is_complete = !replies.iter().any(|reply| reply.text.starts_with("C=55006"));
+            is_complete = !replies.iter().any(Reply::is_only_in_postgres);
             if !is_complete {
                 break;
             }

@@ -59,6 +59,12 @@ impl Reply {
             && postgres.rows.starts_with(&self.rows)
     }
 
+    /// Whether this is the refusal to alter a table that an open portal reads, or the warning about
+    /// a portal that was bound in a failed block.
+    pub fn is_only_in_postgres(&self) -> bool {
+        self.text.starts_with("C=55006") || self.text.contains("M=skipping cleanup for portal")
+    }
+
     /// Whether a notice may overtake this reply.
     pub fn is_result(&self) -> bool {
         b"TDCHdc".contains(&self.kind)

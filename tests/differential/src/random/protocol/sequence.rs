@@ -114,6 +114,7 @@ impl Sequence {
             unsent: Vec::new(),
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
+            may_suspend_writes: false,
             next_key: 100,
         };
         let mut reset = vec![generator.expand("reset")?];
@@ -183,6 +184,7 @@ struct Generator<'a> {
     /// The SQL that was last given to each statement and portal.
     statements: BTreeMap<&'static str, String>,
     portals: BTreeMap<&'static str, String>,
+    may_suspend_writes: bool,
     /// The key of the next row for COPY.
     next_key: i32,
 }
@@ -284,6 +286,7 @@ impl Generator<'_> {
         let declared = [&[][..], &[], &[], &[0], &[INT4_OID], &[INT4_OID, TEXT_OID], &[INT8_OID]];
         let types = self.pick(&declared).iter().copied().take(parameter_count(&sql)).collect();
         self.statements.insert(name, sql.clone());
+        self.may_suspend_writes |= sql.contains("returning");
         self.push(Request::Parse { name, sql, types });
         self.push_sometimes(30, Request::Describe('S', name));
         self.push_sometimes(12, Request::Sync);
@@ -329,6 +332,13 @@ impl Generator<'_> {
         let limit = self.pick(&[0, 0, 0, 0, 1, 1, 2, 2, 3, 100]);
         self.push(Request::Execute(portal, limit));
         self.copy_input(&self.portals.get(portal).cloned().unwrap_or_default());
+        // PostgreSQL hides the writes of a suspended portal until its end or a Sync.
+        if limit > 0 && self.may_suspend_writes {
+            match self.chance(40) {
+                true => self.push(Request::Sync),
+                false => self.execute(portal),
+            }
+        }
     }
 
     /// Adds a message that may well be out of place.
