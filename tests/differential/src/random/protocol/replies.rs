@@ -207,14 +207,18 @@ impl<'a> Streams<'a> {
 }
 
 /// Whether Quorate's first differing reply is one after which the servers cannot be compared. That is
-/// [`REFUSAL`], or a missing portal in a failed block, where PostgreSQL keeps that of a failed Bind.
+/// [`REFUSAL`], or another error for a portal that has failed in a failed block.
 pub fn is_accepted(quorate: &[Reply], postgres: &[Reply]) -> bool {
     let postgres = Streams::of(postgres);
     let differs = |last: &usize| Streams::of(&quorate[..=*last]).difference(&postgres).is_some();
     let Some(first) = (0..quorate.len()).find(differs) else { return false };
     let ready = quorate[..first].iter().rfind(|reply| reply.kind == b'Z');
     let is_failed = ready.is_some_and(|ready| ready.text == "E");
-    quorate[first].message == REFUSAL || is_failed && quorate[first].text.starts_with("C=34000")
+    let (actual, place) = (&quorate[first], Streams::of(&quorate[..first]).others.len());
+    let cannot_run = postgres.others.get(place).is_some_and(|it| it.text.starts_with("C=55000"));
+    let is_other_error =
+        actual.text.starts_with("C=34000") || cannot_run && actual.text.starts_with("C=25P02");
+    actual.message == REFUSAL || is_failed && is_other_error
 }
 
 #[derive(Default)]
