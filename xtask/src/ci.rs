@@ -29,6 +29,8 @@ const LOWEST_PRIORITY: i32 = 19;
 /// Selects the areas of the differential tests that are run a second time, with
 /// `--tiny-thresholds`. That option makes small inputs take the code paths for large data.
 const TINY_AREAS: &str = "--only=aggregates,conflict,copy,dml,joins,transactions,windows";
+/// Selects the areas that are also run with `--no-shortcuts`.
+const PLAIN_AREAS: &str = "--only=conflict,copy,dml,joins,temporary,windows";
 
 /// The options that select what to run instead of the default (base) tier of tests.
 #[derive(Args, Default)]
@@ -177,12 +179,14 @@ impl Run {
 
     fn generators(&self) -> Outcome {
         let tiny = format!("diff-postgres --stored --tiny-thresholds=1 {TINY_AREAS}");
+        let plain = format!("diff-postgres --stored --no-shortcuts {PLAIN_AREAS}");
         let mixed = "diff-postgres --interleavings=mixed --seed=1 --rounds=12";
         in_parallel(
             || self.differential("reference plans", 90, "reference-plan"),
             || {
                 combine([
                     self.differential("corpus with tiny thresholds", 60, &tiny),
+                    self.differential("corpus without shortcuts", 30, &plain),
                     self.differential("interleavings", 30, mixed),
                 ])
             },

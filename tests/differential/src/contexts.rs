@@ -287,7 +287,7 @@ pub fn run(
             let listed: Vec<&str> = listed.map(|one| one.sql.as_str()).collect();
             let script = context.script(script, stored, &known);
             let [postgres, quorate] =
-                both.map(|server| runner::run_script(&script, &server.address));
+                both.map(|server| runner::run_script(&script, &server.address, None));
             let place = format!("{context:?} {}", script.path());
             for ((statement, postgres), quorate) in
                 script.statements.iter().zip(postgres?).zip(quorate?)

@@ -22,6 +22,7 @@ use crate::compare::{Difference, compare, compare_binary};
 use crate::contexts::{self, Context};
 use crate::corpus::{self, Script, Statement};
 use crate::known::{self, Known, Rates};
+use crate::no_shortcuts::{self, NeededRules};
 use crate::report::{Finding, Report};
 use crate::servers::{Instance, Layout, Servers};
 use crate::{random, runner, tiny_thresholds};
@@ -69,6 +70,10 @@ pub struct Options {
     #[arg(long, value_name = "REASON", conflicts_with_all = ["quorate", "update_answers", "record"])]
     #[arg(value_parser = ["outdated", "wait", "row-by-row", "tables", "hot-key"])]
     force_restart: Option<String>,
+    /// Turn off all shortcuts of sessions and commits. For the corpus, also turn off the optimizer's
+    /// rules, except those in tests/differential/needed-rules.toml.
+    #[arg(long, conflicts_with_all = ["quorate", "update_answers", "record"])]
+    no_shortcuts: bool,
     /// With --protocol: connect to Quorate with TLS.
     #[arg(long, requires = "protocol", conflicts_with_all = ["quorate", "gateway", "divided"])]
     pub tls: bool,
@@ -128,17 +133,19 @@ fn run_comparison(options: &Options) -> Result<(), String> {
         return contexts::run(&options.contexts, &folder, (&scripts, &stored), &servers);
     }
     let known = known::read(&folder)?;
+    let rules = options.no_shortcuts.then(|| NeededRules::read(&folder)).transpose()?;
     let server_count = scripts.len().min(options.random.jobs as usize);
     if options.stored {
         let expected = answers.read(&scripts)?;
-        let actual = runner::on_quorate(&scripts, &start_quorate(options, server_count)?)?;
+        let actual =
+            runner::on_quorate(&scripts, &start_quorate(options, server_count)?, rules.as_ref())?;
         return report_differences(options, &folder, &known, &scripts, &expected, &actual);
     }
     let postgres = start_postgres(options)?;
     let quorate = start_quorate(options, server_count)?;
     let (reference, actual) = thread::scope(|scope| {
         let reference = scope.spawn(|| runner::on_postgres(&scripts, &postgres));
-        let actual = runner::on_quorate(&scripts, &quorate);
+        let actual = runner::on_quorate(&scripts, &quorate, rules.as_ref());
         (reference.join().expect("the runner does not panic"), actual)
     });
     let (reference, actual) = (reference?, actual?);
@@ -162,6 +169,7 @@ pub fn start_quorate(options: &Options, count: usize) -> Result<Vec<Instance>, S
     let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
     let mut arguments = options.tiny.server_arguments();
     arguments.extend(options.layout.server_arguments());
+    arguments.extend(options.no_shortcuts.then(|| no_shortcuts::SERVER_ARGUMENT.to_owned()));
     let environment = match options.random.interleaving_mode() {
         Some(_) => random::interleavings::SERVER_ENVIRONMENT,
         None if options.random.protocol => random::protocol::SERVER_ENVIRONMENT,
@@ -197,7 +205,12 @@ fn report_differences(
     for ((script, postgres), quorate) in scripts.iter().zip(postgres).zip(quorate) {
         for ((statement, postgres), quorate) in script.statements.iter().zip(postgres).zip(quorate)
         {
-            let found = differences(&statement.sql, postgres, quorate);
+            let found = match options.no_shortcuts
+                && no_shortcuts::describes_plan(&statement.sql, postgres)
+            {
+                true => Vec::new(),
+                false => differences(&statement.sql, postgres, quorate),
+            };
             let finding =
                 (!found.is_empty()).then(|| explain(script, statement, found, known, &mut is_used));
             report.add(&script.area, finding);
@@ -208,7 +221,8 @@ fn report_differences(
     } else {
         report.print(options.listed);
     }
-    if options.only.is_empty() {
+    // A known difference may be caused by a rule.
+    if options.only.is_empty() && !options.no_shortcuts {
         let unused = known.iter().zip(&is_used).filter(|(_, is_used)| !**is_used);
         let unused: Vec<&str> = unused.map(|(entry, _)| entry.statement.as_str()).collect();
         if !unused.is_empty() {

@@ -20,6 +20,7 @@ mod costs;
 mod diff_postgres;
 mod imports;
 mod known;
+mod no_shortcuts;
 mod random;
 mod reference_plan;
 mod report;

@@ -8,6 +8,7 @@ use std::thread;
 
 use super::canonical::{self, Response, has_result_set};
 use super::corpus::Script;
+use super::no_shortcuts::NeededRules;
 use super::servers::Instance;
 use super::side::Side;
 use super::wire::{Address, Connection};
@@ -44,7 +45,7 @@ pub fn on_postgres(scripts: &[Script], server: &Instance) -> Result<Reference, S
     let existing = values(&mut observer, USER_OBJECTS)?;
     let mut responses = Vec::new();
     for script in scripts {
-        responses.push(run_script(script, &server.address)?);
+        responses.push(run_script(script, &server.address, None)?);
         let mut left = values(&mut observer, USER_OBJECTS)?;
         left.retain(|object| !existing.contains(object));
         if !left.is_empty() {
@@ -58,15 +59,20 @@ pub fn on_postgres(scripts: &[Script], server: &Instance) -> Result<Reference, S
     Ok(Reference { version: version.concat(), responses })
 }
 
-/// Runs the files on all servers at once, and returns the answers in the order of `scripts`.
-pub fn on_quorate(scripts: &[Script], servers: &[Instance]) -> Result<Vec<Vec<Response>>, String> {
+/// Runs the files on all servers at once, and returns the answers in the order of `scripts`. With
+/// `rules`, the optimizer's other rules are off.
+pub fn on_quorate(
+    scripts: &[Script],
+    servers: &[Instance],
+    rules: Option<&NeededRules>,
+) -> Result<Vec<Vec<Response>>, String> {
     let costs: Vec<usize> = scripts.iter().map(|script| script.statements.len()).collect();
     let shares = divide(&costs, servers.len());
     thread::scope(|scope| {
         let mut workers = Vec::new();
         for (server, share) in servers.iter().zip(&shares) {
             workers.push(scope.spawn(move || {
-                let run = |&index: &usize| run_script(&scripts[index], &server.address);
+                let run = |&index: &usize| run_script(&scripts[index], &server.address, rules);
                 share.iter().map(run).collect::<Result<Vec<_>, String>>()
             }));
         }
@@ -94,8 +100,17 @@ fn divide(costs: &[usize], count: usize) -> Vec<Vec<usize>> {
     shares
 }
 
-pub fn run_script(script: &Script, address: &Address) -> Result<Vec<Response>, String> {
+pub fn run_script(
+    script: &Script,
+    address: &Address,
+    rules: Option<&NeededRules>,
+) -> Result<Vec<Response>, String> {
     let mut side = Side::open(address, &format!("diff_{}", script.name.replace('-', "_")))?;
+    if let Some(switch) = rules.map(|rules| rules.switch(script))
+        && !side.run(|open| open.simple(&switch, None)).is_ok_and(|answer| answer.error.is_none())
+    {
+        return Err(format!("{}: could not turn off the rules: {switch}", script.path()));
+    }
     let mut responses = Vec::new();
     for statement in &script.statements {
         let (sql, copy) = (statement.sql.as_str(), statement.copy.as_deref());
