@@ -515,7 +515,7 @@ mod tests {
         let epoch = usage.epoch();
         usage.counters(10, 5, "select b");
         assert!(usage.epoch() > epoch);
-        assert_eq!(usage.statements.len(), MAXIMUM_STATEMENTS - EVICTION_BATCH + 1);
-        assert!(usage.statements.iter().all(|one| one.key().text != "select a17"));
+        assert_eq!(usage.statements.held().len(), MAXIMUM_STATEMENTS - EVICTION_BATCH + 1);
+        assert!(usage.statements.held().iter().all(|one| one.key().text != "select a17"));
     }
 }
