@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(sizes.get(key, || Ok(slow(FIRST_ENTRIES))).ok(), Some(1));
         assert_eq!(size(key, 2), Some(1));
         assert_eq!(size((key.0, Some(2)), 3), Some(3), "an index");
-        sizes.0.insert(key, (1, Instant::now()));
+        sizes.0.held().insert(key, (1, Instant::now()));
         assert_eq!(size(key, 4), Some(4));
     }
 }
