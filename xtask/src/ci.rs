@@ -181,8 +181,19 @@ impl Run {
         let tiny = format!("diff-postgres --stored --tiny-thresholds=1 {TINY_AREAS}");
         let plain = format!("diff-postgres --stored --no-shortcuts {PLAIN_AREAS}");
         let mixed = "diff-postgres --interleavings=mixed --seed=1 --rounds=12";
+        let restarted = |reason| {
+            let areas = "--only=transactions,dml,conflict";
+            let corpus = format!("diff-postgres --stored --force-restart={reason} {areas}");
+            self.differential(&format!("corpus with {reason} restarts"), 20, &corpus)
+        };
         in_parallel(
-            || self.differential("reference plans", 90, "reference-plan"),
+            || {
+                combine([
+                    self.differential("reference plans", 90, "reference-plan"),
+                    restarted("outdated"),
+                    restarted("hot-key"),
+                ])
+            },
             || {
                 combine([
                     self.differential("corpus with tiny thresholds", 60, &tiny),

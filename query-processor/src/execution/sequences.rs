@@ -54,11 +54,11 @@ fn with_restarted<T>(
 /// snapshot. The sequence's counter is not transactional, so the counter already follows the newest
 /// definition.
 fn newest_definition(
-    services: &Services,
-    catalog: &Catalog,
+    environment: &StatementEnvironment,
     oid: Oid,
     known: &Sequence,
 ) -> SqlResult<Sequence> {
+    let (services, catalog) = (&environment.services, &*environment.catalog);
     let storage = &services.storage;
     if storage.catalog_changed_at() <= catalog.version {
         return Ok(known.clone());
@@ -69,9 +69,11 @@ fn newest_definition(
         return Ok(known.clone());
     };
     // Fail if the table that owns the sequence was truncated since the snapshot. After TRUNCATE …
-    // RESTART IDENTITY, new values would collide with rows that this snapshot still sees.
+    // RESTART IDENTITY, new values would collide with rows that this snapshot still sees. Under READ
+    // COMMITTED, a statement that uses the table has waited for the TRUNCATE.
     let rows = |catalog: &Catalog, table| catalog.relation(table).map(|table| table.table_id);
     if let Some((table, _)) = known.owned_by
+        && !environment.transaction.is_read_committed()
         && rows(&present, table) != rows(catalog, table)
     {
         return Err(changed_concurrently(catalog, table));
@@ -102,10 +104,8 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
         Ok((after, value))
     });
     restarted.unwrap_or_else(|| {
-        let (services, newest) = (
-            &environment.services,
-            newest_definition(&environment.services, &environment.catalog, oid, definition)?,
-        );
+        let (services, newest) =
+            (&environment.services, newest_definition(environment, oid, definition)?);
         let value = if environment.draws_remotely() {
             let (draws, home) =
                 (environment.usage.count_draw(oid), home_table(environment, &newest));
@@ -117,8 +117,7 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
         };
         // Check the definition again: a TRUNCATE … RESTART IDENTITY may have committed while a
         // block of sequence values was being reserved.
-        newest_definition(&environment.services, &environment.catalog, oid, definition)
-            .map(|_| value)
+        newest_definition(environment, oid, definition).map(|_| value)
     })
 }
 
@@ -141,10 +140,8 @@ pub fn set_sequence_value(
     lock_sequence(environment, oid)?;
     environment.session.fetched_values.forget(oid);
     with_restarted(&environment.transaction, oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
-        let (services, newest) = (
-            &environment.services,
-            newest_definition(&environment.services, &environment.catalog, oid, definition)?,
-        );
+        let (services, newest) =
+            (&environment.services, newest_definition(environment, oid, definition)?);
         services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
         // Wait until the other nodes have applied the commit of this `setval`. A transaction that
         // is already open on another node takes no new snapshot, so nothing else would make it see

@@ -207,6 +207,10 @@ async fn describe_statement(session: &mut Session, name: &str) -> SqlResult<()> 
 
 /// Fails if the statement now returns other columns. Any other error is left to Bind.
 async fn check_columns(session: &mut Session, prepared: &Prepared) -> SqlResult<()> {
+    // SET TRANSACTION must still be possible.
+    if session.block.is_explicit() && session.block.transaction().is_none() {
+        return Ok(());
+    }
     if let Some(statement) = &prepared.statement {
         choose_age(session, statement).await?;
     }

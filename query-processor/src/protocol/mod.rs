@@ -108,6 +108,15 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
                 send_error(&mut session, &error, text.as_deref().unwrap_or_default());
             }
         }
+        // A client may wait long after it has prepared a statement, as asyncpg does. Nothing has run
+        // yet, so the statement takes a new snapshot when it does.
+        if kind == b'H'
+            && pipeline == Pipeline::Preparing
+            && let Some(block) = session.block.get_mut().filter(|block| !block.is_explicit())
+        {
+            block.discard_transaction();
+            session.live.set_snapshot_time(None);
+        }
         session.client.release_finished();
         if session.client.has_message() {
             continue_pipeline(&mut session, pipeline).await;
@@ -122,7 +131,7 @@ async fn continue_pipeline(session: &mut Session, pipeline: Pipeline) {
         // The node adds the notifications, and must know which commits have been answered.
         settle_locks(&session.services, &session.cell).await;
         report_state(session, None, false);
-        if session.client.flush_due().await.is_err() {
+        if session.client.flush_unless_stopped().await.is_err() {
             session.client.disconnect();
         }
     } else {
@@ -187,7 +196,7 @@ async fn wait_for_input(
         report_state(session, *idle_since, false);
     }
     session.client.release_notices();
-    if session.client.flush_due().await.is_err() {
+    if session.client.flush_unless_stopped().await.is_err() {
         return Next::End;
     }
     session.client.handle().clear_cancel();

@@ -26,6 +26,7 @@ const HOT_FOR: Duration = Duration::from_secs(2);
 /// The maximum number of keys that are tracked as hot (contended). For contended keys beyond this
 /// limit, writers do not queue, and conflicts are detected only at COMMIT.
 const MAXIMUM_KEYS: Threshold = Threshold::new(4_096, 1..=8);
+const USES_PER_SWEEP: usize = 4_096;
 
 #[derive(Default)]
 pub struct HotKeys {
@@ -34,11 +35,22 @@ pub struct HotKeys {
     /// The number of hot (contended) keys, kept here so that it can be read without the mutex. It
     /// is nearly always zero.
     count: AtomicUsize,
+    /// How often [`HotKeys::any`] has found a key.
+    uses: AtomicUsize,
 }
 
 impl HotKeys {
     pub fn any(&self) -> bool {
-        self.count.load(Ordering::Relaxed) > 0
+        if self.count.load(Ordering::Relaxed) == 0 {
+            return false;
+        }
+        // A key that nobody writes again must not keep all writes on the slower path.
+        if self.uses.fetch_add(1, Ordering::Relaxed).is_multiple_of(USES_PER_SWEEP) {
+            let mut keys = self.keys.lock();
+            keys.retain(|_, contended| contended.elapsed() < HOT_FOR);
+            self.count.store(keys.len(), Ordering::Relaxed);
+        }
+        true
     }
 
     /// Marks `key` as hot. Called when a transaction has lost a conflict on the key, or has waited

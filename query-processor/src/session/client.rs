@@ -248,12 +248,31 @@ impl Client {
         self.connection.recall_queued();
     }
 
-    pub async fn flush_due(&mut self) -> std::io::Result<()> {
+    async fn flush_due(&mut self) -> std::io::Result<()> {
         if self.has_due() {
             self.wait_for_reads().await;
         }
         self.queued_at = None;
         self.connection.flush_until(self.replies.due()).await
+    }
+
+    /// As [`Client::flush_due`], but fails if the session is terminated while its client does not read.
+    pub async fn flush_unless_stopped(&mut self) -> std::io::Result<()> {
+        let handle = self.handle.clone();
+        let stopped = async {
+            loop {
+                let signalled = handle.signalled();
+                if handle.stop_reason().is_immediate() {
+                    return;
+                }
+                signalled.await;
+            }
+        };
+        tokio::select! {
+            biased;
+            sent = self.flush_due() => sent,
+            () = stopped => Err(std::io::ErrorKind::Interrupted.into()),
+        }
     }
 
     /// Has the due output sent as soon as the session waits.

@@ -31,6 +31,7 @@ use crate::session::Session;
 use crate::session::admission::count_temporary_objects;
 use crate::session::block::Block;
 use crate::session::block_state::BlockState;
+use crate::session::cursor_rows::finish_held_cursors;
 use crate::session::ddl::apply_on_commit_actions;
 use crate::session::ddl_merge::Merge;
 use crate::session::execute::run_blocking;
@@ -43,7 +44,6 @@ use crate::session::locking::{note_commit, release_with_commit, validate_stateme
 use crate::session::snapshot::statement_environment;
 use crate::session::standby::wait_for_standby;
 use crate::session::table_locks::{note_refusal, wait_for_leases};
-use crate::statements::cursors::finish_held_cursors;
 use crate::transaction::{Transaction, notify};
 
 /// These counters are registered once, to keep the metric lookup off the commit path.

@@ -12,6 +12,7 @@ pub(crate) mod block_state;
 pub(crate) mod client;
 pub(crate) mod commit;
 mod commit_stages;
+pub(crate) mod cursor_rows;
 pub(crate) mod ddl;
 mod ddl_merge;
 pub(crate) mod execute;

@@ -17,7 +17,7 @@ pub async fn send_due(session: &mut Session) {
         settle_locks(&session.services, &session.cell).await;
         session.client.queue_due().await;
     }
-    if session.client.is_queue_overdue() && session.client.flush_due().await.is_err() {
+    if session.client.is_queue_overdue() && session.client.flush_unless_stopped().await.is_err() {
         session.client.disconnect();
     }
 }

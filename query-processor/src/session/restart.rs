@@ -40,7 +40,7 @@ pub fn may_restart(session: &Session, bound: &BoundPlan) -> bool {
         return !session.block.get().is_some_and(|block| matches!(block.age(), Age::At(_)));
     }
     // Other writers wait for a transaction with a reservation, and may hold their keys' locks meanwhile.
-    bound.plan().kind != StatementKind::Select
+    !matches!(bound.plan().kind, StatementKind::Select | StatementKind::Call)
         && (session.services.hot_keys.any() && Shortcut::HotKeys.is_on() || forced::has_hot_keys())
         && !session.retry.losses.has_reservation()
 }

@@ -221,8 +221,8 @@ fn report_differences(
     } else {
         report.print(options.listed);
     }
-    // A known difference may be caused by a rule.
-    if options.only.is_empty() && !options.no_shortcuts {
+    // A known difference may be caused by a rule, or by optimistic mode.
+    if options.only.is_empty() && !options.no_shortcuts && options.force_restart.is_none() {
         let unused = known.iter().zip(&is_used).filter(|(_, is_used)| !**is_used);
         let unused: Vec<&str> = unused.map(|(entry, _)| entry.statement.as_str()).collect();
         if !unused.is_empty() {

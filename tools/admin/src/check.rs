@@ -4,7 +4,7 @@ mod output;
 
 use std::time::Duration;
 
-use ::check::{Event, Request};
+use check::{Event, Request};
 use clap::Args;
 use exit::{Code, Exit};
 use hyper::StatusCode;

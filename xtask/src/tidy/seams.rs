@@ -47,6 +47,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "libs/certificates/src/credentials.rs",
             "tools/admin/",
             "tools/blue-green/",
+            "tools/check/",
             "tools/demo/",
             "tools/endpoint/",
             "tools/import/",

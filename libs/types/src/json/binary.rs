@@ -12,6 +12,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use limits::shared::Publish;
+
 use super::view::{Index, JsonbRef};
 use super::{Builder, Json, MAX_DEPTH, compare_keys};
 use crate::error::SqlResult;
@@ -101,7 +103,7 @@ impl Jsonb {
             large.was_searched.store(true, Ordering::Relaxed);
             return self.view();
         }
-        self.view().with_index(large.index.get_or_init(|| Index::of(self.view()).into()))
+        self.view().with_index(large.index.get_or_publish(|| Index::of(self.view()).into()))
     }
 
     pub fn to_tree(&self) -> Json {

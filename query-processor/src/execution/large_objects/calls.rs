@@ -32,6 +32,7 @@ pub fn call(
     use Datum::{Bytea, Int4, Int8};
     // A restart cannot undo the use of a descriptor.
     crate::execution::locking::collection::stop(environment)?;
+    environment.transaction.do_not_wait();
     let call = Call { environment, store: Store::new(environment), name };
     let descriptors = &environment.session.large_objects;
     Ok(match (name, arguments) {

@@ -101,6 +101,8 @@ pub fn send(environment: &StatementEnvironment, operation: Operation) -> SqlResu
         ));
     }
     collection::stop(environment)?;
+    // A restart cannot undo every request, so the statement must not stop at a hot key any more.
+    environment.transaction.do_not_wait();
     let (reply, receiver): (_, Receiver<SqlResult<Rows>>) = sync_channel(1);
     let requester = environment.session.requester().ok_or_else(session_ended)?;
     let mut request = Request { operation, reply };

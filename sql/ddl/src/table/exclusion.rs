@@ -54,10 +54,8 @@ pub(crate) fn add_exclusion(
         require_exclusion_operator(ddl.scope(), table, method, &column, &operator)?;
         elements.push(Element { column, name, operator });
     }
-    let predicate = match &exclude.predicate {
-        Some(predicate) => Some(expressions::bind_index_predicate(ddl.scope(), table, predicate)?),
-        None => None,
-    };
+    let bind = |predicate| expressions::bind_index_predicate(ddl.scope(), table, predicate);
+    let predicate = exclude.predicate.as_ref().map(bind).transpose()?;
     let names: Vec<String> = elements.iter().map(|element| element.name.clone()).collect();
     let name = match &constraint.name {
         Some(name) if names::is_taken(ddl.catalog(), table.schema, Some(table), name) => {

@@ -65,3 +65,7 @@ begin read only;
 explain (analyze, costs off, timing off, summary off) delete from job where false;
 rollback;
 drop function logged cascade;
+
+-- A row's old and new values.
+with old as (select id, n from job where id = 2 for update), new as (update job set n = 77 where id = 2 returning id, n)
+select old.n, new.n from old join new using (id);

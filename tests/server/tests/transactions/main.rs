@@ -9,6 +9,7 @@ mod hermitage;
 mod locks;
 mod online_ddl;
 mod past_reads;
+mod restarts;
 mod retries;
 mod size;
 mod workloads;

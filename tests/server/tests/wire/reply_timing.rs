@@ -183,3 +183,36 @@ fn tag_of_a_suspended_portal_counts_the_rows_of_its_last_execute() {
         assert_eq!(last.map(Message::text).as_deref(), Some(tag), "{sql}");
     }
 }
+
+#[test]
+fn terminated_session_releases_its_locks_although_its_client_does_not_read() {
+    let server = Server::start(Options::default());
+    let (mut other, mut wire) = (Wire::start(&server), Wire::start(&server));
+    wire.run(&format!("begin; {WAIT_FOR_LOCK}"));
+    wire.send(&frontend::query(&"select repeat('x', 30000);".repeat(600)));
+    let is_blocked = || {
+        let before = server.cpu_ticks();
+        std::thread::sleep(QUIET);
+        (server.cpu_ticks() <= before + 2).then_some(())
+    };
+    tests::wait::poll(Duration::from_secs(60), is_blocked)
+        .expect("the session waits for its client");
+    other.run(&format!("select pg_terminate_backend({})", wire.process_id));
+    other.run(WAIT_FOR_LOCK);
+}
+
+#[test]
+fn statement_that_was_prepared_without_sync_sees_later_commits() {
+    let server = Server::start(Options::default());
+    let (mut other, mut wire) = (Wire::start(&server), Wire::start(&server));
+    other.run("create table note (id int primary key)");
+    let parse = frontend::parse("count", "select count(*) from note", &[]);
+    wire.send(&[parse, frontend::describe('S', "count"), frontend::flush()].concat());
+    wire.until('T');
+    other.run("insert into note values (1)");
+    let run = [frontend::bind("", "count", &[]), frontend::execute("", 0), frontend::sync()];
+    assert_eq!(values(&wire.exchange(&run)), ["1"]);
+    wire.run("begin");
+    wire.exchange(&[frontend::describe('S', "count"), frontend::sync()]);
+    wire.run("set transaction isolation level serializable");
+}

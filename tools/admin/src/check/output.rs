@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use ::check::{Event, Problem, Progress, Skipped, Totals};
+use check::{Event, Problem, Progress, Skipped, Totals};
 use exit::{Code, Exit};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
