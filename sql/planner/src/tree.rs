@@ -89,7 +89,9 @@ pub fn effects(root: &mut Bound, columns: &mut Columns) -> Effects {
     for bound in columns.ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
         each_statement_node(bound, &mut columns.subqueries, &mut |node| {
             let locks_rows = matches!(node, Logical::Lock { .. });
-            found.calls_volatile = found.calls_volatile || !locks_rows && is_volatile_node(node);
+            // The nodes of subqueries are visited too, so one that only locks rows does not count.
+            found.calls_volatile = found.calls_volatile
+                || !locks_rows && is_volatile_by(node, walk::calls_volatile_function);
             found.is_volatile |= found.calls_volatile || locks_rows;
             found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
                 if tables.iter().any(|table| table.3 != LockWait::SkipLocked));
@@ -99,6 +101,11 @@ pub fn effects(root: &mut Bound, columns: &mut Columns) -> Effects {
 }
 
 fn is_volatile_node(node: &mut Logical) -> bool {
+    is_volatile_by(node, walk::has_effects)
+}
+
+/// Whether the node itself is volatile, or `test` accepts one of its expressions.
+fn is_volatile_by(node: &mut Logical, test: fn(&Expr) -> bool) -> bool {
     let volatile = |call: &SetCall| call.function.volatility == Volatility::Volatile;
     let mut found = match &*node {
         Logical::Lock { .. } => true,
@@ -121,6 +128,6 @@ fn is_volatile_node(node: &mut Logical) -> bool {
         | Logical::SetOperation(_)
         | Logical::Recursive(_) => false,
     };
-    node.expressions_mut(&mut |expr| found = found || walk::has_effects(expr));
+    node.expressions_mut(&mut |expr| found = found || test(expr));
     found
 }

@@ -69,3 +69,17 @@ drop function logged cascade;
 -- A row's old and new values.
 with old as (select id, n from job where id = 2 for update), new as (update job set n = 77 where id = 2 returning id, n)
 select old.n, new.n from old join new using (id);
+
+-- A correlated locking subquery skips the rows that the loop has changed.
+create table seat (id int primary key, car int, taken int);
+insert into seat select g, g % 3, 0 from generate_series(1, 9) g;
+do $$
+declare found_seat record;
+begin
+    for found_seat in
+        select (select id from seat free where car = seat.car and taken = 0 order by id limit 1 for update) from seat order by seat.id
+    loop
+        update seat set taken = taken + 1 where id = found_seat.id;
+    end loop;
+end $$;
+select * from seat order by id;
