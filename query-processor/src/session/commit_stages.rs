@@ -60,7 +60,7 @@ static COMMIT_SECONDS: LazyLock<metrics::Histogram> =
 struct Built {
     request: CommitRequest,
     /// The writes of a large transaction, which `request` publishes.
-    staged: Option<StagedCommit>,
+    staged: Option<Box<StagedCommit>>,
     /// Set if the transaction's DDL may be merged with concurrent changes.
     merge: Option<Box<Merge>>,
 }
@@ -75,7 +75,7 @@ struct Turn {
 struct Decision {
     id: TransactionId,
     result: Result<Timestamp, CommitFailure>,
-    staged: Option<StagedCommit>,
+    staged: Option<Box<StagedCommit>>,
 }
 
 /// Commits the open block. Sets `notification_key` to the key of its notifications, if it has any.
@@ -163,7 +163,7 @@ async fn build_request(
     notification_key: &mut Option<Bytes>,
 ) -> SqlResult<Option<Built>> {
     let staged = match transaction.is_large(&session.services) {
-        true => Some(Box::pin(stage_writes(session, transaction)).await?),
+        true => Some(Box::new(Box::pin(stage_writes(session, transaction)).await?)),
         false => None,
     };
     *notification_key = fold_notifications(session, transaction)?;
@@ -231,7 +231,7 @@ async fn decide(
     let began = turn.began;
     let (id, result) = loop {
         let id = request.id;
-        let result = submit(session, transaction, request, staged.as_ref(), turn).await?;
+        let result = submit(session, transaction, request, staged.as_deref(), turn).await?;
         let (Err(CommitFailure::Refused(refusal)), Some(merge)) = (&result, &mut merge) else {
             break (id, result);
         };
@@ -284,13 +284,13 @@ async fn finish(
             session.block.advance_last_commit(tau);
             READ_WRITE_COMMITTED.increment(1);
             if let Some(staged) = staged {
-                Box::pin(resolve_staged(session, staged, tau)).await;
+                Box::pin(resolve_staged(session, *staged, tau)).await;
             }
             Ok(())
         }
         Err(CommitFailure::Refused(refusal)) => {
             if let Some(staged) = staged {
-                Box::pin(abort_staged(session, staged, &refusal)).await;
+                Box::pin(abort_staged(session, *staged, &refusal)).await;
             }
             Err(refusal_error(session, transaction, refusal)?)
         }

@@ -35,6 +35,7 @@ pub struct LiveSession {
     snapshot_time: AtomicI64,
 }
 
+#[derive(Clone)]
 struct CurrentActivity {
     state: &'static str,
     query: Arc<str>,
@@ -49,17 +50,16 @@ struct CurrentActivity {
     awaited_lock: Option<&'static str>,
 }
 
-impl CurrentActivity {
-    /// A text that may have a subscription's password is shown without its constants.
-    fn shown_query(&self) -> String {
-        let shown = &self.query[..self.query.floor_char_boundary(SHOWN_QUERY_BYTES)];
-        let lower = shown.to_ascii_lowercase();
-        let has_secret =
-            ["password", "postgres://", "postgresql://"].iter().any(|word| lower.contains(word));
-        match has_secret && lower.contains("subscription") {
-            true => syntax::normalize::redact(shown, false),
-            false => shown.to_owned(),
-        }
+/// A text that may have a subscription's password is shown without its constants. Removing them checks
+/// limits, so the caller must hold no lock.
+fn shown_query(query: &str) -> String {
+    let shown = &query[..query.floor_char_boundary(SHOWN_QUERY_BYTES)];
+    let lower = shown.to_ascii_lowercase();
+    let has_secret =
+        ["password", "postgres://", "postgresql://"].iter().any(|word| lower.contains(word));
+    match has_secret && lower.contains("subscription") {
+        true => syntax::normalize::redact(shown, false),
+        false => shown.to_owned(),
     }
 }
 
@@ -169,11 +169,9 @@ impl LiveSession {
     pub fn last_statement(&self, now: i64) -> Option<LastStatement> {
         let current = self.current.lock();
         let ended_at = if current.state == "idle" { current.state_changed_at } else { now };
-        Some(LastStatement {
-            started_at: current.query_started_at?,
-            text: current.shown_query(),
-            ended_at,
-        })
+        let (started_at, query) = (current.query_started_at?, Arc::clone(&current.query));
+        drop(current);
+        Some(LastStatement { started_at, text: shown_query(&query), ended_at })
     }
 
     pub fn restore(&self, last: LastStatement) {
@@ -184,13 +182,13 @@ impl LiveSession {
     }
 
     pub fn shown(&self) -> SessionActivity {
-        let current = self.current.lock();
+        let current = self.current.lock().clone();
         SessionActivity {
             state: current.state.to_owned(),
-            query: current.shown_query(),
+            query: shown_query(&current.query),
             transaction_number: current.transaction_number,
             awaited_lock: current.awaited_lock.map(str::to_owned),
-            application_name: current.application_name.clone(),
+            application_name: current.application_name,
             transaction_started_at: current.transaction_started_at,
             query_started_at: current.query_started_at,
             state_changed_at: current.state_changed_at,
@@ -232,6 +230,7 @@ impl SessionList {
     }
 
     pub fn shown(&self) -> Vec<SessionActivity> {
-        self.0.held().iter().map(|session| session.value().shown()).collect()
+        let sessions = Vec::from_iter(self.0.held().iter().map(|one| Arc::clone(one.value())));
+        sessions.iter().map(|session| session.shown()).collect()
     }
 }
