@@ -226,7 +226,8 @@ fn assert_commit_mutants_are_detected(part: usize) {
                 Mutation::IgnoreChangedKeys
                 | Mutation::IgnoreRanges
                 | Mutation::IgnoreGaps
-                | Mutation::IgnorePublishedLocks,
+                | Mutation::IgnorePublishedLocks
+                | Mutation::CommitWithoutLock,
             ) => 1,
             Mutant::Commit(_) => 0,
             _ => continue,
