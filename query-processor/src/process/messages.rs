@@ -364,7 +364,12 @@ pub enum Request {
     ForgetChanges { table: TableId, rows: u64 },
     /// Applies a session's LISTEN and UNLISTEN commands. Response: its previous channels, as
     /// `BTreeMap<String, Timestamp>`.
-    Listen { process_id: i32, database: Oid, changes: Vec<ListenAction> },
+    Listen {
+        process_id: i32,
+        database: Oid,
+        changes: Vec<ListenAction>,
+        ready_at: Option<std::time::SystemTime>,
+    },
     /// Undoes a `Listen` request: restores the session's earlier LISTEN `channels`. Response: `()`.
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
     /// Lists the channels that a session listens on. Response: `Vec<String>`.

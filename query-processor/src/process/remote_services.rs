@@ -154,7 +154,8 @@ impl NotificationService for RemoteNode {
         changes: &[ListenAction],
     ) -> BTreeMap<String, Timestamp> {
         let (process_id, database) = (mailbox.process_id(), mailbox.database());
-        let request = Request::Listen { process_id, database, changes: changes.to_vec() };
+        let (changes, ready_at) = (changes.to_vec(), mailbox.taken_at());
+        let request = Request::Listen { process_id, database, changes, ready_at };
         self.rpc.call(&request).unwrap_or_default()
     }
 

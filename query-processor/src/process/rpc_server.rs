@@ -227,8 +227,11 @@ fn answer_shared(
             respond(services, &sql_to_wire(sequences.states(services, wanted)))
         }
         Request::ForgetSequence { sequence } => respond(services, &sequences.forget(sequence)),
-        Request::Listen { process_id, database, changes } => {
+        Request::Listen { process_id, database, changes, ready_at } => {
             let mailbox = notifications.mailbox(process_id, database);
+            if let Some(time) = ready_at {
+                mailbox.make_due(time);
+            }
             respond(services, &Arc::clone(notifications).change(services, &mailbox, &changes))
         }
         Request::RestoreChannels { process_id, database, channels } => {

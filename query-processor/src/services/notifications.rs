@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use limits::shared::Mutex;
@@ -79,7 +79,12 @@ struct MailboxState {
     /// The channels that the session listens on, each with the timestamp after which its
     /// notifications are delivered.
     channels: BTreeMap<String, Timestamp>,
-    queue: VecDeque<Notification>,
+    /// The undelivered notifications, each with the time of its arrival.
+    queue: VecDeque<(SystemTime, Notification)>,
+    /// How many at the front of `queue` are delivered even after UNLISTEN.
+    due: usize,
+    /// When the session last looked for notifications, between two transactions.
+    taken_at: Option<SystemTime>,
     bytes: usize,
     /// When the first notification in `queue` arrived.
     oldest_at: Option<Instant>,
@@ -87,11 +92,12 @@ struct MailboxState {
 }
 
 impl MailboxState {
-    fn take_queue(&mut self) -> VecDeque<Notification> {
+    fn take_queue(&mut self) -> VecDeque<(SystemTime, Notification)> {
         if self.bytes > 0 {
             ALL_WAITING_BYTES.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
         }
         self.oldest_at = None;
+        self.due = 0;
         std::mem::take(&mut self.queue)
     }
 }
@@ -149,10 +155,27 @@ impl Mailbox {
             .severity(types::Severity::Fatal)
             .hint("Notifications are delivered only between transactions."));
         }
+        waiting.taken_at = Some(SystemTime::now());
+        let due = waiting.due;
+        let queue = waiting.take_queue().into_iter().enumerate();
         // The transaction during which a notification arrived may have run UNLISTEN.
-        let mut queue = waiting.take_queue();
-        queue.retain(|notification| waiting.channels.contains_key(&notification.channel));
-        Ok(queue)
+        let wanted = queue.filter_map(|(place, (_, one))| {
+            (place < due || waiting.channels.contains_key(&one.channel)).then_some(one)
+        });
+        Ok(wanted.collect())
+    }
+
+    pub fn taken_at(&self) -> Option<SystemTime> {
+        self.waiting.lock().taken_at
+    }
+
+    /// Protects the notifications that had arrived by `time` from a later UNLISTEN. A query
+    /// processor process can run UNLISTEN before the node has relayed its earlier ReadyForQuery,
+    /// with which these are sent.
+    pub fn make_due(&self, time: SystemTime) {
+        let mut waiting = self.waiting.lock();
+        let arrived = waiting.queue.partition_point(|(at, _)| *at <= time);
+        waiting.due = waiting.due.max(arrived);
     }
 
     fn put(&self, database: Oid, notification: &Notification, tau: Timestamp) {
@@ -173,7 +196,7 @@ impl Mailbox {
             waiting.overflowed = true;
             waiting.take_queue();
         } else {
-            waiting.queue.push_back(notification.clone());
+            waiting.queue.push_back((SystemTime::now(), notification.clone()));
         }
         drop(waiting);
         self.wake.notify_one();
@@ -336,13 +359,13 @@ impl NotificationService for Notifications {
                 ListenAction::EndAll => waiting.channels.clear(),
             }
         }
-        let listens = !waiting.channels.is_empty();
+        let (listens, has_due) = (!waiting.channels.is_empty(), waiting.due > 0);
         drop(waiting);
         if listens {
             self.listeners.held().insert(mailbox.process_id, Arc::clone(mailbox));
             services.check_listener_role(mailbox.process_id);
             self.poll(services);
-        } else {
+        } else if !has_due {
             self.listeners.held().remove(&mailbox.process_id);
         }
         before

@@ -246,8 +246,9 @@ pub async fn set_constraints(
             sqlstate::NO_ACTIVE_SQL_TRANSACTION,
             "SET CONSTRAINTS can only be used in transaction blocks",
         ));
-        return tag("SET CONSTRAINTS");
     }
+    // The setting also applies to the rest of a pipeline's implicit transaction.
+    session.ensure_block();
     let environment = statement_environment(session).await?;
     let mut chosen = Vec::new();
     match &set.constraints {

@@ -172,10 +172,32 @@ fn unexpected_message_during_copy_ends_the_session() {
 }
 
 #[test]
-fn unlisten_drops_the_notifications_that_arrived_during_its_transaction() {
-    let (server, mut wire) = start();
-    wire.run("listen news; listen sport");
-    wire.run("begin; unlisten news");
-    Wire::start(&server).run("notify news; notify sport");
-    assert_eq!(kinds(&wire.run("commit")), "CAZ");
+fn unlisten_drops_only_the_notifications_that_arrived_during_its_transaction() {
+    for isolation in [&[][..], &["--qp-isolation", "process"]] {
+        let server = Server::start(Options::default().with(isolation));
+        let mut wire = Wire::start(&server);
+        for _ in 0..200 {
+            wire.run("listen news");
+            wire.send(&[frontend::query("notify news"), frontend::query("unlisten *")].concat());
+            let answer = [wire.until_ready(), wire.until_ready()];
+            assert_eq!(answer.map(|one| kinds(&one)), ["CAZ", "CZ"], "{isolation:?}");
+        }
+        wire.run("listen news; listen sport");
+        wire.run("begin; unlisten news");
+        Wire::start(&server).run("notify news; notify sport");
+        assert_eq!(kinds(&wire.run("commit")), "CAZ", "{isolation:?}");
+    }
+}
+
+#[test]
+fn set_constraints_applies_to_the_rest_of_its_pipeline() {
+    let (_server, mut wire) = start();
+    wire.run("create table c (id int references t deferrable initially deferred)");
+    let run = |sql| [bound("", sql), execute("", 0)].concat();
+    let (immediate, orphan) = ("set constraints all immediate", "insert into c values (9)");
+    let parent = "insert into t values (9, 9)";
+    let answer = wire.exchange(&[run(immediate), run(orphan), run(parent), sync()]);
+    assert_eq!((kinds(&answer).as_str(), errors(&answer).as_str()), ("12NC12EZ", "23503"));
+    wire.run(immediate);
+    assert_eq!(errors(&wire.exchange(&[run(orphan), run(parent), sync()])), "");
 }
