@@ -93,7 +93,10 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
         }
         let kind = frame.kind;
         // A panic while a message is handled ends only this session.
-        let result = AssertUnwindSafe(handle_message(&mut session, frame)).catch_unwind().await;
+        let result = {
+            let handled = std::pin::pin!(handle_message(&mut session, frame));
+            AssertUnwindSafe(handled).catch_unwind().await
+        };
         match result.unwrap_or_else(|_| Err(panicked())) {
             Ok(Next::Continue) => pipeline = pipeline.after(kind),
             Ok(Next::End) => return close_session(session).await,

@@ -258,6 +258,12 @@ impl Client {
 
     /// As [`Client::flush_due`], but fails if the session is terminated while its client does not read.
     pub async fn flush_unless_stopped(&mut self) -> std::io::Result<()> {
+        // Usually the socket takes all of it at once.
+        if !self.uncertain_reads.is_uncertain()
+            && let Some(sent) = futures::FutureExt::now_or_never(self.flush_due())
+        {
+            return sent;
+        }
         let handle = self.handle.clone();
         let stopped = async {
             loop {

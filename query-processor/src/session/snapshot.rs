@@ -187,12 +187,13 @@ fn new_environment(
     let handle = session.client.handle().clone();
     // This may resolve `search_path`, which can be of any length.
     let mut environment =
-        errors::guarded(|| Ok(StatementEnvironment::new(services, cell, handle, scope)))?;
+        errors::guarded(|| Ok(Arc::new(StatementEnvironment::new(services, cell, handle, scope))))?;
     if let Some((role, name)) = session.functions.role() {
+        let environment = Arc::get_mut(&mut environment).expect("the environment is new");
         environment.fix_role(*role);
         environment.role.set_name(Arc::clone(name));
     }
-    Ok(Arc::new(environment))
+    Ok(environment)
 }
 
 /// Like [`statement_environment`], but for the extended query protocol, where one statement takes
