@@ -368,7 +368,7 @@ pub enum Request {
         process_id: i32,
         database: Oid,
         changes: Vec<ListenAction>,
-        ready_at: Option<std::time::SystemTime>,
+        ready_at: Option<Timestamp>,
     },
     /// Undoes a `Listen` request: restores the session's earlier LISTEN `channels`. Response: `()`.
     RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },

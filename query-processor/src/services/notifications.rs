@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use limits::shared::Mutex;
@@ -27,6 +27,7 @@ use protocol::storage::{Direction, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{TransactionStatus, Write};
 use protocol::{Timestamp, TransactionId};
+use runtime::clock::machine_time;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -79,12 +80,12 @@ struct MailboxState {
     /// The channels that the session listens on, each with the timestamp after which its
     /// notifications are delivered.
     channels: BTreeMap<String, Timestamp>,
-    /// The undelivered notifications, each with the time of its arrival.
-    queue: VecDeque<(SystemTime, Notification)>,
+    /// The undelivered notifications, each with its arrival on the clock that all processes share.
+    queue: VecDeque<(Timestamp, Notification)>,
     /// How many at the front of `queue` are delivered even after UNLISTEN.
     due: usize,
     /// When the session last looked for notifications, between two transactions.
-    taken_at: Option<SystemTime>,
+    taken_at: Option<Timestamp>,
     bytes: usize,
     /// When the first notification in `queue` arrived.
     oldest_at: Option<Instant>,
@@ -92,7 +93,7 @@ struct MailboxState {
 }
 
 impl MailboxState {
-    fn take_queue(&mut self) -> VecDeque<(SystemTime, Notification)> {
+    fn take_queue(&mut self) -> VecDeque<(Timestamp, Notification)> {
         if self.bytes > 0 {
             ALL_WAITING_BYTES.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
         }
@@ -155,7 +156,7 @@ impl Mailbox {
             .severity(types::Severity::Fatal)
             .hint("Notifications are delivered only between transactions."));
         }
-        waiting.taken_at = Some(SystemTime::now());
+        waiting.taken_at = Some(machine_time());
         let due = waiting.due;
         let queue = waiting.take_queue().into_iter().enumerate();
         // The transaction during which a notification arrived may have run UNLISTEN.
@@ -165,14 +166,14 @@ impl Mailbox {
         Ok(wanted.collect())
     }
 
-    pub fn taken_at(&self) -> Option<SystemTime> {
+    pub fn taken_at(&self) -> Option<Timestamp> {
         self.waiting.lock().taken_at
     }
 
     /// Protects the notifications that had arrived by `time` from a later UNLISTEN. A query
     /// processor process can run UNLISTEN before the node has relayed its earlier ReadyForQuery,
     /// with which these are sent.
-    pub fn make_due(&self, time: SystemTime) {
+    pub fn make_due(&self, time: Timestamp) {
         let mut waiting = self.waiting.lock();
         let arrived = waiting.queue.partition_point(|(at, _)| *at <= time);
         waiting.due = waiting.due.max(arrived);
@@ -196,7 +197,7 @@ impl Mailbox {
             waiting.overflowed = true;
             waiting.take_queue();
         } else {
-            waiting.queue.push_back((SystemTime::now(), notification.clone()));
+            waiting.queue.push_back((machine_time(), notification.clone()));
         }
         drop(waiting);
         self.wake.notify_one();
