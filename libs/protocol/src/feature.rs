@@ -138,6 +138,13 @@ features! {
         CompactOutcomes: "Storage expires the outcomes of commits by the time in their ids, and stores their pages by columns.",
         ReadReservations: "A transaction that keeps failing can reserve the rows on which it failed.",
     }
+    V6 {
+        WokenWaiters: "A lock request waits at its server until it is granted or cancelled.",
+        ReleaseTimes: "A grant tells when each lock was last released by a commit.",
+        ExpiringNotifications: "Notifications are stored by time, and expire by range.",
+        OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
+        IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
+    }
 }
 
 #[cfg(test)]

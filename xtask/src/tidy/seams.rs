@@ -42,6 +42,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "journal/src/group/pacing.rs",
             "journal/src/group/wire.rs",
             "transactions/commit/",
+            "transactions/coordination/",
             "cluster/replication/src/service",
             "cluster/data-directory/",
             "libs/certificates/src/credentials.rs",

@@ -37,6 +37,7 @@ pub mod campaign;
 mod client;
 pub mod clock;
 mod committer;
+pub mod coordination;
 mod damage;
 mod delivered;
 pub mod disk;

@@ -1,8 +1,12 @@
 //! The deliberate bugs that the simulator must detect.
 
+use std::sync::LazyLock;
+
 use adjudicator::Mutation;
 use commit::Mutation as Rule;
 use simulation_core::request::Omission;
+
+use crate::coordination;
 
 /// A deliberate bug, which the checkers must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +42,8 @@ pub enum Mutant {
     Reads(commit::Mutation),
     Pending(commit::Mutation),
     Journal(journal::Mutation),
+    /// The position of a bug in [`coordination::bugs`].
+    Coordination(usize),
 }
 
 impl Mutant {
@@ -57,6 +63,7 @@ impl Mutant {
             Mutant::Reads(_) => Some("clocks"),
             Mutant::Pending(_) => Some("distant"),
             Mutant::Journal(_) => Some("damage"),
+            Mutant::Coordination(number) => coordination::bugs().nth(number).map(|bug| bug.plan),
             _ => None,
         }
     }
@@ -67,7 +74,13 @@ impl Mutant {
 /// Two other mutants are tested only by the core simulator and the model checker. The first
 /// treats a lost commit decision as an abort, which this simulator does not detect
 /// within a few hundred seeds. The second lets a deposed leader append, which openraft prevents.
-pub const MUTANTS: &[(&str, Mutant)] = &[
+pub static MUTANTS: LazyLock<Vec<(&str, Mutant)>> = LazyLock::new(|| {
+    let bugs = coordination::bugs().enumerate();
+    let bugs = bugs.map(|(number, bug)| (bug.description, Mutant::Coordination(number)));
+    BELOW_SESSIONS.iter().copied().chain(bugs).collect()
+});
+
+const BELOW_SESSIONS: &[(&str, Mutant)] = &[
     (
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),

@@ -23,6 +23,7 @@ use storage::StorageOptions;
 use transport::{Network, Security, Services, Sockets, TransportConfig};
 
 use crate::clock::{SimulatedClock, Skew};
+use crate::coordination::Workload;
 use crate::delivered::{Delivered, Positions};
 use crate::net::{Net, NodeSockets};
 use crate::plan::Plan;
@@ -54,10 +55,16 @@ pub struct Setup {
     pub trimmed: Arc<Mutex<Positions>>,
     pub omissions: Arc<Omissions>,
     pub large: large::SharedRecord,
+    pub workloads: Vec<(&'static str, Arc<dyn Workload>)>,
     pub trace: Trace,
 }
 
 impl Setup {
+    /// How far the simulation has come.
+    pub fn stage(&self) -> large::Stage {
+        self.large.lock().stage
+    }
+
     /// One of this process's independent sources of random numbers.
     pub fn random(&self, stream: u64) -> Random {
         Random::new(self.plan.seed << 32 ^ self.node << 24 ^ self.incarnation << 8 ^ stream)
@@ -260,6 +267,12 @@ impl Node {
             }
             if self.plan.changes_placement {
                 crate::tenants::start(self, setup);
+            }
+        }
+        for (_, workload) in setup.workloads.iter().cloned() {
+            match description.role.serves_sql() {
+                true => workload.start(self, setup),
+                false => workload.start_without_sessions(self, setup),
             }
         }
         while !self.member.try_leave().await {

@@ -11,6 +11,7 @@ use simulation_core::plan::{MILLI, SECOND};
 use simulation_core::random::Random;
 use simulation_core::request::Omission;
 
+use crate::coordination;
 pub use crate::mutants::{MUTANTS, Mutant};
 use crate::operator::Operation;
 use crate::regions::Regions;
@@ -61,6 +62,13 @@ pub const SCALING: [(&str, &str); 2] = [
 /// to one of them.
 pub fn large_mixes() -> impl Iterator<Item = &'static str> + Clone {
     MIXES.into_iter().map(|(name, _)| name).chain([GAINS.0, "moves", GAINS.0])
+}
+
+/// The plan `coordination` adds the [coordination workloads](crate::coordination) to these mixes in
+/// turn, and `coordination:NAME` to one mix.
+pub fn coordination_mixes() -> impl Iterator<Item = &'static str> + Clone {
+    ["calm", "processes", "network", "disks", "clocks", "storm", "replace", "regions", DISTANT.0]
+        .into_iter()
 }
 
 /// An inclusive range from which the seed draws a value.
@@ -273,6 +281,8 @@ pub struct Plan {
     pub has_standbys: bool,
     /// Whether the nodes run the [large workload](crate::large).
     pub has_large: bool,
+    /// The [coordination workloads](crate::coordination) that the nodes run.
+    pub subjects: Vec<&'static str>,
     pub changes_placement: bool,
     pub damages_wal: bool,
     pub regions: Option<Regions>,
@@ -298,6 +308,16 @@ impl Plan {
     /// is `None`, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(mutant.and_then(Mutant::mix));
+        if let Some(name) = mix {
+            let (workload, base) = name.split_once(':').map_or((name, None), |(a, b)| (a, Some(b)));
+            let subjects = coordination::subjects_of(workload);
+            if !subjects.is_empty() {
+                let base = base.or_else(|| {
+                    coordination_mixes().nth(seed as usize % coordination_mixes().count())
+                });
+                return Plan::new(seed, base, mutant).map(|plan| plan.with_subjects(subjects));
+            }
+        }
         let base = match mix {
             Some("large") => large_mixes().nth(seed as usize % large_mixes().count()),
             other => other.and_then(|name| name.strip_prefix("large:")),
@@ -409,6 +429,7 @@ impl Plan {
             clocks_beyond: random.per_mille(mix.clocks_beyond),
             has_standbys: mix.standbys,
             has_large: false,
+            subjects: Vec::new(),
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
             regions: Regions::draw(seed, mix),
@@ -426,6 +447,12 @@ impl Plan {
         self.config.history_age_nanos = Random::new(!self.seed).pick(&[300, 1_000, 20_000]) * MILLI;
         let storm = if self.script.is_empty() { 20 * SECOND } else { self.storm };
         Plan { has_large: true, clients: 1, storm, tick: 10 * MILLI, ..self }
+    }
+
+    /// Makes time for the coordination workloads, whose leases last seconds.
+    fn with_subjects(self, subjects: Vec<&'static str>) -> Plan {
+        let storm = if self.script.is_empty() { 15 * SECOND } else { self.storm };
+        Plan { subjects, clients: 1, storm, tick: self.tick.max(5 * MILLI), ..self }
     }
 
     /// Short, so that nodes also abort large transactions that are only slow.

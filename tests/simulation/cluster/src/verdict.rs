@@ -51,6 +51,9 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
     if let Some(Mutant::Journal(mutation)) = plan.mutant {
         mutation.inject();
     }
+    if let Some(Mutant::Coordination(number)) = plan.mutant {
+        crate::coordination::bugs().skip(number).take(1).for_each(|bug| (bug.inject)());
+    }
     if plan.has_large {
         // A few rows then make several blocks and steps.
         protocol::threshold::make_tiny(NonZeroU64::MIN.saturating_add(plan.seed));
@@ -84,6 +87,9 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
         world.trace.fault(fault.to_string());
     }
     large::verdict::judge(&world.large.lock(), &world.delivered.transactions(), &world.trace);
+    for (_, workload) in &world.workloads {
+        workload.judge(&world.delivered.transactions(), &world.trace);
+    }
     let storages = world.storages();
     if let Some(tau) = storages.iter().map(|(_, storage)| storage.watermark()).min() {
         compare_replicas(&world, &storages, tau);

@@ -34,6 +34,7 @@ use uuid::Uuid;
 
 use crate::client::{self, Context, Record};
 use crate::clock::{START, Skew};
+use crate::coordination::{self, Workload};
 use crate::damage::{self, Rounds};
 use crate::delivered::{Delivered, Positions};
 use crate::disk::SimulatedEngine;
@@ -151,6 +152,7 @@ pub struct World {
     clients: Running,
     pub(crate) record: Arc<Mutex<Record>>,
     pub(crate) large: SharedRecord,
+    pub(crate) workloads: Vec<(&'static str, Arc<dyn Workload>)>,
     endpoints: Arc<Mutex<Vec<u64>>>,
     /// These pins protect a snapshot from garbage collection. The replicas are compared at that
     /// snapshot when the simulation ends.
@@ -260,6 +262,7 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
 
 impl World {
     pub fn new(plan: Plan, print: bool) -> World {
+        let workloads = coordination::workloads(&plan);
         let trace = Trace::new(print);
         let panics: Arc<Mutex<Vec<String>>> = Arc::default();
         let recorded = panics.clone();
@@ -296,6 +299,7 @@ impl World {
             clients,
             record,
             large: SharedRecord::default(),
+            workloads,
             endpoints: Arc::default(),
             pins: Vec::new(),
             panics,
@@ -333,6 +337,10 @@ impl World {
             let audited = &world.large.lock().audited;
             !plan.has_large || world.endpoints.lock().iter().all(|node| audited.contains(node))
         });
+        for (name, workload) in self.workloads.clone() {
+            let fault = format!("Liveness: the workload `{name}` never finishes");
+            self.require(RECOVERY, &fault, |world| workload.is_finished(&world.endpoints.lock()));
+        }
         is_finishing.store(true, Ordering::SeqCst);
         let committed = self.delivered.last_transactions();
         self.require(RECOVERY, "Liveness: clients are not served after the last fault", |world| {
@@ -633,6 +641,7 @@ impl World {
             trimmed: machine.trimmed.clone(),
             omissions: Arc::default(),
             large: self.large.clone(),
+            workloads: self.workloads.clone(),
             trace: self.trace.clone(),
         };
         let (opened, failed) = (running.node.clone(), running.failed.clone());

@@ -1,0 +1,26 @@
+//! The workload and checker for taking all row locks of a statement after it has run.
+
+use std::sync::Arc;
+
+use protocol::transaction::DecidedTransaction;
+
+use super::{Bug, Subject, Workload};
+use crate::node::{Node, Setup};
+use crate::trace::Trace;
+
+pub const SUBJECT: Subject =
+    Subject { name: "collection", bugs: BUGS, marks: &[], new: || Arc::new(Record) };
+
+const BUGS: &[Bug] = &[];
+
+struct Record;
+
+impl Workload for Record {
+    fn start(self: Arc<Self>, _: &Arc<Node>, _: &Setup) {}
+
+    fn is_finished(&self, _: &[u64]) -> bool {
+        true
+    }
+
+    fn judge(&self, _: &[DecidedTransaction], _: &Trace) {}
+}

@@ -1,0 +1,1 @@
+//! DDL leases and barriers.

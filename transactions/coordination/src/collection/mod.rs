@@ -1,0 +1,1 @@
+//! Taking all row locks of a statement after it has run.

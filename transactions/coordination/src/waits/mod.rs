@@ -1,0 +1,1 @@
+//! Waiting for row and table locks, cancellation and deadlocks.
