@@ -2,7 +2,6 @@
 
 pub mod bootstrap;
 pub mod flow_control;
-pub mod lock_network;
 pub mod node_view;
 pub mod peers;
 pub mod processors;

@@ -117,7 +117,7 @@ impl Server {
         let token = token::generate();
         let server = Server {
             checks: CheckService::new(status.clone(), role, token.clone()),
-            locks: crate::sql::lock_network::start(&member, &rpc, options.transactions.lock_lease),
+            locks: lock_service::start(&member, &rpc, options.transactions.lock_lease),
             options,
             description,
             directory,

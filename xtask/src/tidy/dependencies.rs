@@ -27,8 +27,8 @@ enum Layer {
     Role,
     /// Cluster-wide services on top of the roles: membership and backup.
     Cluster,
-    /// The crates for standby replication and for the data directory. They may import the
-    /// membership and archive crates.
+    /// The crates for standby replication, the data directory and the lock service. They may import
+    /// the membership and archive crates.
     Replication,
     QueryProcessor,
     Client,
@@ -54,7 +54,9 @@ enum Layer {
 fn layer(folder: &str) -> Option<Layer> {
     Some(match folder {
         "cluster/membership" | "cluster/archive" => Layer::Cluster,
-        "cluster/replication" | "cluster/data-directory" => Layer::Replication,
+        "cluster/replication" | "cluster/data-directory" | "cluster/lock-service" => {
+            Layer::Replication
+        }
         "tools/admin" | "tools/blue-green" | "tools/check" | "tools/demo" => Layer::Command,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {

@@ -81,6 +81,8 @@ pub struct Node {
     pub plan: Arc<Plan>,
     pub trace: Trace,
     pub services: Services,
+    /// Set by [`crate::coordination::lock_service::connect`].
+    pub locks: OnceLock<Arc<locks::Client>>,
     is_ready: AtomicBool,
 }
 
@@ -119,6 +121,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
         plan: setup.plan.clone(),
         trace: setup.trace.clone(),
         services,
+        locks: OnceLock::new(),
         is_ready: AtomicBool::new(false),
     };
     let node = opened.get_or_init(|| Arc::new(node));

@@ -8,6 +8,7 @@
 pub mod advisory;
 pub mod barriers;
 pub mod collection;
+pub mod lock_service;
 pub mod notifications;
 pub mod sequences;
 pub mod waits;
