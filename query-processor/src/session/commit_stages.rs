@@ -118,6 +118,10 @@ async fn finish_statements(
         Box::pin(finish_deferred(session, transaction)).await?;
         Box::pin(finish_held_cursors(session)).await?;
     }
+    // The locks of an implicit transaction that writes nothing have protected nothing.
+    if !session.block.is_explicit() {
+        transaction.forget_unused_locks();
+    }
     let has_temporary = session.block.catalog().is_some_and(|all| all.has_temporary_objects());
     if transaction.has_only_read() && !has_temporary {
         // The transaction may have dropped the last temporary object.

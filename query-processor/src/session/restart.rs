@@ -11,7 +11,7 @@ use types::SqlResult;
 
 use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::attempt::Runner;
+use crate::execution::locking::attempt::{Awaited, Runner, release_needless};
 use crate::execution::locking::collection::Collection;
 use crate::execution::locking::tables::{
     Changes, lock_plan, takes_row_locks, writes_redefined_table,
@@ -91,9 +91,15 @@ impl ClientStatement<'_> {
             }
             Restart::Outdated => Changes::None,
             Restart::TablesChanged(changes) => changes,
-            Restart::WaitFor(keys, mode) => {
+            Restart::WaitFor(keys, mode, awaited) => {
+                let (transaction, waiter) = (&environment.transaction, Arc::clone(&environment));
+                let mark = transaction.locks.mark();
                 let request = acquire_locks(&environment, &keys, mode, Wait::Queue);
                 self.session.client.wait_for_lock(request).await?;
+                if awaited != Awaited::Keys && transaction.tau_start() > environment.snapshot() {
+                    let release = move || release_needless(&waiter, mark, (mode, awaited));
+                    run_blocking(self.session, release).await?;
+                }
                 // Further rows may be locked too, and a worker waits for them without restarts.
                 self.bound.leave_connection_thread();
                 Changes::None

@@ -16,7 +16,7 @@ use types::SqlResult;
 use crate::services::Services;
 use crate::services::temporary_tables::local_keys;
 use crate::transaction::{Inner, Transaction};
-use crate::write_set::{Spilled, Step};
+use crate::write_set::{Spilled, Step, is_system_key};
 
 /// In a cluster, a transaction above this size is staged as a large transaction even if it fits in
 /// memory. An ordinary multi-shard commit must finish before the shards' votes expire, which takes
@@ -124,11 +124,14 @@ impl Transaction {
         let rewritten = self.tables.rewritten_and_written();
         let inner = &mut *self.inner.lock();
         let has_written = !inner.writes.is_empty() || inner.has_staged;
-        let (writes, row_deltas) = inner.writes.take_all();
+        let (writes, row_deltas, deleted_again) = inner.writes.take_all();
         let mut request = request_at(self.id(self.tau_start()), self.tau_start(), writes);
         request.row_deltas = row_deltas;
+        // Such a write changes no row, so validation from storage finds it only in the lock log.
+        let unchanged = deleted_again.into_iter().filter(|key| !is_system_key(key));
+        request.checks.extend(unchanged.map(|key| Check { key, class: ConflictClass::Exclusive }));
         if !inner.checks.is_empty() {
-            let (locks, _) = inner.checks.take_all();
+            let (locks, ..) = inner.checks.take_all();
             for lock in locks.iter() {
                 let position = request.writes.search(lock.key).ok();
                 let written = position.and_then(|position| request.writes.get(position)?.class);

@@ -27,7 +27,7 @@ pub(crate) mod notify;
 mod overlap;
 mod prefetch;
 pub(crate) mod read_set;
-mod read_timestamps;
+pub(crate) mod read_timestamps;
 pub(crate) mod read_view;
 mod reads;
 mod serializable_reads;
@@ -90,6 +90,8 @@ struct Inner {
     /// The keys that are checked for conflicts at COMMIT without being written, such as those of
     /// locked rows. They are stored as writes without a value.
     checks: WriteSet,
+    /// Whether `checks` has more than the [claims of locks](Transaction::claim_lock).
+    has_requested_checks: bool,
     step: Step,
     frames: nesting::Frames,
     undo: Vec<Undo>,
@@ -256,6 +258,7 @@ impl Transaction {
             inner: Mutex::new(Inner {
                 writes: WriteSet::default(),
                 checks: WriteSet::default(),
+                has_requested_checks: false,
                 step: 0,
                 frames: nesting::Frames::default(),
                 undo: Vec::new(),
@@ -487,13 +490,36 @@ impl Transaction {
         self.spill_timestamps(directory)
     }
 
-    pub fn check(&self, Check { key, class }: Check) {
+    pub fn check(&self, check: Check) {
         let mut inner = self.inner.lock();
+        inner.has_requested_checks = true;
+        self.add_check(&mut inner, check);
+    }
+
+    /// Adds the check of a row that a writing statement has locked and then left unchanged.
+    pub fn claim_lock(&self, check: Check) {
+        self.add_check(&mut self.inner.lock(), check);
+    }
+
+    /// Drops the claims of such locks if the transaction has done nothing else.
+    pub fn forget_unused_locks(&self) {
+        let mut inner = self.inner.lock();
+        if !inner.has_requested_checks
+            && !inner.checks.is_empty()
+            && inner.writes.is_empty()
+            && inner.deferred.is_empty()
+            && inner.fresh.is_empty()
+        {
+            inner.checks = WriteSet::default();
+        }
+    }
+
+    fn add_check(&self, inner: &mut Inner, Check { key, class }: Check) {
         // Skip this conflict check if the key already has one that is at least as strong. A
         // rollback cannot leave the key unchecked, because a rollback that would keep the new check
         // also keeps the earlier one.
         if inner.checks.class_in_memory(&key).is_none_or(|held| held > Some(class)) {
-            self.note_claim(&inner, &key, Some(class));
+            self.note_claim(inner, &key, Some(class));
             let version = inner.version(BufferedWrite::whole(None, Some(class)));
             inner.checks.insert(key, version);
         }

@@ -335,7 +335,8 @@ impl WriteSet {
 
     /// Removes all writes, and returns them in key order, with each key's versions merged into one
     /// write. Panics if any writes are spilled.
-    pub fn take_all(&mut self) -> (Run, Vec<RowDelta>) {
+    /// Also returns the checked keys that were inserted and deleted again.
+    pub fn take_all(&mut self) -> (Run, Vec<RowDelta>, Vec<Bytes>) {
         assert!(self.spilled.is_empty(), "spilled writes are staged before the commit");
         let memory = std::mem::take(&mut *self.memory.change(None, 0));
         let keys = memory.len();
@@ -347,11 +348,18 @@ impl WriteSet {
         (self.sizes, self.emptied) = Default::default();
         let (mut writes, mut row_deltas) =
             (RunBuilder::with_capacity(memory.len(), bytes), Vec::new());
+        let mut deleted_again = Vec::new();
         memory.consume(|entry| {
             if let Some((_, value, class)) = entry.only_write() {
                 return writes.push(entry.key, value, class);
             }
             let BufferedWrite { value, class, deltas } = entry.merged();
+            let is_insert = |Version { write, .. }: &Version| {
+                write.value.is_some() && write.class == Some(ConflictClass::Exclusive)
+            };
+            if value.is_none() && entry.versions().first().is_some_and(is_insert) {
+                deleted_again.push(Bytes::copy_from_slice(entry.key));
+            }
             if deltas.is_empty() {
                 writes.push(entry.key, value.as_deref(), class);
             } else {
@@ -361,6 +369,6 @@ impl WriteSet {
         let writes = writes.finish();
         assert_eq!(writes.len() + row_deltas.len(), keys, "a commit has one write for each key");
         assert!(writes.is_sorted(), "a commit's writes are in key order");
-        (writes, row_deltas)
+        (writes, row_deltas, deleted_again)
     }
 }

@@ -99,6 +99,14 @@ pub trait Locks {
     /// transaction holds the row lock.
     fn lock_entry(&self, key: &Bytes, mode: Mode) -> SqlResult<()>;
 
+    /// Makes the commit conflict as a lock of `mode` on `key` does. The statement holds that lock, or
+    /// would in locking mode, and does not write the key.
+    fn claim_lock(&self, key: &Bytes, mode: Mode) -> SqlResult<()>;
+
+    /// Records that no other transaction has the values of an exclusion constraint for which `key`
+    /// stands. COMMIT fails if one claims them from now on.
+    fn note_values_locked(&self, key: &Bytes);
+
     /// Records that the index entry `key`, which belongs to a locked row, was just read with
     /// `get_latest`. COMMIT then checks the entry for conflicts only with commits after that read.
     /// Without this call, COMMIT checks it against all commits since the start of the statement.
@@ -172,6 +180,11 @@ pub fn for_writes(env: &dyn Environment) -> Option<&dyn Locks> {
 /// key again; see [`Locks::lock_keys`].
 pub fn lock_key(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<bool> {
     for_writes(env).map_or(Ok(false), |locks| locks.lock_keys(std::slice::from_ref(key), mode))
+}
+
+/// Calls [`Locks::claim_lock`], both in locking mode and in optimistic transactions.
+pub fn claim_lock(env: &dyn Environment, key: &Bytes, mode: Mode) -> SqlResult<()> {
+    env.locks().map_or(Ok(()), |locks| locks.claim_lock(key, mode))
 }
 
 /// Runs `checks`; see [`Locks::lock_together`].

@@ -349,7 +349,7 @@ impl<'a> Modification<'a> {
         self.add_system_columns(expressions, &mut both, writers, &key)?;
         let scope = self.context.scope();
         if !holds(condition.as_ref(), &both, &scope)? {
-            return Ok(None);
+            return locking::claim_lock(env, &key, Mode::NoKeyUpdate).map(|()| None);
         }
         let checks = &insert.policy_checks;
         let old = &both[..new.len()];

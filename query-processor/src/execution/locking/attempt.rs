@@ -23,6 +23,7 @@ use crate::execution::locking::waits::{Outcome, WaitingThread, acquire_locks, bl
 use crate::execution::restart::Restart;
 use crate::services::interruptible;
 use crate::transaction::Transaction;
+use crate::transaction::held_locks::LockMark;
 
 /// How long the statements of a function reuse one snapshot under READ COMMITTED. In a cluster,
 /// each new snapshot costs a round trip.
@@ -38,6 +39,16 @@ pub enum Runner {
     Thread,
     /// The statement runs inside a function, which can wait for a lock only by blocking its thread.
     Function,
+}
+
+/// What a statement wants to lock. It decides which locks are needless after a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// Rows that it has read. Those that have been deleted are released.
+    Rows,
+    /// The key of a row that it inserts. It is released if the key exists by then.
+    NewKey,
+    Keys,
 }
 
 #[derive(Default)]
@@ -100,7 +111,9 @@ impl Attempt {
             }
             // A wait for a table lock does not restrict the restart. As in PostgreSQL, the statement
             // sees the rows that were committed while it waited for the table.
-            Some(Restart::WaitFor(_, mode)) if mode.is_for_table() => ended.candidates.finish(None),
+            Some(Restart::WaitFor(_, mode, _)) if mode.is_for_table() => {
+                ended.candidates.finish(None)
+            }
             Some(Restart::Outdated | Restart::WaitFor(..)) => {
                 ended.candidates.finish(Some(self.snapshot()))
             }
@@ -198,18 +211,41 @@ pub fn refresh_in_function(environment: &StatementEnvironment) -> SqlResult<()> 
     }
     transaction.read_up_to(services.committer.readable_up_to().max(least));
     environment.attempt.set_snapshot(transaction.tau_start());
+    transaction.locks.note_nested_snapshot(transaction.tau_start());
+    Ok(())
+}
+
+/// After a wait outside the executor, releases those of the locks since `mark` that PostgreSQL would
+/// not keep. May block.
+pub fn release_needless(
+    environment: &StatementEnvironment,
+    mark: LockMark,
+    (mode, awaited): (Mode, Awaited),
+) -> SqlResult<()> {
+    let transaction = &environment.transaction;
+    match awaited {
+        Awaited::Rows => collection::release_deleted(environment, mark, mode)?,
+        Awaited::NewKey => {
+            if let Some(key) = transaction.locks.keys_since(mark).first()
+                && transaction.get_latest(key)?.is_some()
+            {
+                transaction.locks.roll_back_to(mark);
+            }
+        }
+        Awaited::Keys => {}
+    }
     Ok(())
 }
 
 /// Takes locks while the executor is running, and blocks the thread if they are busy. If they are
 /// busy and the statement must not block its thread, the execution is aborted instead. The
-/// statement then waits outside the executor until it gets the locks in `wait_mode`, and runs
-/// again. A statement that [collects](collection) its row locks requests nothing here.
+/// statement then waits outside the executor until it gets the locks, and runs again. A
+/// statement that [collects](collection) its row locks requests nothing here.
 pub(super) fn acquire_in_place(
     environment: &StatementEnvironment,
     keys: &[Bytes],
     mode: Mode,
-    wait_mode: Mode,
+    awaited: Awaited,
 ) -> SqlResult<Outcome> {
     let held = &environment.transaction.locks;
     if keys.iter().all(|key| held.holds(key, mode))
@@ -235,7 +271,7 @@ pub(super) fn acquire_in_place(
     match outcome {
         Outcome::Busy => {
             environment.attempt.state.lock().restart =
-                Some(Restart::WaitFor(keys.to_vec(), wait_mode));
+                Some(Restart::WaitFor(keys.to_vec(), mode, awaited));
             Err(outdated())
         }
         outcome @ (Outcome::Granted | Outcome::NoRoom) => Ok(outcome),

@@ -1,41 +1,30 @@
-//! Takes all row locks of a statement with one request, after the statement has run.
-//!
-//! In a cluster, a statement that can be restarted first runs as if every row lock were free, and only
-//! *collects* the locks. Before its result or its error is used, it *confirms* them:
-//!
-//! 1. One request takes all of them, or fails without waiting.
-//! 2. The snapshot moves past the commits of their earlier holders, as after any lock.
-//! 3. The statement's claims are validated up to there, as COMMIT will do.
-//!
-//! If a step fails, the statement releases these locks, is undone, and runs again on the same snapshot.
-//! It then takes each lock when it needs it. So a statement waits only in PostgreSQL's order, and
-//! never while it holds a lock that PostgreSQL would take later.
-//!
-//! Step 3 compares claims and not rows. For example, a DELETE finds no child of its row, and then
-//! another transaction commits one. The deleted row is unchanged, but the child's claim on it conflicts.
-//! The claims keep the timestamps of their reads, so COMMIT relies on none of this.
-//!
-//! Before a statement waits for anything else, or does what cannot be undone, such as committing rows
-//! ahead, it calls [`stop`]. Before it sleeps, it calls [`confirm`].
+//! Connects a statement to [lock collection](coordination::collection), which takes all its row locks
+//! with one request after it has run.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use locks::{Mode, Status, announcement};
-use protocol::Feature;
+use coordination::collection::held_locks::{self, Collecting};
+use coordination::collection::{Statement, class_of, try_confirm, unconfirmed};
+pub(super) use coordination::collection::{collect, release_deleted};
+use executor::modify::exclusion::AnnouncedSearch;
+use locks::{Handle, Mode, announcement};
 use protocol::transaction::ConflictClass;
-use types::{SqlError, SqlResult, sqlstate};
+use protocol::{Feature, Timestamp};
+use types::{SqlError, SqlResult};
 
+use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::announcements::are_confirmed;
-use crate::execution::locking::rows::{changed_keys, class_of};
+use crate::execution::locking::rows::changed_keys;
 use crate::execution::locking::waits::{
     await_answer, block_on_lock, catch_up_with_holders, lock_handle,
 };
 use crate::execution::restart::Restart;
 use crate::shortcuts::Shortcut;
-use crate::transaction::held_locks::{Collected, Collecting};
+use crate::transaction::held_locks::{Collected, HeldLocks};
+use crate::transaction::read_timestamps::TimestampMark;
 
 /// Belongs to the statement that has begun to collect locks. The statements of its triggers and
 /// functions add to the same collection.
@@ -59,7 +48,7 @@ impl Collection {
     /// Confirms the locks. If that fails, the attempt ends with
     /// [`Restart::RowByRow`]. May block.
     pub fn finish(self) -> SqlResult<()> {
-        if !try_confirm(&self.0)? {
+        if !try_confirm(&*self.0)? {
             self.0.attempt.restart(Restart::RowByRow);
         }
         Ok(())
@@ -69,7 +58,7 @@ impl Collection {
 impl<E: Deref<Target = StatementEnvironment>> Drop for Collection<E> {
     fn drop(&mut self) {
         let held = &self.0.transaction.locks;
-        held.give_up(&held.take_collected());
+        held.abandon_collection();
         held.set_collecting(Collecting::No);
     }
 }
@@ -100,98 +89,72 @@ pub(super) fn lock_together(
     checks()
 }
 
-/// Ends an execution whose collection has failed. The client never sees this error, because the
-/// statement runs again. `WHEN OTHERS` does not catch its SQLSTATE.
-fn unconfirmed() -> SqlError {
-    SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement to take its locks one at a time")
-}
-
-/// Collects locks on `keys` if the statement does that. Returns `false` if the caller must request them.
-pub(super) fn collect(
-    environment: &StatementEnvironment,
-    keys: &[Bytes],
-    mode: Mode,
-) -> SqlResult<bool> {
-    let (transaction, held) = (&environment.transaction, &environment.transaction.locks);
-    match held.collecting() {
-        Collecting::No => return Ok(false),
-        Collecting::Failed => return Err(unconfirmed()),
-        Collecting::Yes if !held.has_room() => return stop(environment).map(|()| false),
-        Collecting::Yes => {}
-    }
-    // The caller records its claims after this call, so all of `keys` must go into one request.
-    if !held.can_collect(keys) {
-        confirm(environment)?;
-        if !held.can_collect(keys) {
-            return Ok(false);
-        }
-    }
-    let claims = transaction.timestamps().map(|all| all.mark()).unwrap_or_default();
-    let (handle, read_at) = (lock_handle(environment), transaction.tau_start());
-    for key in keys.iter().filter(|key| !held.holds(key, mode)) {
-        held.collect((key, mode), handle.new_sequence(), (read_at, claims));
-    }
-    Ok(true)
-}
-
 /// Confirms the locks that have been collected so far. May block.
 pub fn confirm(environment: &StatementEnvironment) -> SqlResult<()> {
-    if try_confirm(environment)? { Ok(()) } else { Err(unconfirmed()) }
+    coordination::collection::confirm(environment)
 }
 
 /// Confirms the collected locks, and makes the statement take its further locks one at a time. May
 /// block.
 pub fn stop(environment: &StatementEnvironment) -> SqlResult<()> {
-    confirm(environment).map(|()| environment.transaction.locks.set_collecting(Collecting::No))
+    coordination::collection::stop(environment)
 }
 
 /// Fails the collection without a request. Returns the error that ends the execution.
 pub(super) fn abandon(environment: &StatementEnvironment) -> SqlError {
-    let held = &environment.transaction.locks;
-    held.give_up(&held.take_collected());
+    environment.transaction.locks.abandon_collection();
     unconfirmed()
 }
 
-fn try_confirm(environment: &StatementEnvironment) -> SqlResult<bool> {
-    let held = &environment.transaction.locks;
-    let (searches, collected) = (held.take_searches(), held.take_collected());
-    let Some(first) = collected.first() else { return Ok(held.collecting() != Collecting::Failed) };
-    let _held_notices = environment.session.notices.hold();
-    let granted = block_on_lock(&environment.services, request(environment, &collected));
-    let is_valid = match &granted {
-        Ok(Some(others)) if are_confirmed(environment, &collected, &searches, others) => {
-            are_unchanged(environment, &collected)
-        }
-        Ok(_) => Ok(false),
-        Err(error) => Err(error.clone()),
-    };
-    if !matches!(is_valid, Ok(true)) {
-        // The next execution begins with the same lock, so a contended row need not be waited for
-        // again. The key of a new row is the exception: it must not stay locked if it exists by now.
-        let keeps_first = matches!(granted, Ok(Some(_))) && first.lock.mode != Mode::KeyWrite;
-        held.give_up(&collected[usize::from(keeps_first)..]);
-    }
-    is_valid
-}
+impl Statement for StatementEnvironment {
+    type Mark = TimestampMark;
+    type Search = AnnouncedSearch;
 
-/// If the locks were granted, returns the neighbours of the announcements among them.
-async fn request(
-    environment: &StatementEnvironment,
-    collected: &[Collected],
-) -> SqlResult<Option<Vec<Bytes>>> {
-    let (held, locks) = (&environment.transaction.locks, collected.iter());
-    let answer = lock_handle(environment).acquire_all(locks.map(|one| one.lock.clone()).collect());
-    let (grant, others) = await_answer(environment, answer, None).await?;
-    if grant.status != Status::Granted {
-        if let Some(busy) = collected.get(grant.granted).filter(|_| grant.status == Status::Busy) {
-            held.note_busy(busy.lock.key.clone());
-        }
-        return Ok(None);
+    fn held(&self) -> &HeldLocks {
+        &self.transaction.locks
     }
-    held.raise_horizon(grant.horizon);
-    catch_up_with_holders(&environment.services, &environment.transaction)
-        .await
-        .map(|()| Some(others))
+
+    fn handle(&self) -> &Arc<Handle> {
+        lock_handle(self)
+    }
+
+    fn position(&self) -> (Timestamp, TimestampMark) {
+        let claims = self.transaction.timestamps().map(|all| all.mark()).unwrap_or_default();
+        (self.transaction.tau_start(), claims)
+    }
+
+    fn answer<T>(&self, request: impl Future<Output = T>) -> SqlResult<T> {
+        let _held_notices = self.session.notices.hold();
+        block_on_lock(&self.services, await_answer(self, request, None))
+    }
+
+    fn catch_up(&self) -> SqlResult<()> {
+        let _held_notices = self.session.notices.hold();
+        block_on_lock(&self.services, catch_up_with_holders(&self.services, &self.transaction))
+    }
+
+    fn is_unchanged(
+        &self,
+        collection: &held_locks::Collection<TimestampMark, AnnouncedSearch>,
+        others: &[Bytes],
+    ) -> SqlResult<bool> {
+        let _held_notices = self.session.notices.hold();
+        Ok(are_confirmed(self, &collection.locks, &collection.searches, others)
+            && are_unchanged(self, &collection.locks)?)
+    }
+
+    fn deleted_rows(&self, keys: &[Bytes]) -> SqlResult<Vec<Bytes>> {
+        let (snapshot, latest) = (self.snapshot(), self.transaction.tau_start());
+        let is_row = |key: &&Bytes| announcement::parts(key).is_none();
+        let mut keys: Vec<Bytes> = keys.iter().filter(is_row).cloned().collect();
+        if latest <= snapshot || keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        keys.sort_unstable();
+        let changed = self.services.storage.changed_keys(&keys, snapshot, latest);
+        let deleted = changed.map_err(errors::from_read)?.into_iter().filter(|one| one.is_deleted);
+        Ok(deleted.map(|one| keys[one.position].clone()).collect())
+    }
 }
 
 /// Whether the statement would have done the same if it had held the locks when it read their keys.

@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 use catalog::Relation;
+use coordination::collection::class_of;
 use executor::environment::Environment;
 use executor::locking::{
     CandidatesEnd, ChosenRows, Locked, Locks, OfferedKeys, OnDuplicate, outdated,
@@ -22,14 +23,14 @@ use protocol::Feature;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::threshold::Threshold;
-use protocol::transaction::ConflictClass;
+use protocol::transaction::Check;
 use smallvec::SmallVec;
 use types::SqlResult;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::modes::StatementModes;
-use crate::execution::locking::attempt::acquire_in_place;
+use crate::execution::locking::attempt::{Awaited, acquire_in_place};
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
@@ -44,26 +45,6 @@ use crate::transaction::Transaction;
 const MAXIMUM_ANNOUNCEMENTS: Threshold = Threshold::new(1_000, 8..=64);
 
 type Keys = SmallVec<[Bytes; 1]>;
-
-/// The conflict class of a key that was locked in `mode`. COMMIT checks the key against the commits
-/// made since the lock was taken. The class determines which of those commits count as conflicts.
-pub(super) fn class_of(mode: Mode) -> Option<ConflictClass> {
-    match mode {
-        Mode::KeyShare => Some(ConflictClass::KeyShare),
-        Mode::Share => Some(ConflictClass::Delta),
-        Mode::NoKeyUpdate => Some(ConflictClass::NonKeyUpdate),
-        Mode::Update | Mode::KeyWrite => Some(ConflictClass::Exclusive),
-        Mode::Probe
-        | Mode::AccessShare
-        | Mode::RowShare
-        | Mode::RowExclusive
-        | Mode::ShareUpdateExclusive
-        | Mode::TableShare
-        | Mode::ShareRowExclusive
-        | Mode::Exclusive
-        | Mode::AccessExclusive => None,
-    }
-}
 
 /// Returns the keys that need a lock, which are those that other transactions can also access.
 /// Returns no keys in a read-only transaction, because the caller will reject the write or row lock
@@ -170,12 +151,13 @@ impl Locks for StatementEnvironment {
         let skips_changed =
             wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
         let mark = skips_changed.then(|| transaction.concurrency_mark());
+        let before = self.reads_latest().then(|| transaction.locks.mark());
         match wait {
             LockWait::Block if !self.locks_writes() => {
                 keys.iter().try_for_each(|key| self.lock_entry(key, mode))?;
                 return Ok(Locked::Current);
             }
-            LockWait::Block => drop(acquire_in_place(self, &keys, mode, mode)?),
+            LockWait::Block => drop(acquire_in_place(self, &keys, mode, Awaited::Rows)?),
             _ if !lock_without_waiting(self, &keys, mode, wait)? => return Ok(Locked::Busy),
             LockWait::NoWait if !self.locks_writes() => return Ok(Locked::Current),
             LockWait::NoWait | LockWait::SkipLocked => {}
@@ -189,8 +171,11 @@ impl Locks for StatementEnvironment {
             transaction.unlock_since(mark);
             return Ok(Locked::Busy);
         }
-        if !self.reads_latest() {
+        let Some(before) = before else {
             return Err(conflict_on(self, &keys[changed[0].position]));
+        };
+        if changed.iter().any(|one| one.is_deleted) {
+            collection::release_deleted(self, before, mode)?;
         }
         match self.attempt.note_outdated(true) {
             true => Ok(Locked::Outdated),
@@ -228,7 +213,7 @@ impl Locks for StatementEnvironment {
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
         let (keys, before) =
             (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
-        acquire_in_place(self, &keys, mode, mode)?;
+        acquire_in_place(self, &keys, mode, Awaited::Keys)?;
         if !self.reads_latest()
             && let Some(changed) = changed_keys(self, &keys, mode)?.first()
         {
@@ -246,6 +231,19 @@ impl Locks for StatementEnvironment {
         }
         note_locked(self, keys, mode);
         Ok(())
+    }
+
+    fn claim_lock(&self, key: &Bytes, mode: Mode) -> SqlResult<()> {
+        let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
+        for (key, class) in keys.into_iter().zip(class_of(mode)) {
+            self.transaction.claim_lock(Check { key, class });
+        }
+        self.transaction.spill_if_large(self.spill_directory())
+    }
+
+    fn note_values_locked(&self, key: &Bytes) {
+        let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
+        note_locked(self, keys, Mode::KeyWrite);
     }
 
     fn note_entry_read(&self, key: &Bytes) {
@@ -283,7 +281,7 @@ impl Locks for StatementEnvironment {
         let before = transaction.tau_start();
         let mark =
             (!transaction.locks.holds(key, Mode::KeyWrite)).then(|| transaction.concurrency_mark());
-        acquire_in_place(self, &keys, Mode::KeyWrite, Mode::Probe)?;
+        acquire_in_place(self, &keys, Mode::KeyWrite, Awaited::NewKey)?;
         if !self.reads_latest() {
             return match changed_keys(self, &keys, Mode::KeyWrite)?.is_empty() {
                 true => Ok(None),
@@ -359,7 +357,7 @@ impl Locks for StatementEnvironment {
             for other in others {
                 if announcements::row_of(&other).map_or(Ok(true), conflicts)? {
                     transaction.unlock_since(mark);
-                    if acquire_in_place(self, &[other], Mode::Probe, Mode::Probe)?
+                    if acquire_in_place(self, &[other], Mode::Probe, Awaited::Keys)?
                         != Outcome::Granted
                     {
                         return Ok(false);
@@ -372,7 +370,8 @@ impl Locks for StatementEnvironment {
     }
 
     fn note_search(&self, search: AnnouncedSearch) {
-        self.transaction.locks.note_search(search, self.transaction.tau_start());
+        let bytes = search.group.len() + search.row.len();
+        self.transaction.locks.note_search(search, bytes, self.transaction.tau_start());
     }
 
     fn lock_relation(&self, relation: &Relation, mode: Mode) -> SqlResult<()> {

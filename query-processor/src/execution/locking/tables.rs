@@ -13,7 +13,7 @@ use crate::errors;
 use crate::execution::ddl::conflict_errors::relation_changed;
 use crate::execution::ddl::conflicts::is_created;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::attempt::acquire_in_place;
+use crate::execution::locking::attempt::{Awaited, acquire_in_place};
 use crate::execution::locking::waits::{Outcome, acquire_locks, block_on_lock};
 use crate::services::Services;
 
@@ -117,7 +117,7 @@ pub(crate) fn lock_table_in_place(
     if !environment.transaction.is_locking() || !is_lockable(relation) {
         return Ok(());
     }
-    acquire_in_place(environment, &[lock_key(relation.oid)], mode, mode)?;
+    acquire_in_place(environment, &[lock_key(relation.oid)], mode, Awaited::Keys)?;
     if let Changes::Definitions(oid) = check_locked_table(environment, relation.oid, mode)? {
         environment.attempt.note_outdated(false);
         return Err(relation_changed(environment, oid));
@@ -131,7 +131,7 @@ pub(crate) fn lock_table_in_place(
 pub fn lock_sequence(environment: &StatementEnvironment, sequence: Oid) -> SqlResult<()> {
     let mode = Mode::RowExclusive;
     if environment.transaction.is_locking() && lacks_lock(environment, sequence, mode) {
-        acquire_in_place(environment, &[lock_key(sequence)], mode, mode)?;
+        acquire_in_place(environment, &[lock_key(sequence)], mode, Awaited::Keys)?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use protocol::key::{OUTCOME_TABLE, PRIMARY_INDEX, prefix};
 use types::Oid;
 
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::locking::attempt::Awaited;
 use crate::execution::locking::tables::Changes;
 use crate::execution::mark::Mark;
 use crate::execution::restart::Restart;
@@ -30,7 +31,7 @@ fn reason() -> Option<Restart> {
     }
     Some(match REASON.as_deref()? {
         "outdated" => Restart::Outdated,
-        "wait" => Restart::WaitFor(Vec::new(), Mode::KeyWrite),
+        "wait" => Restart::WaitFor(Vec::new(), Mode::KeyWrite, Awaited::Keys),
         "row-by-row" => Restart::RowByRow,
         "tables" => Restart::TablesChanged(Changes::Rows),
         // No row has this key.

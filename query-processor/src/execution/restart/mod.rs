@@ -19,7 +19,7 @@ use planner::plan::Statement;
 use types::SqlResult;
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::attempt::Runner;
+use crate::execution::locking::attempt::{Awaited, Runner};
 use crate::execution::locking::collection::Collection;
 use crate::execution::locking::tables::Changes;
 use crate::execution::mark::{Mark, not_repeatable};
@@ -34,7 +34,7 @@ pub enum Restart {
     /// A row that it has locked has changed since its snapshot.
     Outdated,
     /// These locks are busy, and its thread must not block.
-    WaitFor(Vec<Bytes>, Mode),
+    WaitFor(Vec<Bytes>, Mode, Awaited),
     /// Its collected locks were not confirmed. It runs again on the same snapshot, as if for the first
     /// time.
     RowByRow,

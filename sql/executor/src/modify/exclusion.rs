@@ -118,6 +118,23 @@ pub(super) fn checked_range(
     Some((range.start, range.end))
 }
 
+/// A key that stands for these `values` of the constraint. No index entry has it, because entries end
+/// with their row's key. `None` if the values conflict with nothing, or are too long.
+pub(super) fn values_key(
+    codec: &RowCodec,
+    exclusion: &Exclusion,
+    values: &[Datum],
+) -> Option<Bytes> {
+    let (mut key, index) = (
+        search_range(codec, exclusion, values).ok()??.lock.to_vec(),
+        codec.index(exclusion.index).ok()?,
+    );
+    for (value, column) in values.iter().zip(&index.columns).skip(exclusion.equal) {
+        column.encode(value, &mut key).ok()?;
+    }
+    (key.len() <= MAXIMUM_ANNOUNCED_BYTES).then(|| key.into())
+}
+
 /// The longest announcement. Larger values lock their group instead.
 const MAXIMUM_ANNOUNCED_BYTES: usize = 2_048;
 

@@ -366,7 +366,7 @@ impl<'a> Writers<'a> {
         let (writer, own) = (destination.writer(), destination.as_leaf_row(old));
         writer.check_replica_identity(RowChange::Delete)?;
         self.check_before_triggers(writer, key, Event::Delete)?;
-        if !writer.before_delete(&own)? {
+        if !writer.before_delete(key, &own)? {
             return Ok(false);
         }
         self.check_not_rewritten(writer, key, "deleted")?;
@@ -437,14 +437,14 @@ impl<'a> Writers<'a> {
         self.check_before_triggers(destination.writer(), key, Event::Update)?;
         let own_old = destination.as_leaf_row(old);
         let Some(mut new) =
-            destination.writer().before_update(&own_old, destination.to_leaf_row(new))?
+            destination.writer().before_update(key, &own_old, destination.to_leaf_row(new))?
         else {
             return Ok(None);
         };
         if let (Destination::Partition(leaf), Some(partitions)) = (destination, &self.partitions)
             && !leaf.writer.belongs(&new)?
         {
-            if !leaf.writer.before_delete(&own_old)? {
+            if !leaf.writer.before_delete(key, &own_old)? {
                 return Ok(None);
             }
             self.check_not_rewritten(&leaf.writer, key, "deleted")?;

@@ -82,7 +82,7 @@ pub fn apply(
             let Some((destination, key, old)) = find(env, &writers, identity, start)? else {
                 return Ok(false);
             };
-            if destination.writer().before_delete(&old)? {
+            if destination.writer().before_delete(&key, &old)? {
                 destination.writer().delete(&key, &old)?;
             }
         }

@@ -229,7 +229,12 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    pub fn before_update(&self, old: &[Datum], mut new: Row) -> SqlResult<Option<Row>> {
+    pub fn before_update(
+        &self,
+        key: &Bytes,
+        old: &[Datum],
+        mut new: Row,
+    ) -> SqlResult<Option<Row>> {
         let relation = &self.target.relation;
         if relation.triggers.is_empty() {
             return Ok(Some(new));
@@ -241,17 +246,31 @@ impl<'a> TableWriter<'a> {
             new[*position] = Datum::Null;
         }
         let old = old.to_vec();
-        triggers::before_row(self.env, relation, Event::Update, &columns, Some(&old), Some(new))
+        let new = triggers::before_row(
+            self.env,
+            relation,
+            Event::Update,
+            &columns,
+            Some(&old),
+            Some(new),
+        )?;
+        if new.is_none() {
+            locking::claim_lock(self.env, key, Mode::NoKeyUpdate)?;
+        }
+        Ok(new)
     }
 
     /// Fires BEFORE DELETE row triggers. Returns `false` if one skips the row.
-    pub fn before_delete(&self, old: &[Datum]) -> SqlResult<bool> {
+    pub fn before_delete(&self, key: &Bytes, old: &[Datum]) -> SqlResult<bool> {
         let relation = &self.target.relation;
         if relation.triggers.is_empty() {
             return Ok(true);
         }
         let old = old.to_vec();
         let kept = triggers::before_row(self.env, relation, Event::Delete, &[], Some(&old), None)?;
+        if kept.is_none() {
+            locking::claim_lock(self.env, key, Mode::Update)?;
+        }
         Ok(kept.is_some())
     }
 
@@ -558,6 +577,7 @@ impl<'a> TableWriter<'a> {
         let decoded_bytes = old.iter().map(datum_bytes).sum::<usize>() - size_of_val(old);
         self.count_replaced(decoded_bytes.max(total_bytes(&references)));
         locking::lock_key(self.env, key, Mode::KeyWrite)?;
+        self.claim_own_values(key, old)?;
         self.write(key.clone(), None, Some(ConflictClass::Exclusive))?;
         self.delete_records(key, &references)?;
         for position in self.codec.secondary() {

@@ -63,7 +63,14 @@ impl TableWriter<'_> {
                     own: &own,
                     scope: &self.scope,
                 };
-                let Some((_, other)) = search.run(Some(key))? else { continue };
+                let Some((_, other)) = search.run(Some(key))? else {
+                    if let Some(locks) = locking::for_writes(env)
+                        && let Some(key) = exclusion::values_key(codec, exclusion, &values)
+                    {
+                        locks.note_values_locked(&key);
+                    }
+                    continue;
+                };
                 if !exclusion.deferrable {
                     return Err(exclusion::violation(env, codec, exclusion, &values, &other)?);
                 }
@@ -80,6 +87,29 @@ impl TableWriter<'_> {
             match env.is_deferred(exclusion.constraint, exclusion.initially_deferred) {
                 true => env.defer(check)?,
                 false => self.events.borrow_mut().recheck_later(check),
+            }
+        }
+        Ok(())
+    }
+
+    /// A row that its transaction inserts and deletes again has locked its values in
+    /// each exclusion constraint, but leaves nothing that a search would find. Claims these values, in
+    /// case the lock is lost.
+    pub(super) fn claim_own_values(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
+        if self.target.exclusions.is_empty() {
+            return Ok(());
+        }
+        let Some(stored) = self.env.get_stored(key, true)? else { return Ok(()) };
+        if !crate::row_versions::is_own(self.env, &stored)? {
+            return Ok(());
+        }
+        for exclusion in self.target.exclusions.iter().filter(|one| !one.deferrable || one.is_key) {
+            let Some(values) = self.index_values(exclusion.index, row)? else { continue };
+            let both = [&values[..], &values[..]].concat();
+            if let Some(key) = exclusion::values_key(&self.codec, exclusion, &values)
+                && crate::evaluate::holds(exclusion.condition.as_ref(), &both, &self.scope)?
+            {
+                locking::claim_lock(self.env, &key, Mode::KeyWrite)?;
             }
         }
         Ok(())

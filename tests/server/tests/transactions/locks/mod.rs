@@ -2,6 +2,7 @@
 
 mod changed_rows;
 mod fencing;
+mod guards;
 mod leases;
 mod limits;
 mod loads;
