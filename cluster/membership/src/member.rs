@@ -15,10 +15,11 @@ pub mod identity;
 pub mod platform;
 mod routing;
 pub(crate) mod startup;
+mod subscriber;
 pub(crate) mod wal_scrub;
 pub(crate) mod witness;
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use adjudicator::Cluster;
@@ -28,9 +29,10 @@ use futures::future::BoxFuture;
 use journal::Node as Journals;
 use parking_lot::Mutex;
 use protocol::adjudication::Commit;
+use protocol::delivery::DeliverySink;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, JournalId};
+use protocol::{Feature, JournalId, Timestamp};
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -170,6 +172,7 @@ pub struct Member {
     pusher: Arc<ClosedTimestampPusher>,
     commits: Arc<dyn Commit>,
     awaited_commits: Arc<crate::requests::commit::deliveries::AwaitedCommits>,
+    late_subscriber: Arc<subscriber::LateSubscriber>,
     changes: Arc<MembershipChanges>,
     versions: Arc<Versions>,
     placer: Arc<Placer>,
@@ -241,6 +244,12 @@ impl Member {
     pub fn observe_decisions(&self, observer: crate::requests::commit::deliveries::CommitObserver) {
         let is_first = self.awaited_commits.decision_observer.set(observer).is_ok();
         assert!(is_first, "decisions have one observer");
+    }
+
+    /// Shows `sink` each delivery of the crossbar before storage applies it. Returns the timestamp after which
+    /// it gets every commit. There can be one such subscriber, and it must not block.
+    pub fn subscribe(&self, sink: Weak<dyn DeliverySink>) -> Timestamp {
+        self.late_subscriber.subscribe(sink)
     }
 
     pub fn changes(&self) -> &Arc<MembershipChanges> {

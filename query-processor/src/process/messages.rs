@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 18;
+const NUMBER: u32 = 19;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -362,16 +362,10 @@ pub enum Request {
     ChangedRows { table: TableId },
     /// Subtracts `rows` from the count of changed rows in `table`. Response: `()`.
     ForgetChanges { table: TableId, rows: u64 },
-    /// Applies a session's LISTEN and UNLISTEN commands. Response: its previous channels, as
-    /// `BTreeMap<String, Timestamp>`.
-    Listen {
-        process_id: i32,
-        database: Oid,
-        changes: Vec<ListenAction>,
-        ready_at: Option<Timestamp>,
-    },
-    /// Undoes a `Listen` request: restores the session's earlier LISTEN `channels`. Response: `()`.
-    RestoreChannels { process_id: i32, database: Oid, channels: BTreeMap<String, Timestamp> },
+    /// Applies the LISTEN statements among `actions`. Response: `Result<Listening, WireError>`.
+    Listen { process_id: i32, database: Oid, actions: Vec<ListenAction> },
+    /// Applies the UNLISTEN statements among `actions`. Response: `()`.
+    Unlisten { process_id: i32, actions: Vec<ListenAction>, ready_at: Option<Timestamp> },
     /// Lists the channels that a session listens on. Response: `Vec<String>`.
     Channels { process_id: i32, database: Oid },
     /// Implements `pg_notification_queue_usage()`. Response: `f64`.

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use protocol::Timestamp;
 use protocol::storage::SnapshotPin;
 use session::connection::{Exchanged, FLUSH_BYTES, has_complete_message};
 use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
@@ -116,6 +117,8 @@ struct Relay {
     /// Prevents garbage collection of the row versions that the session's statements may read.
     /// `None` while the session is idle.
     snapshot_pin: Option<SnapshotPin>,
+    /// How much input the session had taken when it was last between transactions.
+    ready_after: Option<u64>,
     /// The client was sent an error that ends the session.
     is_terminated: bool,
     /// The last request to stop this session that was forwarded to the query processor process.
@@ -175,6 +178,7 @@ pub async fn serve(
         unanswered: Unanswered::default(),
         has_been_idle: !is_new,
         snapshot_pin: None,
+        ready_after: None,
         is_terminated: false,
         stop: StopReason::None,
         charset: Charset::UTF8,
@@ -274,10 +278,8 @@ impl Relay {
                 self.release(StopReason::None);
                 return Ok(End::Moves);
             }
-            let mailbox = match is_idle {
-                true => self.child.services.shared.notifications.listener(self.handle.process_id),
-                false => None,
-            };
+            let is_ready = is_idle || self.ready_after == Some(self.unanswered.sent);
+            let mailbox = is_ready.then(|| self.mailbox()).flatten();
             let has_room = self.connection.output.len() < WAITING_BYTES.max(2 * FLUSH_BYTES);
             // A session that has left collects all input until the relay has read its last report.
             let may_read = self.writer.is_some()
@@ -314,7 +316,7 @@ impl Relay {
                     }
                 }
                 _ = draining.changed(), if is_idle => {}
-                () = arrived(mailbox.as_deref()), if mailbox.is_some() => self.notify(),
+                () = arrived(mailbox.as_deref()), if mailbox.is_some() => self.notify(None),
             }
         }
     }
@@ -385,6 +387,26 @@ impl Relay {
     /// copy of the session state, and queues `bytes` for the client. `bytes` is the last part of
     /// the response.
     fn update(&mut self, update: StateUpdate, bytes: &[u8]) -> io::Result<()> {
+        let ready_at = update.ready_at;
+        self.ready_after = Some(update.taken);
+        if !update.is_withheld {
+            self.apply(update)?;
+        }
+        let output = &mut self.connection.output;
+        match bytes.strip_suffix(READY) {
+            Some(before) => {
+                output.extend_from_slice(before);
+                self.notify(ready_at);
+                if !self.is_terminated {
+                    self.connection.output.extend_from_slice(READY);
+                }
+            }
+            None => output.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, update: StateUpdate) -> io::Result<()> {
         self.unanswered.answered(update.taken)?;
         let commits = update.commits;
         let has_settings = update.settings.is_some();
@@ -401,23 +423,18 @@ impl Relay {
         if self.unanswered.is_idle() {
             self.snapshot_pin = None;
         }
-        let output = &mut self.connection.output;
-        match bytes.strip_suffix(READY) {
-            Some(before) => {
-                output.extend_from_slice(before);
-                self.notify();
-                self.connection.output.extend_from_slice(READY);
-            }
-            None => output.extend_from_slice(bytes),
-        }
         Ok(())
     }
 
-    /// Queues the session's pending notifications for the client.
-    fn notify(&mut self) {
-        let listener = self.child.services.shared.notifications.listener(self.handle.process_id);
-        let Some(mailbox) = listener else { return };
-        match mailbox.take() {
+    fn mailbox(&self) -> Option<Arc<Mailbox>> {
+        self.child.services.shared.notifications.local()?.known_mailbox(self.handle.process_id)
+    }
+
+    /// Queues the session's notifications for the client: those that had arrived by `until`, or else all. A
+    /// later one may come from a query that the client has pipelined.
+    fn notify(&mut self, until: Option<Timestamp>) {
+        let Some(mailbox) = self.mailbox() else { return };
+        match mailbox.take(until) {
             Ok(waiting) => {
                 for one in waiting {
                     wire::notification(&mut self.connection.output, &one, self.charset);

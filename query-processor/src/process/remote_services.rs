@@ -1,15 +1,13 @@
 //! RPC clients through which a query processor in a child process uses the services that exist once
 //! per node.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use catalog::SessionActivity;
 use commit::outcome::Xid;
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
-use protocol::{TableId, Timestamp, TransactionId};
+use protocol::{TableId, TransactionId};
 use types::{Oid, Row, SqlResult};
 
 use crate::admission::UsageByRole;
@@ -21,7 +19,9 @@ use crate::process::rpc::RpcClient;
 use crate::services::commit::history::{SubmittedCommit, commit_number};
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
-use crate::services::notifications::{ListenAction, Mailbox, NotificationService};
+use crate::services::notifications::{
+    ListenAction, Listening, Mailbox, NotificationService, Notifications,
+};
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::temporary_rows::{TemporaryRowService, Update};
 use crate::services::{Services, SharedServices};
@@ -138,8 +138,12 @@ impl NotificationService for RemoteNode {
         Mailbox::new(process_id, database)
     }
 
-    fn listener(&self, _: i32) -> Option<Arc<Mailbox>> {
+    fn local(&self) -> Option<Arc<Notifications>> {
         None
+    }
+
+    fn has_pending(&self) -> bool {
+        false
     }
 
     fn channels(&self, mailbox: &Mailbox) -> Vec<String> {
@@ -147,35 +151,25 @@ impl NotificationService for RemoteNode {
         self.rpc.call(&Request::Channels { process_id, database }).unwrap_or_default()
     }
 
-    fn change(
-        self: Arc<Self>,
-        _: &Arc<Services>,
+    fn listen(
+        &self,
+        _: &Services,
         mailbox: &Arc<Mailbox>,
-        changes: &[ListenAction],
-    ) -> BTreeMap<String, Timestamp> {
+        actions: &[ListenAction],
+    ) -> SqlResult<Listening> {
         let (process_id, database) = (mailbox.process_id(), mailbox.database());
-        let (changes, ready_at) = (changes.to_vec(), mailbox.taken_at());
-        let request = Request::Listen { process_id, database, changes, ready_at };
-        self.rpc.call(&request).unwrap_or_default()
+        let request = Request::Listen { process_id, database, actions: actions.to_vec() };
+        let answer: Result<Listening, WireError> = self.rpc.call(&request)?;
+        Ok(answer?)
     }
 
-    fn restore(&self, _: &Services, mailbox: &Arc<Mailbox>, channels: BTreeMap<String, Timestamp>) {
-        let (process_id, database) = (mailbox.process_id(), mailbox.database());
-        let _ = self.rpc.call::<()>(&Request::RestoreChannels { process_id, database, channels });
+    fn unlisten(&self, mailbox: &Mailbox, actions: &[ListenAction]) {
+        let (process_id, actions) = (mailbox.process_id(), actions.to_vec());
+        let request = Request::Unlisten { process_id, actions, ready_at: mailbox.taken_at() };
+        let _ = self.rpc.call::<()>(&request);
     }
-
-    fn forget(&self, _: i32) {}
 
     fn usage(&self) -> f64 {
         self.rpc.call(&Request::NotificationUsage).unwrap_or_default()
-    }
-
-    fn committing(&self, _: Bytes) {}
-
-    fn refused(&self, _: &Bytes) {}
-
-    /// Does nothing: the node delivers a commit's notifications before it acknowledges the commit.
-    fn deliver(self: Arc<Self>, _: Arc<Services>) -> BoxFuture<SqlResult<()>> {
-        Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use encoding::write_datum;
 use limits::ThreadKind;
 use protocol::Timestamp;
-use protocol::key::{JOB_TABLE, NOTIFICATION_TABLE};
+use protocol::key::JOB_TABLE;
 use protocol::paging::RemoteReadError;
 use protocol::pushdown::{Pushdown, RangeReads};
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
@@ -24,6 +24,7 @@ use crate::process::rpc::{RpcSocket, encode, receive};
 use crate::process::stream::{Reader, Writer};
 use crate::process::{interrupts, local_reads, metrics_buffer};
 use crate::services::advisory::Waiter;
+use crate::services::notifications::deliver_after_commit;
 use crate::services::peers::SessionSource;
 use crate::services::{Services, diagnosis};
 use crate::statistics::trace::Origin;
@@ -227,16 +228,17 @@ fn answer_shared(
             respond(services, &sql_to_wire(sequences.states(services, wanted)))
         }
         Request::ForgetSequence { sequence } => respond(services, &sequences.forget(sequence)),
-        Request::Listen { process_id, database, changes, ready_at } => {
+        Request::Listen { process_id, database, actions } => {
             let mailbox = notifications.mailbox(process_id, database);
-            if let Some(time) = ready_at {
-                mailbox.make_due(time);
-            }
-            respond(services, &Arc::clone(notifications).change(services, &mailbox, &changes))
+            respond(services, &sql_to_wire(notifications.listen(services, &mailbox, &actions)))
         }
-        Request::RestoreChannels { process_id, database, channels } => {
-            let mailbox = notifications.mailbox(process_id, database);
-            respond(services, &notifications.restore(services, &mailbox, channels))
+        Request::Unlisten { process_id, actions, ready_at } => {
+            if let Some(all) = notifications.local()
+                && let Some(mailbox) = all.known_mailbox(process_id)
+            {
+                all.unlisten(&mailbox, &actions, ready_at);
+            }
+            respond(services, &())
         }
         Request::Channels { process_id, database } => {
             respond(services, &notifications.mailbox(process_id, database).channels())
@@ -354,34 +356,22 @@ async fn commit(
         },
         None => None,
     };
-    let table = NOTIFICATION_TABLE.0.to_be_bytes();
-    let notified: Vec<Bytes> = (request.writes.system_writes())
-        .filter(|write| write.value.is_some() && write.key.starts_with(&table))
-        .map(|write| Bytes::copy_from_slice(write.key))
-        .collect();
     let jobs = JOB_TABLE.0.to_be_bytes();
     let has_job = request.writes.system_writes().any(|write| write.key.starts_with(&jobs));
-    let notifications = &services.shared.notifications;
-    notified.iter().for_each(|key| notifications.committing(key.clone()));
     let commit = SessionCommit { session, request, scope: None, retries: false };
     match services.commit_for(commit, Default::default(), origin).await {
         Ok(tau_commit) => {
             if has_job {
                 services.jobs.wake();
             }
-            if !notified.is_empty()
-                && let Err(error) = Arc::clone(notifications).deliver(Arc::clone(services)).await
+            if let Some(session) = session
+                && services.shared.notifications.has_pending()
             {
-                // Only log the error: the commit has succeeded, and the next delivery will find its
-                // notifications.
-                tracing::warn!(%error, "could not read notifications");
+                deliver_after_commit(services, session, tau_commit).await;
             }
             Outcome::Committed { tau_commit }
         }
-        Err(CommitFailure::Refused(refusal)) => {
-            notified.iter().for_each(|key| notifications.refused(key));
-            Outcome::Refused(refusal)
-        }
+        Err(CommitFailure::Refused(refusal)) => Outcome::Refused(refusal),
         Err(CommitFailure::Unknown { reason, .. }) => Outcome::Unknown { reason },
     }
 }

@@ -130,7 +130,7 @@ pub async fn run_session(mut session: Session, draining: &AtomicBool) -> Served 
 /// Passes on the due output before the next message that the client has already sent.
 async fn continue_pipeline(session: &mut Session, pipeline: Pipeline) {
     let is_answered = session.client.has_due() && pipeline == Pipeline::Empty;
-    if is_answered && is_isolated(session) && is_at_boundary(session) {
+    if is_answered && is_isolated(session) && !session.block.is_open() {
         // The node adds the notifications, and must know which commits have been answered.
         settle_locks(&session.services, &session.cell).await;
         report_state(session, None, false);
@@ -195,7 +195,7 @@ async fn wait_for_input(
     };
     session.live.became(state, now);
     settle_locks(&session.services, &session.cell).await;
-    if boundary && pipeline == Pipeline::Empty {
+    if !session.block.is_open() && pipeline == Pipeline::Empty {
         report_state(session, *idle_since, false);
     }
     session.client.release_notices();

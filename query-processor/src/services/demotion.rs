@@ -28,7 +28,7 @@ impl Services {
         let locking: HashSet<i32> = self.shared.locks.sessions().into_iter().collect();
         for process_id in open {
             if locking.contains(&process_id)
-                || self.shared.notifications.listener(process_id).is_some()
+                || self.shared.notifications.local().is_some_and(|all| all.is_listening(process_id))
             {
                 self.registry.stop_by_process(process_id, StopReason::Demotion);
             }

@@ -18,7 +18,7 @@ pub(crate) mod identifiers;
 pub(crate) mod interruptible;
 pub(crate) mod monitor;
 pub mod node;
-pub(crate) mod notifications;
+pub mod notifications;
 pub mod peers;
 pub(crate) mod plan_store;
 pub mod pressure;
@@ -55,7 +55,7 @@ use crate::services::hot_keys::HotKeys;
 use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
 use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
-use crate::services::notifications::{NotificationService, Notifications};
+use crate::services::notifications::{LocalNotifications, NotificationService};
 use crate::services::peers::{Broadcast, LocalBroadcast, Peers};
 use crate::services::plan_store::PlanCache;
 use crate::services::sequences::{Blocks, SequenceAllocator};
@@ -112,7 +112,7 @@ impl SharedServices {
         SharedServices {
             sequences: Arc::new(Blocks::default()),
             locks: AdvisoryLocks::new(services.clone()),
-            notifications: Arc::new(Notifications::default()),
+            notifications: Arc::new(LocalNotifications::default()),
             ids: Arc::new(LocalIds::default()),
             temporary_rows,
             monitor: Arc::new(LocalMonitor::default()),
@@ -224,7 +224,9 @@ impl Services {
     pub fn session_ended(&self, process_id: i32) {
         self.activity.remove(process_id);
         self.shared.locks.end_session(process_id);
-        self.shared.notifications.forget(process_id);
+        if let Some(notifications) = self.shared.notifications.local() {
+            notifications.forget(process_id);
+        }
         self.shared.temporary_rows.end_session(process_id);
     }
 

@@ -1,15 +1,14 @@
 //! Commits or rolls back the session's transaction, and cleans up after it. The commit itself is in
 //! [`commit_stages`](super::commit_stages).
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::pin::pin;
 
-use protocol::Timestamp;
 use types::{SqlResult, sqlstate};
 
 use crate::execution::audit::Outcome;
 use crate::execution::session_cell::SessionCell;
-use crate::services::{Services, temporary_rows};
+use crate::services::notifications::{ListenAction, deliver_after_commit};
+use crate::services::{Services, interruptible, temporary_rows};
 use crate::session::Session;
 use crate::session::admission::CommitGrowth;
 use crate::session::block::{Block, BlockKind};
@@ -80,25 +79,18 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
         roll_back(session);
         return Err(error);
     }
-    let listening = begin_listening(&session.services, &session.cell, &mut session.block);
+    let actions = session.block.get_mut().map(Block::take_listening).unwrap_or_default();
     let is_cluster_wide = must_reach_all_nodes(&session.services, &session.block);
-    let (mut notification_key, mut local) = (None, LocalCommit::default());
+    let mut local = LocalCommit::default();
     let was_committing = session.admission.set_committing(true);
-    let result = try_commit(session, &mut notification_key, &mut local).await;
+    let result = match actions.is_empty() {
+        true => try_commit(session, &mut local).await,
+        false => Box::pin(commit_and_listen(session, &mut local, actions)).await,
+    };
     session.admission.set_committing(was_committing);
-    match (&notification_key, &result) {
-        (None, _) => {}
-        (Some(_), Ok(())) => Box::pin(deliver_notifications(&session.services)).await,
-        // The transaction may have committed, so its notifications may still arrive.
-        (Some(_), Err(error)) if error.sqlstate() == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => {}
-        (Some(key), Err(_)) => session.services.shared.notifications.refused(key),
-    }
-    if let (Err(_), Some(channels)) = (&result, listening) {
-        session.services.shared.notifications.restore(
-            &session.services,
-            session.cell.mailbox(),
-            channels,
-        );
+    if result.is_ok() && session.services.shared.notifications.has_pending() {
+        let (process_id, tau) = (session.process_id(), session.block.last_commit());
+        Box::pin(deliver_after_commit(&session.services, process_id, tau)).await;
     }
     growth.settle(session, result.is_ok());
     match &result {
@@ -146,28 +138,29 @@ fn apply_committed_ddl(services: &Services, cell: &SessionCell, block: &mut Bloc
     temporary_rows::discard(services, drops);
 }
 
-/// Applies the transaction's LISTEN and UNLISTEN. Returns the previous channels, to be restored if
-/// the commit fails.
-fn begin_listening(
-    services: &Arc<Services>,
-    cell: &SessionCell,
-    block: &mut BlockState,
-) -> Option<BTreeMap<String, Timestamp>> {
-    let changes = block.get_mut()?.take_listening();
-    if changes.is_empty() {
-        return None;
+/// Commits a transaction that has run LISTEN or UNLISTEN.
+///
+/// Upholds: N1
+async fn commit_and_listen(
+    session: &mut Session,
+    local: &mut LocalCommit,
+    actions: Vec<ListenAction>,
+) -> SqlResult<()> {
+    let (services, mailbox) = (session.services.clone(), session.cell.mailbox().clone());
+    let notifications = &services.shared.notifications;
+    let (mut result, mut undo) = (Ok(()), Vec::new());
+    if actions.iter().any(|action| matches!(action, ListenAction::Begin(_))) {
+        let listening = notifications.listen(&services, &mailbox, &actions)?;
+        session.block.advance_last_commit(listening.since);
+        let past = pin!(services.committer.wait_until_past(listening.since));
+        let governor = &session.governor;
+        (result, undo) = (interruptible::wait(past, || governor.check()).await, listening.undo);
     }
-    let notifications = Arc::clone(&services.shared.notifications);
-    Some(notifications.change(services, cell.mailbox(), &changes))
-}
-
-async fn deliver_notifications(services: &Arc<Services>) {
-    let notifications = Arc::clone(&services.shared.notifications);
-    if let Err(error) = notifications.deliver(Arc::clone(services)).await {
-        // Only log the error: the transaction has committed, and the next periodic delivery sends
-        // its notifications.
-        tracing::warn!(%error, "could not read notifications");
+    if result.is_ok() {
+        result = try_commit(session, local).await;
     }
+    notifications.unlisten(&mailbox, if result.is_ok() { &actions } else { &undo });
+    result
 }
 
 /// Commits or rolls back in the middle of a statement, and opens an implicit transaction block with

@@ -11,7 +11,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use commit::amend::Additions;
 use commit::reclaim::reclaim_key;
 use commit::staged::staging::StagedCommit;
@@ -78,17 +77,13 @@ struct Decision {
     staged: Option<Box<StagedCommit>>,
 }
 
-/// Commits the open block. Sets `notification_key` to the key of its notifications, if it has any.
-pub async fn try_commit(
-    session: &mut Session,
-    notification_key: &mut Option<Bytes>,
-    local: &mut LocalCommit,
-) -> SqlResult<()> {
+/// Commits the open block.
+pub async fn try_commit(session: &mut Session, local: &mut LocalCommit) -> SqlResult<()> {
     let Some(transaction) = session.block.transaction().cloned() else {
         return commit_xid(&session.services, &session.block).await;
     };
     let built = match finish_statements(session, &transaction, local).await? {
-        true => build_request(session, &transaction, notification_key).await?,
+        true => build_request(session, &transaction).await?,
         false => None,
     };
     let Some(built) = built else {
@@ -164,13 +159,17 @@ async fn finish_deferred(session: &mut Session, transaction: &Arc<Transaction>) 
 async fn build_request(
     session: &mut Session,
     transaction: &Arc<Transaction>,
-    notification_key: &mut Option<Bytes>,
 ) -> SqlResult<Option<Built>> {
     let staged = match transaction.is_large(&session.services) {
         true => Some(Box::new(Box::pin(stage_writes(session, transaction)).await?)),
         false => None,
     };
-    *notification_key = fold_notifications(session, transaction)?;
+    notify::fold(
+        &session.services,
+        transaction,
+        session.process_id(),
+        session.cell.database_oid(),
+    )?;
     if staged.is_none() && !transaction.has_effects() {
         return Ok(None);
     }
@@ -305,18 +304,6 @@ async fn finish(
             Err(errors::outcome_unknown(id, &reason))
         }
     }
-}
-
-fn fold_notifications(
-    session: &mut Session,
-    transaction: &Transaction,
-) -> SqlResult<Option<Bytes>> {
-    let (process_id, database) = (session.process_id(), session.cell.database_oid());
-    let key = notify::fold(&session.services, transaction, process_id, database)?;
-    if let Some(key) = &key {
-        session.services.shared.notifications.committing(key.clone());
-    }
-    Ok(key)
 }
 
 /// Commits a transaction that has no writes. If it has asked for a transaction id, the outcome is

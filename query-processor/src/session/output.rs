@@ -28,7 +28,7 @@ pub fn send_notifications(session: &mut Session) {
     if session.block.is_open() {
         return;
     }
-    match session.cell.mailbox().take() {
+    match session.cell.mailbox().take(None) {
         Ok(pending) => {
             let charset = session.client.charset();
             for notification in pending {

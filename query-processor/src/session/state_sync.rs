@@ -15,7 +15,7 @@ use types::Oid;
 
 use crate::execution::prepared::Prepared;
 use crate::session::Session;
-use crate::session::handover::saved_cursor;
+use crate::session::handover::{is_at_boundary, saved_cursor};
 use crate::session::portal::Portals;
 
 /// Tracks the state last reported to the node, so that only changes are sent.
@@ -94,12 +94,18 @@ pub fn node_tracks_temporary_tables(session: &Session) -> bool {
 /// Queues an update of the session state, which is sent to the node with the next output. Called
 /// when the session is between transactions. See [`StateUpdate`] for the arguments.
 pub fn report_state(session: &mut Session, idle_since: Option<i64>, is_last: bool) {
+    let is_complete = is_last || is_at_boundary(session);
     let Some(reporter) = &mut session.reporter else { return };
     // The update must not leave with the reply to an earlier message.
     session.client.recall_queued();
     let taken = reporter.slot.received() - session.client.unread() as u64;
     if reporter.taken.replace(taken) == Some(taken) && !is_last {
         return;
+    }
+    let ready_at = session.cell.mailbox().taken_at();
+    if !is_complete {
+        let update = StateUpdate { taken, ready_at, is_withheld: true, ..StateUpdate::default() };
+        return reporter.slot.put(update);
     }
     let user = session.cell.current_user();
     let settings = (session.cell.settings_epoch(), user.0);
@@ -134,6 +140,8 @@ pub fn report_state(session: &mut Session, idle_since: Option<i64>, is_last: boo
         last_statement: session.live.last_statement(session.services.now()),
         idle_since,
         is_last,
+        ready_at,
+        is_withheld: false,
     });
 }
 
@@ -162,6 +170,11 @@ pub struct StateUpdate {
     pub idle_since: Option<i64>,
     /// Whether the session leaves its draining query processor, and ignores all input after `taken`.
     pub is_last: bool,
+    /// The notifications that had arrived by this time precede the ReadyForQuery of this report.
+    pub ready_at: Option<Timestamp>,
+    /// Whether the session's cursors are too large to report. It can then get notifications but cannot move,
+    /// and only `taken` and `ready_at` are set.
+    pub is_withheld: bool,
 }
 
 /// How a WITH HOLD cursor has changed, as part of a session state report to the node. The first

@@ -2,13 +2,11 @@
 
 use std::collections::HashSet;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use protocol::key::{NOTIFICATION_TABLE, PRIMARY_INDEX, prefix};
+use coordination::notifications::stored::{self, Sender};
 use protocol::transaction::Write;
 use types::{Oid, SqlResult};
 
 use crate::services::Services;
-use crate::services::notifications::{new_key, put_text};
 use crate::transaction::Transaction;
 
 /// Buffers a notification as a write, which a failed statement or a rollback to a savepoint
@@ -19,36 +17,29 @@ pub fn gather(
     channel: &str,
     payload: &str,
 ) -> SqlResult<()> {
-    let mut value = BytesMut::new();
-    put_text(&mut value, channel);
-    put_text(&mut value, payload);
-    let (key, value) = (new_key(services), Some(value.freeze()));
+    let (key, value) = (stored::key(services.new_row_id()), Some(stored::encode(channel, payload)));
     transaction.write(Write { key, value, class: None })
 }
 
-/// Replaces the buffered notifications with one row that contains each distinct notification once.
-/// Returns the row's key, or `None` if there were no notifications.
+/// Replaces the buffered notifications with the writes that send each distinct one once.
 pub fn fold(
     services: &Services,
     transaction: &Transaction,
     process_id: i32,
     database: Oid,
-) -> SqlResult<Option<Bytes>> {
-    let gathered = transaction.take_written(&prefix(NOTIFICATION_TABLE, PRIMARY_INDEX));
+) -> SqlResult<()> {
+    let gathered = transaction.take_written(&stored::key_prefix());
     if gathered.is_empty() {
-        return Ok(None);
+        return Ok(());
     }
-    let mut row = BytesMut::new();
-    row.put_slice(transaction.id(services.clock.now().latest).0.as_bytes());
-    row.put_i32(process_id);
-    row.put_u32(database);
+    let id = transaction.id(services.clock.now().latest);
+    let sender = Sender { transaction: id, process_id, database };
     let mut seen = HashSet::new();
-    for one in gathered.iter().filter(|one| seen.insert(Bytes::clone(one))) {
-        row.put_slice(one);
+    let distinct = gathered.iter().filter(|&one| seen.insert(one));
+    let version = services.node.cluster_version();
+    for write in stored::writes(version, services.new_row_id(), sender, distinct) {
+        transaction.write(write)?;
     }
-    let key = new_key(services);
-    let value = Some(row.freeze());
-    transaction.write(Write { key: key.clone(), value, class: None })?;
     transaction.finish_statement();
-    Ok(Some(key))
+    Ok(())
 }

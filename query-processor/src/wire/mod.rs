@@ -5,6 +5,7 @@ pub mod values;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use coordination::notifications::Notification;
 use pgwire::messages::Message;
 use pgwire::messages::response::ReadyForQuery;
 use planner::plan::OutputColumn;
@@ -272,12 +273,4 @@ pub fn error(output: &mut BytesMut, error: &SqlError, text: &str, charset: Chars
 
 pub fn notice(output: &mut BytesMut, notice: &SqlError, charset: Charset) {
     strings(output, b'N', &[], &error_fields(notice, "", usize::MAX), charset);
-}
-
-/// The contents of a NotificationResponse message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notification {
-    pub process_id: i32,
-    pub channel: String,
-    pub payload: String,
 }

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
 use super::routing::{DeferredAdjudicators, ShardLeaders, SingleNodeInline};
+use super::subscriber::LateSubscriber;
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::health::disk::forwarding::DrainService;
 use crate::health::disk::monitor::DiskMonitor;
@@ -75,6 +76,7 @@ struct Startup {
     repair: Arc<RepairState>,
     adjudicators: Arc<DeferredAdjudicators>,
     awaited_commits: Arc<AwaitedCommits>,
+    late_subscriber: Arc<LateSubscriber>,
     has_remote_readers: watch::Sender<bool>,
     reading_nodes: watch::Sender<BTreeSet<u64>>,
     /// Those peers, and the members from which they may stream.
@@ -189,6 +191,7 @@ impl Startup {
         );
         services.register(ServiceId::Heartbeat, heartbeats.clone());
         Startup {
+            late_subscriber: Arc::new(LateSubscriber::new(storage.applied().watermark)),
             repair: RepairState::listen(&storage, &membership, identity.role),
             config,
             storage,
@@ -265,8 +268,12 @@ impl Startup {
             }
             Role::Witness => Arc::new(WitnessSink { storage, mutation: config.hooks.mutation() }),
         };
-        let subscribers: Vec<Arc<dyn DeliverySink>> =
-            vec![rows, self.adjudicators.clone(), self.membership.clone()];
+        let subscribers: Vec<Arc<dyn DeliverySink>> = vec![
+            self.late_subscriber.clone(),
+            rows,
+            self.adjudicators.clone(),
+            self.membership.clone(),
+        ];
         let closed_timestamps = config.hooks.closed_timestamps(self.adjudicators.clone());
         let watermark = self.storage.applied().watermark;
         let (crossbar, driver) =
@@ -387,6 +394,7 @@ impl Startup {
             failure: self.failure.clone(),
             mover_started: Once::new(),
             awaited_commits: self.awaited_commits.clone(),
+            late_subscriber: self.late_subscriber.clone(),
             may_lack_slots: config.identity.may_lack_slots,
             context,
             adjudicators,

@@ -189,6 +189,21 @@ fn unlisten_drops_only_the_notifications_that_arrived_during_its_transaction() {
     }
 }
 
+/// Checks: N1
+#[test]
+fn notification_does_not_precede_the_reply_to_an_earlier_query_of_its_pipeline() {
+    let server = Server::start(Options::default().with(&["--qp-isolation", "process"]));
+    let mut wire = Wire::start(&server);
+    wire.run("listen news");
+    // While the client does not read the rows, the node falls behind the query processor.
+    let rows = frontend::query("select repeat('x', 100000)");
+    let round = [rows, frontend::query("notify news")].concat();
+    wire.send(&round.repeat(200));
+    for _ in 0..200 {
+        assert_eq!([kinds(&wire.until_ready()), kinds(&wire.until_ready())], ["TDCZ", "CAZ"]);
+    }
+}
+
 #[test]
 fn set_constraints_applies_to_the_rest_of_its_pipeline() {
     let (_server, mut wire) = start();

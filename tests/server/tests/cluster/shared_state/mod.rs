@@ -6,6 +6,7 @@ mod credentials;
 mod diagnosis;
 mod logins;
 mod maintenance;
+mod notifications;
 mod open_transactions;
 mod past_privileges;
 mod recycling;
