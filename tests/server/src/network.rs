@@ -27,11 +27,11 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::unix::pipe;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
@@ -157,8 +157,15 @@ impl Network {
         let (places, listeners): (Vec<_>, Vec<_>) = (0..nodes).map(place).unzip();
         let all = Arc::new(places.clone());
         Network::run(places, Vec::new(), move |links| {
+            let turn = Arc::new(Mutex::new(()));
             for (index, listener) in listeners.into_iter().enumerate() {
-                tokio::task::spawn_local(serve(index, listener, all.clone(), links.clone()));
+                tokio::task::spawn_local(serve(
+                    index,
+                    listener,
+                    all.clone(),
+                    links.clone(),
+                    turn.clone(),
+                ));
             }
         })
     }
@@ -210,11 +217,26 @@ fn place(index: usize) -> (Place, Listener) {
     panic!("no port is free at two addresses in {PORT_TRIES} tries");
 }
 
-async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Links) {
+/// `turn` lets one connection at a time look up its sender.
+async fn serve(
+    to: usize,
+    listener: Listener,
+    places: Arc<Vec<Place>>,
+    links: Links,
+    turn: Arc<Mutex<()>>,
+) {
     let listener = TcpListener::from_std(listener).expect("the runtime takes a socket");
     while let Ok((stream, source)) = listener.accept().await {
         let (target, places, links) = (places[to].node, places.clone(), links.clone());
+        let turn = turn.clone();
         tokio::task::spawn_local(async move {
+            // On a busy machine a node gives up and dials again. Lookups for such connections
+            // would take the CPU from the others, until no dial succeeds.
+            let turn = turn.lock().await;
+            let state = tokio::time::timeout(Duration::ZERO, stream.ready(Interest::READABLE));
+            if matches!(state.await, Ok(Ok(state)) if state.is_read_closed()) {
+                return;
+            }
             // Look up which node opened the connection. Retry, because `/proc/net/tcp` can omit
             // entries when it changes during a read. Use a blocking thread, because that file is
             // slow to read and nodes redial a dead peer constantly. On this thread, the lookups
@@ -223,6 +245,7 @@ async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Li
             // If no sending node is found, drop the connection. It does not come from a node, or
             // its node has just been killed.
             if let Ok(Some(from)) = tokio::task::spawn_blocking(find).await {
+                drop(turn);
                 pass(stream, target, &links, from, to).await;
             }
         });
