@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use tokio_postgres::config::SslMode;
 use tokio_postgres::error::DbError;
-use tokio_postgres::{AsyncMessage, CancelToken, Client, NoTls, SimpleQueryMessage};
+use tokio_postgres::{CancelToken, Client, NoTls, SimpleQueryMessage};
 
+pub use crate::driver::Driver;
 use crate::target::Target;
 use crate::transport::{self, Server, Transport};
 use crate::wanted::{KIND_QUERY, ServerKind, Wanted};
@@ -136,6 +137,7 @@ pub(crate) fn with_causes(error: &tokio_postgres::Error) -> String {
 /// An open session. A background task drives its connection until the client is dropped.
 pub struct Session {
     pub client: Client,
+    pub driver: Driver,
     /// The server's `host:port`.
     pub address: String,
     pub server_version: String,
@@ -205,17 +207,10 @@ async fn log_in(
     // `transport` has already negotiated TLS, so the driver must not negotiate it again.
     let mut config = server.target.config.clone();
     let login = config.ssl_mode(SslMode::Disable).connect_raw(transport.stream, NoTls).await;
-    let (client, mut connection) = login.map_err(failed)?;
+    let (client, connection) = login.map_err(failed)?;
     let server_version = connection.parameter("server_version").unwrap_or("unknown").to_owned();
     let mut kind = ServerKind::reported(|name| connection.parameter(name));
-    tokio::spawn(async move {
-        // A connection error also fails the statement in flight, so it is not reported here.
-        while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
-            if let AsyncMessage::Notice(message) = message {
-                notice(message);
-            }
-        }
-    });
+    let driver = Driver::spawn(connection, move |message| notice(message));
     if kind.is_none() && server.wanted != Wanted::Any {
         for message in client.simple_query(KIND_QUERY).await.map_err(failed)? {
             if let SimpleQueryMessage::Row(row) = message {
@@ -225,5 +220,5 @@ async fn log_in(
         }
     }
     kind.map_or(Ok(()), |kind| server.require(kind))?;
-    Ok(Session { client, address: server.address(), server_version, server })
+    Ok(Session { client, driver, address: server.address(), server_version, server })
 }

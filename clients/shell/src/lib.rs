@@ -19,6 +19,7 @@ mod commands;
 pub mod connection;
 mod copy;
 mod describe;
+mod driver;
 mod editor;
 mod input;
 mod interactive;
