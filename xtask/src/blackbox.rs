@@ -14,7 +14,8 @@ pub struct Options {
     #[arg(long)]
     debug: bool,
     /// Options of the consistency tests: --layouts, --workloads, --nemeses, --seconds, --clients,
-    /// --seed, --pause, --apart, --nodes, --concurrency, --histories, --bad-days, --loopback.
+    /// --seed, --pause, --apart, --nodes, --concurrency, --no-shortcuts, --histories, --bad-days,
+    /// --loopback.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }

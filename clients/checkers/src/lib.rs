@@ -7,6 +7,7 @@
 //! | [`durability`] | acknowledged transactions are in a journal once, and refused ones are not | the journals' contents |
 //! | [`counts`] | no counter increment is lost or doubled | a client-side history |
 //! | [`invariants`] | money is conserved, and rows that link to each other still form one ring | one snapshot |
+//! | [`applications`] | rules under locks, job queues, ordered ids and notifications | a client-side history, and the final rows |
 //! | [`brute`] | as [`isolation`], by trying all orders, to test that checker | a tiny history |
 //!
 //! # The dependency graph
@@ -32,6 +33,7 @@
 //!
 //! Checks: L1, I1, I2, I3
 
+pub mod applications;
 pub mod brute;
 pub mod counts;
 pub mod durability;

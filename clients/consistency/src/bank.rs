@@ -93,6 +93,7 @@ impl Bank {
             Ok(())
         };
         let (outcome, _) = session.transact(self.isolation.begin(), body).await;
+        session.count_write(outcome.status());
         self.record.borrow_mut().transfers[id] = outcome.status();
     }
 

@@ -21,7 +21,7 @@ use crate::options::Options;
 use crate::output::note;
 use crate::record::{Fault, Run};
 use crate::servers::Urls;
-use crate::session::Session;
+use crate::session::{Session, Writes};
 use crate::timeline::{Log, Timeline};
 use crate::workload::Work;
 
@@ -78,6 +78,8 @@ pub struct Load<'a> {
     pub starts: Vec<RefCell<Vec<u32>>>,
     /// When clients got no answer, which is all that they know of a user's faults.
     pub outages: RefCell<Vec<Fault>>,
+    /// For each server, the writes of the clients that have ended.
+    writes: RefCell<Vec<Writes>>,
 }
 
 impl<'a> Load<'a> {
@@ -91,6 +93,7 @@ impl<'a> Load<'a> {
             log: Rc::new(RefCell::new(Timeline::new(begun))),
             starts: vec![RefCell::default(); works.len()],
             outages: RefCell::default(),
+            writes: RefCell::new(vec![Writes::default(); run.servers.len()]),
         }
     }
 
@@ -137,7 +140,8 @@ impl<'a> Load<'a> {
                 let start = self.phase.elapsed();
                 starts.borrow_mut().push(start.as_millis() as u32);
                 self.works[workload].step(&mut session, &mut random).await;
-                if self.phase.elapsed() > start + STALL {
+                if self.phase.elapsed() > start + STALL && !self.works[workload].queues_for_locks()
+                {
                     self.note_outage(server, start);
                 }
                 let is_demoted = session.last_sqlstate() == Some("25006");
@@ -147,6 +151,18 @@ impl<'a> Load<'a> {
                 }
             }
         }
+        let writes = &mut self.writes.borrow_mut()[server];
+        writes.sent += session.writes.sent;
+        writes.committed += session.writes.committed;
+    }
+
+    /// Names each server that committed none of its writes. Its reads alone would prove little.
+    pub fn doubts(&self) -> Vec<String> {
+        let writes = self.writes.borrow();
+        let all = self.run.servers.iter().zip(writes.iter());
+        all.filter(|(_, writes)| writes.sent > 0 && writes.committed == 0)
+            .map(|(label, writes)| format!("none of {} writes committed on {label}", writes.sent))
+            .collect()
     }
 
     /// Connects if necessary. Records a failure as an outage of `server`.

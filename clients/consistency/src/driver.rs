@@ -122,9 +122,10 @@ impl Driver<'_> {
         };
         let ((), injected, took) =
             tokio::join!(load.run(&self.targets), inject(&load.phase), stopping);
+        let doubts = load.doubts();
         let Load { log, starts, outages, .. } = load;
         run.faults = if injected.faults.is_empty() { outages.take() } else { injected.faults };
-        run.doubts.extend(injected.doubt);
+        run.doubts.extend(injected.doubt.into_iter().chain(doubts));
         run.facts.push(("duration".to_owned(), format!("{:.1} s", took.as_secs_f64())));
 
         if !options.quiet {

@@ -19,13 +19,14 @@
 //! | --- | --- |
 //! | `options`, `levels`, [`concurrency`] | the command line |
 //! | `servers`, [`session`] | connections, and the outcomes of transactions |
-//! | [`lists`], [`registers`], [`bank`], `set`, `workload` | the workloads |
+//! | [`lists`], [`registers`], [`bank`], `set`, [`applications`], `workload` | the workloads |
 //! | `driver`, `signals`, `clients`, [`timeline`] | a run from setup to cleanup; its load; its latencies |
 //! | [`record`], [`edn`] | the saved history; the export for Elle |
 //! | `verdict`, `output` | the checks and their reports |
 //!
 //! `tests/consistency` runs the same sessions and workloads under its own faults.
 
+pub mod applications;
 pub mod bank;
 mod clients;
 pub mod concurrency;

@@ -182,6 +182,9 @@ impl Lists {
             };
             session.transact(self.isolation.begin_in(session), body).await
         };
+        if plan.iter().any(|step| matches!(step, Operation::Append { .. })) {
+            session.count_write(outcome.status());
+        }
         let (status, steps) = match (outcome, seen) {
             (Outcome::Committed, Some(seen)) => (Status::Committed, seen),
             (Outcome::Failed(_), _) => (Status::Failed, plan),

@@ -25,7 +25,11 @@ Examples:
     quorate consistency --url postgresql://eu1 --url postgresql://us1 --url postgresql://ap1 \\
       --ca-file ca.crt --duration 5m --save history.jsonl
 
-  The same history against a stronger model:
+  What applications build on locks, sequences and notifications:
+    quorate consistency --demo --concurrency locking --duration 1m \\
+      --workloads booking,queue,stream,listen,index-skew
+
+  A saved history against a stronger model:
     quorate consistency --recheck history.jsonl --model serializable
 
 Exit codes: 0 valid, 10 invalid, 11 inconclusive, 1 failure, 2 usage or no connection.";
@@ -79,7 +83,7 @@ pub struct Options {
     #[arg(long, value_delimiter = ',', default_value = "list-append,register,bank,set")]
     #[arg(value_name = "NAME,...", help_heading = "Load")]
     pub(crate) workloads: Vec<Workload>,
-    /// Isolation level that the transactions request
+    /// Isolation level that list-append, register, bank and set request
     #[arg(long, default_value = "repeatable-read", value_name = "LEVEL", help_heading = "Load")]
     pub isolation: Isolation,
     /// Quorate's concurrency mode [default: the server's setting]
@@ -123,7 +127,7 @@ pub struct Options {
     /// Save the history, for --recheck
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub save: Option<PathBuf>,
-    /// Export each workload but the bank to this directory, as a list-append history for Elle
+    /// Export list-append, register and set to this directory, as list-append histories for Elle
     #[arg(long, value_name = "DIR", help_heading = "Report")]
     pub elle: Option<PathBuf>,
     /// Print the result as JSON
@@ -144,8 +148,10 @@ impl Options {
                 return Err(usage(format!("--workloads names {} twice", name(*workload))));
             }
         }
-        if self.elle.is_some() && self.workloads == [Workload::Bank] {
-            return Err(usage("--elle does not apply to the bank workload"));
+        if self.elle.is_some() && !self.workloads.iter().any(|one| one.has_lists()) {
+            return Err(usage(
+                "--elle applies only to the list-append, register and set workloads",
+            ));
         }
         let resolve =
             |path: &PathBuf| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();

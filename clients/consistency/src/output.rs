@@ -78,14 +78,19 @@ fn export(record: &Record, folder: &Path) -> io::Result<()> {
 }
 
 fn conclusion(checked: &Checked) -> String {
-    let model = name(checked.model);
+    let is_invalid = checked.verdict == Verdict::Invalid;
+    let concerned = checked.workloads.iter().filter(|one| !is_invalid || !one.anomalies.is_empty());
+    let (with_rules, with_model): (Vec<_>, Vec<_>) =
+        concerned.map(|one| one.workload).partition(|one| one.application().is_some());
+    let names: Vec<String> = with_rules.into_iter().map(name).collect();
+    let model = (!with_model.is_empty()).then(|| format!("the {} model", name(checked.model)));
+    let rules = (!names.is_empty()).then(|| format!("the rules of {}", names.join(", ")));
+    let claim = Vec::from_iter(model.into_iter().chain(rules)).join(" and ");
     let commits: u64 = checked.workloads.iter().map(|one| one.committed).sum();
     match checked.verdict {
-        Verdict::Valid => format!("{commits} commits satisfy the {model} model"),
-        Verdict::Invalid => format!("the history violates the {model} model"),
-        Verdict::Inconclusive => {
-            format!("no anomaly, but too little evidence for the {model} model")
-        }
+        Verdict::Valid => format!("{commits} commits satisfy {claim}"),
+        Verdict::Invalid => format!("the history violates {claim}"),
+        Verdict::Inconclusive => format!("no anomaly, but too little evidence for {claim}"),
     }
 }
 
@@ -233,7 +238,10 @@ fn anomalies(one: &CheckedWorkload) -> Section {
     let notation = match one.workload {
         Workload::Register => Some("A register is shown as the list of the values it has had."),
         Workload::Set => Some("An element is shown as a list that is empty until it is inserted."),
-        Workload::ListAppend | Workload::Bank => None,
+        Workload::Booking => Some("A key is a room, and a number is a seat in it."),
+        Workload::IndexSkew => Some("A key is a range of an index, whose rows are numbered."),
+        Workload::Listen => Some("Each write increments a counter, and notifies its own id."),
+        Workload::ListAppend | Workload::Bank | Workload::Queue | Workload::Stream => None,
     };
     let mut blocks = Vec::from_iter(notation.map(|text| Block::Text(text.to_owned())));
     blocks.extend(one.anomalies.iter().cloned().map(Block::Anomaly));

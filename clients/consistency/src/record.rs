@@ -9,9 +9,11 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read, Write};
 use std::time::Duration;
 
+use checkers::applications::{self, notifications, stream};
 use checkers::{History, Status, Transaction};
 use serde::{Deserialize, Serialize};
 
+use crate::applications::Kind;
 use crate::bank::BankRecord;
 use crate::levels::Model;
 use crate::options::MAX_TRANSACTIONS;
@@ -20,8 +22,8 @@ use crate::workload::Workload;
 
 pub(crate) const FORMAT: u32 = 1;
 const MAX_LINE_BYTES: u64 = 16 << 20;
-/// A transaction has up to three lines.
-const MAX_LINES: u64 = 4 * MAX_TRANSACTIONS;
+/// A step of a workload has up to eight lines.
+const MAX_LINES: u64 = 9 * MAX_TRANSACTIONS;
 
 pub(crate) struct Record {
     pub run: Run,
@@ -70,6 +72,7 @@ pub(crate) struct WorkloadRecord {
 pub(crate) enum Observed {
     Lists(ListRecord),
     Bank(BankRecord),
+    Application(Kind, applications::History),
 }
 
 /// What the clients of a list, register or set workload saw.
@@ -98,6 +101,15 @@ enum Line<'a> {
     Transfer(Status),
     Balances(Cow<'a, [[i64; 2]]>),
     Ledger([i64; 4]),
+    Application {
+        workload: Workload,
+        has_final_rows: bool,
+        disconnects: u64,
+    },
+    Write(Cow<'a, applications::Write>),
+    Poll(Cow<'a, stream::Poll>),
+    Listener(Cow<'a, notifications::Listener>),
+    Row(applications::Row),
     /// A client, and the end and the latency of its transaction in microseconds.
     Sample(usize, u64, u64, Status),
     End,
@@ -124,6 +136,19 @@ impl Record {
                     bank.transfers.iter().try_for_each(|status| put(Line::Transfer(*status)))?;
                     bank.reads.iter().try_for_each(|read| put(Line::Balances(read.into())))?;
                     bank.ledger.iter().try_for_each(|row| put(Line::Ledger(*row)))?;
+                }
+                Observed::Application(_, history) => {
+                    let applications::History { writes, polls, listeners, rows, .. } = history;
+                    let (has_final_rows, disconnects) = (rows.is_some(), history.disconnects);
+                    put(Line::Application { workload: *workload, has_final_rows, disconnects })?;
+                    writes.iter().map(Cow::Borrowed).map(Line::Write).try_for_each(&mut put)?;
+                    polls.iter().map(Cow::Borrowed).map(Line::Poll).try_for_each(&mut put)?;
+                    listeners
+                        .iter()
+                        .map(Cow::Borrowed)
+                        .map(Line::Listener)
+                        .try_for_each(&mut put)?;
+                    rows.iter().flatten().copied().map(Line::Row).try_for_each(&mut put)?;
                 }
             }
         }
@@ -171,6 +196,24 @@ impl Record {
             (Line::Transfer(one), Some((Observed::Bank(bank), _))) => bank.transfers.push(one),
             (Line::Balances(one), Some((Observed::Bank(bank), _))) => bank.reads.push(one.into()),
             (Line::Ledger(one), Some((Observed::Bank(bank), _))) => bank.ledger.push(one),
+            (Line::Application { workload, has_final_rows, disconnects }, _) => {
+                let kind = workload.application().ok_or("this workload has other lines")?;
+                let rows = has_final_rows.then(Vec::new);
+                let history = applications::History { rows, disconnects, ..Default::default() };
+                self.begin(workload, Observed::Application(kind, history))?;
+            }
+            (Line::Write(one), Some((Observed::Application(_, history), _))) => {
+                history.writes.push(one.into_owned());
+            }
+            (Line::Poll(one), Some((Observed::Application(_, history), _))) => {
+                history.polls.push(one.into_owned());
+            }
+            (Line::Listener(one), Some((Observed::Application(_, history), _))) => {
+                history.listeners.push(one.into_owned());
+            }
+            (Line::Row(one), Some((Observed::Application(_, history), _))) => {
+                history.rows.as_mut().ok_or("the final rows were not read")?.push(one);
+            }
             (Line::Sample(slot, at, took, status), _) => {
                 let [at, took] = [at, took].map(Duration::from_micros);
                 self.samples.push(Sample { slot, at, took, status });

@@ -122,6 +122,9 @@ impl Registers {
             Ok::<_, Failure>(())
         };
         let (outcome, _) = session.transact(self.isolation.begin_in(session), body).await;
+        if steps.iter().any(|(_, kind, _)| *kind != 0) {
+            session.count_write(outcome.status());
+        }
         self.end(index, outcome.status(), accesses.into_inner());
     }
 

@@ -100,7 +100,12 @@ impl Connector for Urls {
                 tokio::time::timeout(QUERY_TIMEOUT, self.prepare(&session.client, mode));
             let is_read_only = preparing.await.map_err(|_| NO_ANSWER)??;
             let canceller = Some(session.canceller());
-            Ok(Connected { client: session.client, is_read_only, canceller })
+            Ok(Connected {
+                client: session.client,
+                driver: session.driver,
+                is_read_only,
+                canceller,
+            })
         })
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use checkers::Status;
 use futures::future::LocalBoxFuture;
 use shell::connection::Canceller;
+pub use shell::connection::Driver;
 use tokio::time::error::Elapsed;
 use tokio_postgres::{Client, Error, SimpleQueryMessage};
 
@@ -42,6 +43,7 @@ pub type Row = Vec<Option<String>>;
 /// A new connection.
 pub struct Connected {
     pub client: Client,
+    pub driver: Driver,
     /// Whether the server is a standby, on which the workloads only read.
     pub is_read_only: bool,
     /// If set, a statement that times out is cancelled.
@@ -65,11 +67,13 @@ pub struct Session {
     /// The client's process id in the recorded history, as in Jepsen. The client takes a new id
     /// after each unknown outcome, because that transaction may still be running.
     pub process: u32,
-    slot: usize,
+    pub(crate) slot: usize,
     sessions: usize,
     connector: Box<dyn Connector>,
     connection: Option<Client>,
+    driver: Option<Driver>,
     canceller: Option<Canceller>,
+    is_configured: bool,
     pub(crate) is_read_only: bool,
     /// Why the last attempt to connect, or the last statement, failed.
     pub(crate) last_error: String,
@@ -79,10 +83,21 @@ pub struct Session {
     pub until: Instant,
     /// The timeout for each response.
     pub timeout: Duration,
+    /// If the client waits for the server at this time, it closes its connection without a word.
+    pub(crate) quits_at: Option<Instant>,
     /// The session's concurrency mode. A change takes effect at the next connection.
     pub mode: Mode,
     pub committed: u64,
-    connections: usize,
+    pub(crate) writes: Writes,
+    /// The number of attempts to connect, which identifies the current connection.
+    pub(crate) connections: usize,
+}
+
+/// Counts of the transactions that tried to write.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Writes {
+    pub sent: u64,
+    pub committed: u64,
 }
 
 impl Session {
@@ -101,15 +116,19 @@ impl Session {
             sessions,
             connector,
             connection: None,
+            driver: None,
             canceller: None,
+            is_configured: false,
             is_read_only: false,
             last_error: NO_ANSWER.to_owned(),
             last_outcome: None,
             log,
             until,
             timeout: RESPONSE_TIMEOUT,
+            quits_at: None,
             mode: Mode::Optimistic,
             committed: 0,
+            writes: Writes::default(),
             connections: 0,
         }
     }
@@ -124,7 +143,9 @@ impl Session {
             let connecting = self.connector.connect(self.slot + self.connections, self.mode);
             self.connections += 1;
             match connecting.await {
-                Ok(Connected { client, is_read_only, canceller }) => {
+                Ok(Connected { client, driver, is_read_only, canceller }) => {
+                    self.driver = Some(driver);
+                    self.is_configured = false;
                     self.canceller = canceller;
                     self.connection = Some(client);
                     self.is_read_only = is_read_only;
@@ -153,6 +174,58 @@ impl Session {
 
     pub fn disconnect(&mut self) {
         self.connection = None;
+    }
+
+    /// Counts a transaction that tried to write.
+    pub(crate) fn count_write(&mut self, status: Status) {
+        self.writes.sent += 1;
+        self.writes.committed += u64::from(status == Status::Committed);
+    }
+
+    /// Runs `sql` if the session is connected, without counting it as a transaction. After a failure
+    /// the session's state is not known, so it disconnects.
+    pub(crate) async fn command(&mut self, sql: &str) -> Option<()> {
+        let client = self.connection.take()?;
+        let result = self.in_time(client.batch_execute(sql)).await.ok()?;
+        result.inspect_err(|error| self.note_error(error)).ok()?;
+        self.connection = Some(client);
+        Some(())
+    }
+
+    /// Runs `sql` once on each connection. Returns whether the session is still connected.
+    pub(crate) async fn configure(&mut self, sql: &str) -> bool {
+        self.is_configured = self.is_configured || self.command(sql).await.is_some();
+        self.is_configured
+    }
+
+    /// The payload of the next notification, if it has arrived on the latest connection.
+    pub(crate) fn arrived_notification(&mut self) -> Option<String> {
+        Some(self.driver.as_mut()?.notifications.try_recv().ok()?.payload().to_owned())
+    }
+
+    /// Waits for a notification until the timeout, or the end of the connection.
+    pub(crate) async fn next_notification(&mut self) -> Option<String> {
+        let limit = self.patience();
+        let next = tokio::time::timeout(limit, self.driver.as_mut()?.notifications.recv()).await;
+        if next.is_err() {
+            self.quit_if_due();
+        }
+        Some(next.ok()??.payload().to_owned())
+    }
+
+    /// How long the client waits for the server from now on.
+    fn patience(&self) -> Duration {
+        let left = self.quits_at.map(|at| at.saturating_duration_since(Instant::now()));
+        left.map_or(self.timeout, |left| left.min(self.timeout))
+    }
+
+    fn quit_if_due(&mut self) -> bool {
+        let is_due = self.quits_at.is_some_and(|at| at <= Instant::now());
+        if is_due && let Some(driver) = &self.driver {
+            driver.abort();
+            self.connection = None;
+        }
+        is_due
     }
 
     /// Retries a query until it succeeds or the session's time is up.
@@ -219,8 +292,9 @@ impl Session {
     /// Awaits a response. After a timeout, the server would keep the session and its locks until the
     /// statement ends, and abandoned sessions would use up its connections.
     async fn in_time<T>(&mut self, response: impl Future<Output = T>) -> Result<T, Elapsed> {
-        let result = tokio::time::timeout(self.timeout, response).await;
-        if let Some(canceller) = self.canceller.take_if(|_| result.is_err()) {
+        let result = tokio::time::timeout(self.patience(), response).await;
+        let is_late = result.is_err() && !self.quit_if_due();
+        if let Some(canceller) = self.canceller.take_if(|_| is_late) {
             self.last_error = NO_ANSWER.to_owned();
             // The request fails if the server is down, and its sessions with it.
             let _ = canceller.cancel().await;

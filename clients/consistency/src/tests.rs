@@ -94,6 +94,30 @@ fn damaged_history_is_refused() {
     }
 }
 
+const APPLICATIONS: &str = include_str!("../golden/applications.jsonl");
+
+#[test]
+fn saved_history_of_applications_is_written_as_it_was_read() {
+    let mut written = Vec::new();
+    Record::read(APPLICATIONS.as_bytes()).unwrap().write(&mut written).unwrap();
+    assert_eq!(String::from_utf8(written).unwrap(), APPLICATIONS);
+}
+
+#[test]
+fn rules_of_applications_apply_under_the_weakest_model() {
+    let valid = "valid: 6 commits satisfy the rules of stream, listen";
+    assert_verdict(APPLICATIONS, Model::ReadCommitted, Verdict::Valid, valid);
+    for (from, to, verdict, printed) in [
+        (r#""ids":[1,2]"#, r#""ids":[2]"#, Verdict::Invalid, "backward-id in stream"),
+        (r#""notified":[0,1]"#, r#""notified":[1]"#, Verdict::Invalid, "the rules of listen"),
+        (r#""notified":[0,1]"#, r#""notified":[]"#, Verdict::Inconclusive, "0 notified listeners"),
+        (r#""FOR UPDATE","#, r#""advisory lock","#, Verdict::Inconclusive, "no commit of FOR"),
+    ] {
+        let edited = APPLICATIONS.replacen(from, to, 1);
+        assert_verdict(&edited, Model::ReadCommitted, verdict, printed);
+    }
+}
+
 #[derive(Parser)]
 struct Command {
     #[command(flatten)]
@@ -113,6 +137,7 @@ fn contradictory_options_are_refused() {
         "--demo --url postgresql://a",
         "--workloads bank,set,bank",
         "--workloads bank --elle a",
+        "--workloads bank,queue --elle a",
         "--duration 0s",
         "--clients 1",
         "--min-commits 0",

@@ -1,14 +1,16 @@
 //! Checks a record. An anomaly makes it invalid. Without one, it is valid only if it had the chance
 //! to show one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use checkers::{
-    Dependency, Finding, History, Level, MinimumCoverage, Operation, Status, check, durability,
+    Dependency, Finding, History, Level, MinimumCoverage, Operation, Status, applications, check,
+    durability,
 };
 use html_report::{Anomaly, Step, Timeline};
 
+use crate::applications::{Evidence, Kind};
 use crate::bank::BankRecord;
 use crate::levels::Model;
 use crate::name;
@@ -92,6 +94,9 @@ pub fn judge(record: &Record, model: Model, min_commits: u64) -> Checked {
             Observed::Bank(bank) => {
                 (judge_bank(bank, level, minimum), bank.final_balances.is_some())
             }
+            Observed::Application(kind, history) => {
+                (judge_application(one.workload, *kind, history, minimum), history.rows.is_some())
+            }
         };
         if checked.committed < min_commits {
             let found = checked.committed;
@@ -172,6 +177,31 @@ fn judge_bank(bank: &BankRecord, level: Level, minimum: u64) -> CheckedWorkload 
         evidence,
         anomalies: anomalies.into_iter().flatten().collect(),
         doubts: Vec::from_iter(doubt),
+    }
+}
+
+/// `minimum` is the required number of concurrent commits, and of each kind of read.
+fn judge_application(
+    workload: Workload,
+    kind: Kind,
+    history: &applications::History,
+    minimum: u64,
+) -> CheckedWorkload {
+    let mut cases = BTreeMap::<_, Vec<String>>::new();
+    for one in kind.check(history) {
+        cases.entry(one.name).or_default().push(one.description);
+    }
+    let anomalies = cases.into_iter().filter_map(|(name, all)| violation(name, all.into_iter()));
+    let count = |status| history.writes.iter().filter(|one| one.status == status).count() as u64;
+    let Evidence { summary, doubts } = kind.evidence(history, minimum);
+    CheckedWorkload {
+        workload,
+        committed: count(Status::Committed),
+        failed: count(Status::Failed),
+        unknown: count(Status::Unknown),
+        evidence: summary,
+        anomalies: anomalies.collect(),
+        doubts,
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Campaign {
     /// Groups of workloads. The workloads within one group run concurrently.
     pub groups: Vec<Vec<Workload>>,
     pub concurrency: Concurrency,
+    /// Whether the nodes run with all shortcuts disabled.
+    pub no_shortcuts: bool,
     pub time: Duration,
     pub clients: usize,
     /// The minimum time between two faults.
@@ -136,6 +138,9 @@ impl Campaign {
             }
             (Some(_), None) if plan.nemesis == Nemesis::Scale => {
                 Cluster::for_scaling(ScalingPlan { nodes: 9, calm_rounds: 1, rounds_with_kills: 1 })
+            }
+            (Some(layout), None) if self.no_shortcuts => {
+                Cluster::without_shortcuts(layout, plan.nemesis)
             }
             (Some(layout), None) => Cluster::start(layout, plan.nemesis),
             (None, _) => Cluster::foreign(&self.nodes),

@@ -80,6 +80,7 @@ pub struct Cluster {
     pub(crate) authority: Option<Authority>,
     nemesis: Nemesis,
     home_regions: Vec<String>,
+    has_shortcuts: bool,
     /// A counter that some faults use to choose the next node, or the next variant of the fault, in
     /// turn.
     pub(crate) next: usize,
@@ -94,24 +95,34 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster with the options that `nemesis` needs.
     pub fn start(layout: Layout, nemesis: Nemesis) -> Cluster {
-        Cluster::form(layout.specs(), nemesis, None)
+        Cluster::form(layout.specs(), nemesis, None, true)
+    }
+
+    /// As [`Cluster::start`], with `--disable-shortcuts=all` on every node.
+    pub fn without_shortcuts(layout: Layout, nemesis: Nemesis) -> Cluster {
+        Cluster::form(layout.specs(), nemesis, None, false)
     }
 
     /// Starts a cluster of two nodes. Only the first node votes, so it is always the leader.
     pub(crate) fn of_voter_and_learner(nemesis: Nemesis) -> Cluster {
-        Cluster::form(&Layout::Three.specs()[..2], nemesis, None)
+        Cluster::form(&Layout::Three.specs()[..2], nemesis, None, true)
     }
 
     /// Starts a cluster with TLS for the failure scenarios in [`crate::scenarios`].
     pub fn for_scenarios(layout: Layout, nemesis: Nemesis, wiring: Wiring) -> Cluster {
-        Cluster::form(layout.specs(), nemesis, Some(wiring))
+        Cluster::form(layout.specs(), nemesis, Some(wiring), true)
     }
 
     pub(crate) fn runs_scenarios(&self) -> bool {
         self.authority.is_some()
     }
 
-    fn form(specs: &[NodeSpec], nemesis: Nemesis, bad_days: Option<Wiring>) -> Cluster {
+    fn form(
+        specs: &[NodeSpec],
+        nemesis: Nemesis,
+        bad_days: Option<Wiring>,
+        has_shortcuts: bool,
+    ) -> Cluster {
         let folder = TempDir::new().expect("a temporary directory can be made");
         faults::compile(folder.path());
         let places = specs.len() + nemesis.spare_places();
@@ -127,6 +138,7 @@ impl Cluster {
             authority: bad_days.map(|_| Authority::create(folder.path())),
             nemesis,
             home_regions: homes.map(|spec| spec.zone_as_region()).collect(),
+            has_shortcuts,
             next: 0,
             folder: Some(folder),
             pair: None,
@@ -157,6 +169,9 @@ impl Cluster {
             true => spec.options_in(&spec.zone_as_region()),
             false => spec.options(),
         });
+        if !self.has_shortcuts {
+            options = options.with(&["--disable-shortcuts=all"]);
+        }
         if member.is_none() && !self.home_regions.is_empty() {
             options = options.with(&["--home-regions", &self.home_regions.join(",")]);
         }
@@ -195,6 +210,7 @@ impl Cluster {
             authority: None,
             nemesis: Nemesis::None,
             home_regions: Vec::new(),
+            has_shortcuts: true,
             next: 0,
             folder: None,
             pair: None,

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tests::connect::{Tls, connect_through};
+use tests::connect::Tls;
 use tokio_postgres::{CancelToken, Client, Config, Error, NoTls};
 
 use crate::authority::HOST;
 use crate::concurrency::Mode;
-use crate::session::{Connected, Connecting, Connector, NO_ANSWER, Session};
+use crate::session::{Connected, Connecting, Connector, Driver, NO_ANSWER, Session};
 use crate::timeline::Log;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
@@ -36,9 +36,10 @@ impl Connector for Nodes {
         Box::pin(async move {
             let node = &self.targets[turn % self.targets.len()];
             let connected = tokio::time::timeout(CONNECT_LIMIT, connect(node, mode)).await;
-            let client = connected.map_err(|_| NO_ANSWER)?.map_err(|error| error.to_string())?;
+            let (client, driver) =
+                connected.map_err(|_| NO_ANSWER)?.map_err(|error| error.to_string())?;
             self.tokens.borrow_mut()[self.slot] = Some(client.cancel_token());
-            Ok(Connected { client, is_read_only: false, canceller: None })
+            Ok(Connected { client, driver, is_read_only: false, canceller: None })
         })
     }
 
@@ -60,7 +61,7 @@ pub fn new_session(
     Session::new(slot, sessions, Box::new(Nodes { targets, slot, tokens }), log, until)
 }
 
-pub(crate) async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Error> {
+pub(crate) async fn connect(node: &SqlTarget, mode: Mode) -> Result<(Client, Driver), Error> {
     let mut config = Config::new();
     config.host(HOST).hostaddr(node.address.ip()).port(node.address.port());
     config.user("admin").dbname("postgres");
@@ -69,12 +70,11 @@ pub(crate) async fn connect(node: &SqlTarget, mode: Mode) -> Result<Client, Erro
         config.options("-c quorate.concurrency=locking -c deadlock_timeout=50ms");
     }
     if let Some(tls) = &node.tls {
-        return connect_through(tls.clone(), &config).await;
+        let (client, connection) = config.connect(tls.clone()).await?;
+        return Ok((client, Driver::spawn(connection, drop)));
     }
     let (client, connection) = config.connect(NoTls).await?;
-    // Ignore the connection task's result, because the `Client` reports connection errors too.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(client)
+    Ok((client, Driver::spawn(connection, drop)))
 }
 
 /// Why a node did not acknowledge a statement.
@@ -87,7 +87,7 @@ pub struct RequestError {
 pub fn execute_once(node: &SqlTarget, sql: &str, limit: Duration) -> Result<(), RequestError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime can be made");
-    let work = async { connect(node, Mode::Optimistic).await?.batch_execute(sql).await };
+    let work = async { connect(node, Mode::Optimistic).await?.0.batch_execute(sql).await };
     let Ok(answer) = runtime.block_on(async { tokio::time::timeout(limit, work).await }) else {
         return Err(RequestError { sqlstate: None, message: format!("no answer in {limit:?}") });
     };

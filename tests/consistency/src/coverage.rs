@@ -2,6 +2,7 @@
 
 use checkers::{Counters, MinimumCoverage, Report, Status};
 use consistency_check::Isolation;
+use consistency_check::applications::{Application, Evidence};
 use consistency_check::bank::BankRecord;
 
 /// The minimum coverage of a valid test run: the required numbers of commits, reads, and
@@ -30,6 +31,11 @@ pub fn shortfall_of_bank(record: &BankRecord, seconds: u64) -> Option<String> {
     let (committed, reads) = (record.count(Status::Committed), record.reads.len() as u64);
     (reads < seconds * 2 || committed < seconds * 5)
         .then(|| format!("{committed} transfers and {reads} reads are too few"))
+}
+
+/// The evidence of a workload, which needs more concurrent commits and reads in a longer run.
+pub fn of_application(work: &Application, seconds: u64) -> Evidence {
+    work.kind.evidence(&work.history(), 5 + seconds)
 }
 
 /// Whether a run that is still in progress can be expected to end with the minimum coverage

@@ -136,6 +136,10 @@ pub(crate) fn inject_faults(
     let links = cluster.links();
     let mut kinds = kinds(nemesis, links.is_some());
     let (mut commits, replaced_before) = (progress.commits(), cluster.processors_replaced());
+    if nemesis == Nemesis::Mixed {
+        // The offsets last, so the other faults meet skewed clocks from the start.
+        cluster.clocks(&mut random, CLOCK_BOUND);
+    }
     for turn in 0.. {
         let until = Instant::now() + pause + Duration::from_millis(random.random_range(GAP_MS));
         let is_due = || Instant::now() >= until && progress.is_fault_due(&commits);

@@ -22,6 +22,8 @@ pub enum Layout {
     /// Three regions that are 70 ms apart, with clocks that are measured as between machines. One
     /// region has a second node, which does not vote.
     Distant,
+    /// Five full nodes in three regions that are 30 ms apart. Two of them do not vote.
+    Five,
     /// Five nodes in three zones. Two zones have a full node each. The third has a gateway node and
     /// two storage nodes, each of which stores half of the rows.
     Shares,
@@ -56,6 +58,8 @@ impl Layout {
             full(DISTANT_REGIONS[2], "a"),
             full(DISTANT_REGIONS[1], "b"),
         ];
+        const FIVE: [NodeSpec; 5] =
+            [REGIONS[0], REGIONS[1], full("north", "a"), full("west", "b"), full("north", "b")];
         const SHARES: [NodeSpec; 5] = [
             THREE[0],
             THREE[1],
@@ -68,6 +72,7 @@ impl Layout {
             Layout::Three => &THREE,
             Layout::Regions => &REGIONS,
             Layout::Distant => &DISTANT,
+            Layout::Five => &FIVE,
             Layout::Shares => &SHARES,
         }
     }

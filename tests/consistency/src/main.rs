@@ -35,6 +35,9 @@ struct Arguments {
     /// Concurrency mode of the clients' sessions.
     #[arg(long, default_value = "optimistic")]
     concurrency: Concurrency,
+    /// Start the nodes with all shortcuts disabled.
+    #[arg(long, requires = "nemeses", conflicts_with_all = ["bad_days", "nodes"])]
+    no_shortcuts: bool,
     /// Run each workload separately instead of all at once.
     #[arg(long)]
     apart: bool,
@@ -81,6 +84,11 @@ fn main() -> ExitCode {
         eprintln!("{} runs {how} --bad-days", name(*other));
         return ExitCode::FAILURE;
     }
+    let has_own_nodes = |one: &Nemesis| matches!(one, Nemesis::Switchover | Nemesis::Scale);
+    if arguments.no_shortcuts && arguments.nemeses.iter().any(has_own_nodes) {
+        eprintln!("--no-shortcuts does not apply to switchover and scale");
+        return ExitCode::FAILURE;
+    }
     let bad_days = arguments.bad_days.then(|| wiring(&arguments));
     let workloads = given_or(arguments.workloads, &workloads);
     let groups = match arguments.apart {
@@ -96,6 +104,7 @@ fn main() -> ExitCode {
         bad_days,
         groups,
         concurrency: arguments.concurrency,
+        no_shortcuts: arguments.no_shortcuts,
         time: Duration::from_secs(arguments.seconds),
         clients: arguments.clients,
         pause: Duration::from_secs(arguments.pause),

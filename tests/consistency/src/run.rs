@@ -51,7 +51,7 @@ impl Plan {
     fn conflicts(&self) -> Vec<&'static str> {
         let mut conflicts = vec!["40001", "23505"];
         let locks_rows = self.workloads.contains(&Workload::RowLock);
-        if locks_rows {
+        if locks_rows || self.workloads.contains(&Workload::Queue) {
             conflicts.push("55P03");
         }
         if locks_rows || self.concurrency != Concurrency::Optimistic {

@@ -1,7 +1,10 @@
 //! The list of workloads, and their common interface.
 
+use std::time::{Duration, Instant};
+
 use checkers::{Level, check};
 use clap::ValueEnum;
+use consistency_check::applications::{Application, Kind};
 use consistency_check::bank::Bank;
 use consistency_check::lists::Lists;
 use consistency_check::registers::Registers;
@@ -17,6 +20,9 @@ use crate::row_locks::{self, RowLocks};
 use crate::sequences::{self, Sequences};
 use crate::session::Session;
 use crate::unique::{self, Unique};
+
+/// The pause between two attempts to read the final rows.
+const FINISH_PAUSE: Duration = Duration::from_millis(250);
 
 /// A workload: a kind of client transaction, together with the checker for its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -44,6 +50,16 @@ pub enum Workload {
     RowLock,
     /// Updates all rows of a table that covers all slots, while other clients read it.
     BulkUpdate,
+    /// Books seats under each kind of lock, also in a trigger.
+    Booking,
+    /// Claims jobs with SKIP LOCKED.
+    Queue,
+    /// Draws ids under a lock, and reads them at `id > last`.
+    Stream,
+    /// Runs LISTEN and then a query, beside commits that notify.
+    Listen,
+    /// Writes into index ranges that other SERIALIZABLE transactions read.
+    IndexSkew,
 }
 
 impl Workload {
@@ -55,6 +71,15 @@ impl Workload {
         Workload::BuildIndex,
         Workload::Advisory,
         Workload::Sequence,
+    ];
+
+    /// The workloads that coordinate as applications do, and whose clients disconnect at random.
+    pub const APPLICATIONS: [Workload; 5] = [
+        Workload::Booking,
+        Workload::Queue,
+        Workload::Stream,
+        Workload::Listen,
+        Workload::IndexSkew,
     ];
 
     /// The workloads for a cluster that grows and shrinks.
@@ -88,6 +113,11 @@ impl Workload {
             Workload::Sequence => sequences::SCHEMA.to_owned(),
             Workload::RowLock => row_locks::SCHEMA.to_owned(),
             Workload::BulkUpdate => bulk_updates::schema(),
+            Workload::Booking => application(Kind::Booking).schema(),
+            Workload::Queue => application(Kind::Queue).schema(),
+            Workload::Stream => application(Kind::Stream).schema(),
+            Workload::Listen => application(Kind::Listen).schema(),
+            Workload::IndexSkew => application(Kind::IndexSkew).schema(),
         }
     }
 }
@@ -106,6 +136,10 @@ fn bank() -> Bank {
     Bank::new("", Isolation::RepeatableRead)
 }
 
+fn application(kind: Kind) -> Application {
+    Application::new(kind, "")
+}
+
 /// A running workload, with the results that it has recorded for its checker.
 pub enum Work {
     Lists(Lists),
@@ -118,6 +152,7 @@ pub enum Work {
     Sequences(Sequences),
     RowLocks(RowLocks),
     BulkUpdates(BulkUpdates),
+    Application(Application),
 }
 
 /// The result of a workload's checker.
@@ -147,6 +182,11 @@ impl Work {
             Workload::Sequence => Work::Sequences(Sequences::default()),
             Workload::RowLock => Work::RowLocks(RowLocks::default()),
             Workload::BulkUpdate => Work::BulkUpdates(BulkUpdates::default()),
+            Workload::Booking => Work::Application(application(Kind::Booking)),
+            Workload::Queue => Work::Application(application(Kind::Queue)),
+            Workload::Stream => Work::Application(application(Kind::Stream)),
+            Workload::Listen => Work::Application(application(Kind::Listen)),
+            Workload::IndexSkew => Work::Application(application(Kind::IndexSkew)),
         }
     }
 
@@ -163,6 +203,7 @@ impl Work {
             Work::RowLocks(work) => work.step(session, random).await,
             Work::BulkUpdates(work) => work.step(session).await,
             Work::Sequences(work) => work.step(session, random).await,
+            Work::Application(work) => work.step(session, random).await,
         }
     }
 
@@ -181,6 +222,14 @@ impl Work {
             Work::Advisory(work) => work.finish(session).await,
             Work::RowLocks(work) => work.finish(session).await,
             Work::BulkUpdates(work) => work.finish(session).await,
+            // The locks of a node that was killed may last until their lease ends.
+            Work::Application(work) => loop {
+                let finished = work.finish(session).await;
+                if finished.is_ok() || Instant::now() > session.until || !session.ready().await {
+                    return finished;
+                }
+                tokio::time::sleep(FINISH_PAUSE).await;
+            },
             // This workload needs no final read, because each result was checked when it arrived.
             Work::Sequences(_) => Ok(()),
         }
@@ -213,6 +262,7 @@ impl Work {
             Work::RowLocks(work) => work.has_enough(seconds),
             Work::BulkUpdates(work) => work.has_enough(),
             Work::Sequences(work) => work.has_enough(seconds),
+            Work::Application(work) => coverage::of_application(work, seconds).doubts.is_empty(),
         }
     }
 
@@ -243,6 +293,13 @@ impl Work {
             Work::RowLocks(work) => return without_history(work.evaluate(seconds)),
             Work::BulkUpdates(work) => return without_history(work.evaluate()),
             Work::Sequences(work) => return without_history(work.evaluate(seconds)),
+            Work::Application(work) => {
+                let evidence = coverage::of_application(&work, seconds);
+                let violations = work.kind.check(&work.history()).into_iter();
+                let findings = violations.map(|one| format!("{}: {}", one.name, one.description));
+                let findings = findings.chain(evidence.doubts).collect();
+                return without_history((evidence.summary, findings));
+            }
         };
         let report = check(&record.history, level);
         let mut findings: Vec<String> = report.findings.iter().map(ToString::to_string).collect();

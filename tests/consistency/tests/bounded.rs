@@ -144,6 +144,20 @@ fn optimistic_and_locking_sessions_lose_no_update_when_the_leader_pauses_beyond_
     in_mixed_modes(Nemesis::LongPause, 1, cluster);
 }
 
+/// The clocks are not skewed, because a wide clock bound hides a commit that races with LISTEN.
+///
+/// Checks: K1, K3, K5, N1, Q1, Q2
+#[test]
+fn applications_keep_their_rules_between_regions_in_both_modes() {
+    let mut cluster = Cluster::start(Layout::Regions, Nemesis::Kill);
+    for (concurrency, nemesis) in
+        [(Concurrency::Locking, Nemesis::Cut), (Concurrency::Optimistic, Nemesis::Kill)]
+    {
+        let plan = Plan { concurrency, ..plan(nemesis, 1, &Workload::APPLICATIONS) };
+        cluster = run_valid(&plan, cluster).1;
+    }
+}
+
 /// Runs one failure scenario, in which the leader is the node that suffers the fault. The nodes are
 /// connected over loopback, so the test is the same with and without root.
 fn run_scenario(nemesis: Nemesis) {

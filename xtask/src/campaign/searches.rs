@@ -87,6 +87,13 @@ const SHORT: &[Search] = &[
         "cargo xtask blackbox --seed {seed} --nemeses mixed --concurrency locking \
          --folder target/histories-locking",
     ),
+    search(
+        "histories-no-shortcuts",
+        90,
+        "cargo xtask blackbox --seed {seed} --layouts regions,five --nemeses mixed \
+         --concurrency mixed --no-shortcuts --workloads booking,queue,stream,listen,index-skew \
+         --folder target/histories-no-shortcuts",
+    ),
     // One shape with wide rows on a slow disk takes over ten minutes.
     search("shapes", 600, "cargo xtask shapes --seed {seed} --count 8"),
     search("shapes-cluster", 240, "cargo xtask shapes --seed {seed} --count 2 --nodes 3"),

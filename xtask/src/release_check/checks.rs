@@ -63,6 +63,14 @@ pub const CHECKS: &[Step] = &[
         "cargo xtask blackbox --seed 1 --nemeses kill,mixed,mixed-links --seconds 20",
     )
     .gives(&[Row("consistency", HISTORIES)]),
+    step(
+        "consistency-locking",
+        120,
+        "cargo xtask blackbox --seed 1 --layouts regions,five --nemeses kill,mixed --seconds 25 \
+         --concurrency locking --workloads booking,queue,stream,listen,index-skew \
+         --folder target/consistency-locking",
+    )
+    .gives(&[Row("consistency-locking", HISTORIES)]),
     step("corpus", 100, "cargo xtask diff-postgres").gives(&[Row(
         "corpus",
         &[("all {} {} {} {} {}%", "{4}% of {0} statements are equal; {1} differ")],

@@ -41,7 +41,7 @@ async fn commit(
     stop: &AtomicBool,
     times: &mut Availability,
 ) -> Result<(), Error> {
-    let client = connect(node, Mode::Optimistic).await?;
+    let (client, _) = connect(node, Mode::Optimistic).await?;
     while !stop.load(Ordering::Relaxed) {
         let [one, other] = rand::random::<[i64; 2]>();
         client

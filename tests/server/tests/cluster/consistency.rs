@@ -18,6 +18,7 @@ const VALID: i32 = 0;
 const INVALID: i32 = 10;
 const INCONCLUSIVE: i32 = 11;
 const LIMIT: Duration = Duration::from_secs(120);
+const APPLICATIONS: &str = "--workloads booking,queue,stream,listen,index-skew";
 const SCHEMAS: &str = "select nspname from pg_namespace where nspname like 'quorate_consistency%'";
 
 /// Runs the program in an empty directory outside the checkout, without our environment.
@@ -124,6 +125,28 @@ async fn check_of_a_secure_node_is_valid_saves_its_history_and_cleans_up() {
     assert!(user.check(&node, 2).to_string().contains("FOR ALL TABLES"));
     assert!(rows(&client, SCHEMAS).await.is_empty());
     assert_eq!(rows(&client, "table ledger").await, ["7"]);
+}
+
+#[tokio::test]
+async fn application_workloads_are_valid_on_one_node_and_are_saved_and_reported() {
+    let (server, user) = (Server::start(Options::default()), User::new());
+    let words = format!("{} {APPLICATIONS} --concurrency locking --save saved", url(&server));
+    let result = user.counted(1_100, &words, VALID);
+    assert_eq!(names(&result["workloads"]), ["booking", "queue", "stream", "listen", "index-skew"]);
+    assert_eq!(user.check("--recheck saved --min-commits 10 --report page", VALID), result);
+    assert!(user.read("page").contains("satisfy the rules of booking, queue"));
+    assert!(rows(&connect(&server).await, SCHEMAS).await.is_empty());
+}
+
+#[tokio::test]
+async fn server_that_refuses_every_write_makes_the_check_inconclusive() {
+    let (server, user) = (Server::start(Options::default()), User::new());
+    rows(&connect(&server).await, "create user reader in role pg_read_all_data").await;
+    let urls = format!("{} --url postgresql://reader@{}", url(&server), server.sql_address());
+    for workload in ["list-append", "register", "bank", "stream"] {
+        let result = user.counted(100, &format!("{urls} --workloads {workload}"), INCONCLUSIVE);
+        assert!(result["missing_evidence"].to_string().contains("writes committed"), "{result:#}");
+    }
 }
 
 /// Waits until the set workload has a row that satisfies `condition`, and returns its table.
@@ -254,6 +277,12 @@ mod needs_setup {
         let result = user.counted(2_000, &format!("{words} --model snapshot"), INVALID);
         assert_anomaly(&result, "G-single");
         user.check("--recheck h --model read-committed", VALID);
+    }
+
+    #[test]
+    fn postgres_keeps_the_rules_of_the_application_workloads() {
+        let (postgres, user) = (Postgres::start(&[]), User::new());
+        user.counted(2_500, &format!("{} {APPLICATIONS}", url(&postgres.server)), VALID);
     }
 
     #[test]
