@@ -72,7 +72,8 @@ pub fn copy_template(
     let write = |key: Bytes, value: Bytes| {
         environment.write(Write { key, value: Some(value), class: Some(ConflictClass::Exclusive) })
     };
-    Store::of_database(environment, template).copy_to(database)?;
+    let large_objects = Store::of_database(environment, template);
+    large_objects.copy_to(database)?;
     let services = &environment.services;
     let source = services.catalog_of(template, environment.transaction.tau_start())?;
     let new = new_oids(environment, &source)?;
@@ -101,7 +102,7 @@ pub fn copy_template(
             copy_rows(environment, relation.table_id, TableId(new[&relation.table_id.0]))?;
         }
     }
-    super::regclass_values::renumber(environment, &source, descriptors, &new)
+    super::regclass_values::renumber(environment, &source, descriptors, &new, &large_objects)
 }
 
 /// Allocates new OIDs for the copy of a database. Relations, table ids, indexes and constraints get

@@ -131,6 +131,48 @@ async fn regclass_values_of_a_copied_database_refer_to_its_own_relations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn database_is_not_copied_if_its_oid_values_would_refer_to_other_objects() {
+    let server = Server::start(Options::default());
+    let first = connect(&server).await;
+    run(&first, "create database model").await;
+    let in_model = async |sql: &str| {
+        run(&connect_to(&server, "model", "admin").await.expect("connected"), sql).await;
+    };
+    in_model(
+        "create table a (id int primary key);
+         create function f() returns int language sql as 'select 1';
+         create domain ref as oid;
+         create type refs as (of ref[]);
+         create table kept (o oid, t regtype, p regproc, n regnamespace, file oid);
+         insert into kept values ('a'::regtype, 'a', 'f', 'public', lo_from_bytea(0, 'x'));
+         insert into kept (o, file) values ('pg_class'::regclass, lo_from_bytea('a_pkey'::regclass, 'y'))",
+    )
+    .await;
+    for stale in [
+        "as select 'a'::regclass::oid o",
+        "as select array[0, 'a_pkey'::regclass::oid] o",
+        "as select row(array['a'::regclass::oid])::refs o",
+        "as select 'a'::regclass::oid::text::oidvector o",
+        "as select oid from pg_constraint where conname = 'a_pkey'",
+        "(r regclass) partition by list (r); create table part partition of stale for values in ('a')",
+    ] {
+        in_model(&format!("create table stale {stale}")).await;
+        assert_eq!(
+            failure(&first, "create database copy template model").await,
+            "0A000",
+            "{stale}"
+        );
+        in_model("drop table stale").await;
+    }
+    run(&first, "create database copy template model").await;
+    let copy = connect_to(&server, "copy", "admin").await.expect("connected");
+    let objects = "select o::regtype, t, p, n from kept where t = 'a'::regtype";
+    assert_eq!(rows(&copy, objects).await, ["a|a|f|public"]);
+    let files = "select encode(lo_get(file), 'escape') from kept order by 1";
+    assert_eq!(rows(&copy, files).await, ["x", "y"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn databases_enforce_ownership_and_connect_rules_and_support_forced_drop() {
     let server = Server::start(Options::default());
     let admin = connect(&server).await;
