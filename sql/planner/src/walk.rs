@@ -5,6 +5,7 @@ use std::sync::Arc;
 use functions::Volatility;
 use types::Datum;
 
+use crate::bind::text_casts::is_concatenation;
 use crate::expression::{
     Aggregate, AssignmentTarget, Expr, FrameBound, SubPlanKind, SubscriptBounds, WindowCall,
 };
@@ -402,7 +403,10 @@ pub fn same_text(left: &Expr, right: &Expr) -> bool {
         (Expr::ExecParameter { id: a, .. }, Expr::ExecParameter { id: b, .. }) => return a == b,
         (Expr::Call(a), Expr::Call(b)) => match crate::sort_keys::is_same(left, right) {
             Some(is_same) => return is_same,
-            None => a.function == b.function && a.ty.is_like(b.ty),
+            None => {
+                (a.function == b.function || is_concatenation(a) && is_concatenation(b))
+                    && a.ty.is_like(b.ty)
+            }
         },
         (Expr::And(_), Expr::And(_))
         | (Expr::Or(_), Expr::Or(_))

@@ -156,11 +156,9 @@ pub(crate) fn bind(
     with_binder(scope, owner, usage, |context| {
         let bound = context.expression(expr)?;
         let mut text = store(scope, context, &bound)?;
-        let has_stored_results = matches!(
-            usage,
-            Usage::Generated(_) | Usage::IndexKey | Usage::IndexPredicate | Usage::PartitionKey
-        );
-        if has_stored_results && inherits_collations(scope.environment()) {
+        if planner::bind::stored::has_stored_results(usage)
+            && inherits_collations(scope.environment())
+        {
             bound::set_inherits_collations(&mut text, true);
         }
         Ok((text, bound))

@@ -58,7 +58,7 @@ mod subqueries;
 mod syntax_calls;
 mod table_functions;
 pub mod target;
-mod text_casts;
+pub(crate) mod text_casts;
 mod tids;
 pub mod type_names;
 mod update;

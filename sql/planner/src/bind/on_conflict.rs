@@ -15,6 +15,7 @@ use super::scope::{Clause, Item};
 use super::select::bind_condition;
 use super::state::Privileges;
 use super::target::{bind_write_target, open_row_scope};
+use super::text_casts::{omits_netmasks, remove_address_casts};
 use super::view_writes::WritableView;
 use super::{Binder, error};
 use crate::CatalogView;
@@ -141,7 +142,8 @@ fn bind_arbiters(
 }
 
 /// If the table has an index that may [ignore collations](super::old_collations), makes the conflict
-/// target and all indexes of `target` do so, in order that the same text still matches.
+/// target and all indexes of `target` do so, in order that the same text still matches. The conflict
+/// target likewise follows an index that [omits netmasks](omits_netmasks).
 fn match_older_indexes<'e>(
     catalog: &dyn CatalogView,
     target: &'e mut Target,
@@ -150,6 +152,15 @@ fn match_older_indexes<'e>(
     let has_older = bound::stored_in_relation(&target.relation).iter().any(|stored| {
         matches!(stored.site, bound::Site::Index(_)) && !bound::inherits_collations(stored.text)
     });
+    let mut stored = target.indexes.iter().flat_map(|one| one.keys.iter().chain(&one.predicate));
+    let has_bare_addresses = stored.any(|expr| omits_netmasks(catalog, expr));
+    let written = written.map(|expr| {
+        if has_bare_addresses {
+            remove_address_casts(catalog, expr);
+        }
+        expr
+    });
+    let written: Vec<&mut Expr> = written.collect();
     if has_older {
         let indexes = target.indexes.iter_mut();
         let stored = indexes.flat_map(|index| index.keys.iter_mut().chain(&mut index.predicate));

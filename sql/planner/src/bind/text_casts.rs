@@ -16,6 +16,7 @@ use crate::{CatalogView, walk};
 
 const QUOTE_LITERAL: Oid = 1_285;
 const QUOTE_NULLABLE: Oid = 1_290;
+const TEXT_CAT: Oid = 1_258;
 const TEXT_ANY_CAT: Oid = 2_003;
 const ANY_TEXT_CAT: Oid = 2_004;
 
@@ -26,6 +27,20 @@ fn converted_argument(call: &Call) -> Option<usize> {
         TEXT_ANY_CAT => Some(1),
         _ => None,
     }
+}
+
+/// Whether the call is one of the forms of `||` that give `text`. They agree if their arguments do.
+pub(crate) fn is_concatenation(call: &Call) -> bool {
+    matches!(call.function.oid, TEXT_CAT | TEXT_ANY_CAT | ANY_TEXT_CAT)
+}
+
+/// Whether a stored expression is one that [`remove_address_casts`] has changed.
+pub(super) fn omits_netmasks(catalog: &dyn CatalogView, expr: &Expr) -> bool {
+    walk::any(expr, &|part| {
+        matches!(part, Expr::Call(call) if converted_argument(call).is_some_and(|position| {
+            base_type(catalog.types(), call.argument_types[position]) == oid::INET
+        }))
+    })
 }
 
 pub(super) fn add_text_cast(binder: &mut Binder<'_>, mut call: Call) -> SqlResult<Call> {
@@ -41,9 +56,10 @@ pub(super) fn add_text_cast(binder: &mut Binder<'_>, mut call: Call) -> SqlResul
     Ok(call)
 }
 
-/// Removes the added casts of `inet` values from an expression whose results are stored. Its
-/// existing index entries and generated values have no netmask for a single host. No other type whose
-/// cast changes the text can be concatenated in such an expression.
+/// Removes the added casts of `inet` values from an expression whose results are stored. Only
+/// one from release 0.5.0 or earlier has them, because a later one stores its casts. Its existing index
+/// entries and generated values have no netmask for a single host. No other type whose cast changes the
+/// text can be concatenated in such an expression.
 pub(super) fn remove_address_casts(catalog: &dyn CatalogView, expr: &mut Expr) {
     limits::check();
     walk::children_mut(expr, &mut |child| remove_address_casts(catalog, child));

@@ -63,6 +63,14 @@ pub enum Input {
     Migration,
 }
 
+/// Whether the results of such an expression are stored, or decide where a row is stored.
+pub fn has_stored_results(usage: Usage) -> bool {
+    matches!(
+        usage,
+        Usage::Generated(_) | Usage::IndexKey | Usage::IndexPredicate | Usage::PartitionKey
+    )
+}
+
 /// The environment in which a definition is bound. `view` and `catalog` must contain the same
 /// objects.
 #[derive(Clone, Copy)]

@@ -12,7 +12,7 @@ use super::calls::build_plain_call;
 use super::casts::{add_implicit_cast, has_mutable_text};
 use super::expressions::{boolean, build_expr, build_row, negated_if};
 use super::queries::build_query;
-use super::{Builder, Typed, unstorable};
+use super::{Builder, Input, Typed, has_stored_results, unstorable};
 use crate::bind::operators::lookup_operator;
 use crate::bind::qualified_name::QualifiedName;
 
@@ -96,6 +96,17 @@ fn build_operator(
             (other, oid::UNKNOWN) => found.right = other,
             (_, _) => {}
         }
+    }
+    // The stored cast tells this expression from an older one, which omits a host's netmask.
+    let is_address = |ty| base_type(builder.context.catalog, ty) == oid::INET;
+    if name.1 == "||"
+        && builder.context.input == Input::Statement
+        && has_stored_results(builder.context.usage)
+        && matches!(found.callee, Callee::Builtin { .. })
+        && found.result.oid == oid::TEXT
+        && left.iter().chain([&right]).any(|operand| is_address(operand.ty.oid))
+    {
+        (found.left, found.right) = (oid::TEXT, oid::TEXT);
     }
     let left =
         left.map(|left| add_implicit_cast(builder, left, found.left)).transpose()?.map(Box::new);
