@@ -9,6 +9,7 @@ use crate::bodies::arguments::{
 };
 use crate::context::EvalContext;
 use crate::input_output::output;
+use crate::record_shapes::{common_identifier, identified};
 
 /// The maximum number of dimensions of an array, as in PostgreSQL.
 const MAXIMUM_DIMENSIONS: usize = 6;
@@ -91,6 +92,23 @@ fn element_of(types: &[Oid], array_position: usize, value: Option<&Array>) -> Oi
         .unwrap_or(oid::TEXT)
 }
 
+/// The element type of the array at `array_position` after the other argument is added to it.
+fn pushed_element(types: &[Oid], array_position: usize, value: Option<&Array>) -> Oid {
+    let (own, added) = (element_of(types, array_position, value), types[1 - array_position]);
+    match value.is_some_and(|array| !array.dimensions.is_empty()) {
+        _ if added < oid::FIRST_RECORD_SHAPE => own,
+        true => common_element(own, added),
+        false => added,
+    }
+}
+
+/// The element type of an array with elements of both types. They differ only for anonymous records,
+/// where they identify the field names.
+fn common_element(one: Oid, other: Oid) -> Oid {
+    let is_anonymous = |ty| identified(ty).oid == oid::RECORD;
+    if is_anonymous(one) && is_anonymous(other) { common_identifier(one, other) } else { one }
+}
+
 /// Fails with SQLSTATE 54000 unless the dimension's upper bound plus one fits in an `integer`.
 fn check_bounds(dimension: ArrayDimension) -> SqlResult<()> {
     match dimension.lower.checked_add(dimension.length) {
@@ -152,7 +170,7 @@ pub(crate) fn array_append(
     _: Oid,
 ) -> SqlResult<Datum> {
     let value = optional(arguments, 0)?;
-    push(value, element_of(types, 0, value), arguments[1].clone(), true)
+    push(value, pushed_element(types, 0, value), arguments[1].clone(), true)
 }
 
 pub(crate) fn array_prepend(
@@ -162,7 +180,7 @@ pub(crate) fn array_prepend(
     _: Oid,
 ) -> SqlResult<Datum> {
     let value = optional(arguments, 1)?;
-    push(value, element_of(types, 1, value), arguments[0].clone(), false)
+    push(value, pushed_element(types, 1, value), arguments[0].clone(), false)
 }
 
 pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -207,7 +225,7 @@ pub(crate) fn array_cat(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<D
         .ok_or_else(|| subscript_error("array size exceeds the maximum allowed"))?;
     check_bounds(dimensions[0])?;
     let elements = left.elements.iter().chain(&right.elements).cloned().collect();
-    Ok(array_datum(left.element, dimensions, elements))
+    Ok(array_datum(common_element(left.element, right.element), dimensions, elements))
 }
 
 /// Whether the array contains `wanted`, by the rules of the containment operators: NULL matches

@@ -199,7 +199,8 @@ pub(super) fn apply_scalar_operator(
         .into_iter()
         .map(|operand| resolve_tid(binder.catalog, &binder.columns, name.name, operand))
         .collect();
-    let call = Call { function, arguments, argument_types, ty: resolved.result, location };
+    let mut call = Call { function, arguments, argument_types, ty: resolved.result, location };
+    super::record_names::refine_operator(&mut call);
     let call = add_text_cast(binder, call)?;
     Ok(Expr::Call(Box::new(collate_operator(binder.catalog, name.name, call)?)))
 }

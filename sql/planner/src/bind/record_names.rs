@@ -1,13 +1,13 @@
 //! Propagates the field names and types of anonymous records through function calls.
 
-use functions::ResolvedFunction;
 use functions::record_shapes::{
     fields, has_mixed_names, identifier, mixed_names, names, row_type, typed_row,
 };
+use functions::{FunctionDef, ResolvedFunction};
 use types::{Collation, Oid, SqlType, oid};
 
 use super::collations::combined;
-use crate::expression::Expr;
+use crate::expression::{Call, Expr};
 use crate::walk::type_of;
 
 /// Adds the field names and types of anonymous records to a resolved call. A record result gets its
@@ -34,6 +34,7 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
     if is_anonymous(resolved.result.oid) && function.result != resolved.result.oid {
         resolved.result.modifier = common_shape(arguments);
     }
+    name_added_record(function, argument_types, arguments);
     for (ty, argument) in argument_types.iter_mut().zip(arguments) {
         // The functions named below need the field names of a record argument. Pass them an OID
         // that identifies the names instead of plain `record`. `array_agg` stores that OID as the
@@ -44,6 +45,23 @@ pub fn refine(resolved: &mut ResolvedFunction, argument_types: &mut [Oid], argum
         {
             *ty = identifier(shaped_type(argument));
         }
+    }
+}
+
+/// As [`refine`], for an operator. Only `||` returns anonymous records.
+pub fn refine_operator(call: &mut Call) {
+    if call.ty.oid == oid::RECORD_ARRAY && call.function.oid < oid::FIRST_USER_OID {
+        call.ty.modifier = common_shape(&call.arguments);
+        name_added_record(&call.function, &mut call.argument_types, &call.arguments);
+    }
+}
+
+/// Passes the field names of a record that is added to an array, which keeps them in its element type.
+fn name_added_record(function: &FunctionDef, argument_types: &mut [Oid], arguments: &[Expr]) {
+    if matches!(&*function.name, "array_append" | "array_prepend") {
+        let records =
+            argument_types.iter_mut().zip(arguments).filter(|pair| *pair.0 == oid::RECORD);
+        records.for_each(|(ty, argument)| *ty = identifier(shaped_type(argument)));
     }
 }
 
@@ -87,14 +105,19 @@ pub fn merged_shape(one: i32, other: i32) -> Option<i32> {
     has_collation.then(|| typed_row(merged).modifier)
 }
 
+/// Whether the type modifier `shape` stands for records that differ in their field names.
+pub fn are_names_mixed(shape: i32) -> bool {
+    has_mixed_names(identifier(SqlType::with_modifier(oid::RECORD, shape)))
+}
+
 /// Drops the field types from the type of an anonymous record. `shape` is a type modifier that
 /// identifies the record's field names and types. Returns the modifier that identifies the names
 /// alone.
 pub fn names_only(shape: i32) -> i32 {
-    let ty = identifier(SqlType::with_modifier(oid::RECORD, shape));
-    if has_mixed_names(ty) {
+    if are_names_mixed(shape) {
         return shape;
     }
+    let ty = identifier(SqlType::with_modifier(oid::RECORD, shape));
     names(ty).map_or(-1, |names| row_type(names.to_vec()).modifier)
 }
 

@@ -7,6 +7,7 @@ use super::coerce::{display_type, try_coerce};
 use super::cte::{CteKind, allocate_outputs, apply_column_list};
 use super::expressions::location_of;
 use super::key_formats::{distinct_format, has_field_collations};
+use super::record_names::{are_names_mixed, common_shape, is_anonymous};
 use super::scope::{Boundary, ScopeColumn};
 use super::search_cycle::{bind_start_columns, bind_step_columns};
 use super::select::{BoundQuery, bind_query};
@@ -38,7 +39,7 @@ pub(super) fn bind_recursive_union(
     let start = bind_term(binder, &operation.left, false);
     binder.ctes.pop();
     let start = start?;
-    let columns = working_columns(binder, table, &start)?;
+    let mut columns = working_columns(binder, table, &start)?;
     let names: Vec<String> = columns.iter().map(|column| column.0.clone()).collect();
     let added_columns = search_cycle::added_columns(table, &names)?;
     let mut hidden = Vec::new();
@@ -54,20 +55,10 @@ pub(super) fn bind_recursive_union(
         }
     }
 
-    let id = binder.columns.working_tables;
-    binder.columns.working_tables += 1;
-    binder.columns.working_uses.push(0);
-    binder.columns.working_hidden.push(Vec::new());
-    let term = RecursiveTerm { levels: binder.scopes.depth(), enclosing: binder.enclosing };
-    let kind = CteKind::Working { id, columns: columns.clone(), hidden: hidden.clone(), term };
-    binder.ctes.push(&table.name, kind);
     let first_inner = binder.columns.ctes.len();
-    let step = bind_term(binder, &operation.right, true);
-    binder.ctes.pop();
-    let step = step?;
-    if binder.columns.working_uses[id] == 0 {
+    let Some((id, step)) = bind_step(binder, table, operation, &mut columns, &hidden)? else {
         return Ok(None);
-    }
+    };
     reject_outer_clauses(query)?;
     let (mut step, mut step_columns) =
         coerce_recursive_term(binder, table, operation, step, &columns)?;
@@ -100,6 +91,57 @@ pub(super) fn bind_recursive_union(
     let outputs = all.into_iter().zip(shown).filter(|(_, shown)| *shown);
     let outputs = outputs.map(|(output, _)| output).collect();
     Ok(Some(Bound::Query { input: Logical::Recursive(Box::new(node)), outputs }))
+}
+
+/// Binds the recursive term, and returns it with the id of its working table. Returns `None` if it does
+/// not read that table. If the terms give the records of a column different field names, the column's
+/// type says so, as after any other UNION.
+fn bind_step(
+    binder: &mut Binder<'_>,
+    table: &ast::CommonTable,
+    operation: &ast::SetOperation,
+    columns: &mut [(String, SqlType)],
+    hidden: &[(String, SqlType)],
+) -> SqlResult<Option<(usize, BoundQuery)>> {
+    let outer_uses = binder.columns.working_uses.clone();
+    loop {
+        let id = binder.columns.working_tables;
+        binder.columns.working_tables += 1;
+        binder.columns.working_uses.push(0);
+        binder.columns.working_hidden.push(Vec::new());
+        let term = RecursiveTerm { levels: binder.scopes.depth(), enclosing: binder.enclosing };
+        let kind =
+            CteKind::Working { id, columns: columns.to_vec(), hidden: hidden.to_vec(), term };
+        binder.ctes.push(&table.name, kind);
+        let step = bind_term(binder, &operation.right, true);
+        binder.ctes.pop();
+        let step = step?;
+        if binder.columns.working_uses[id] == 0 {
+            return Ok(None);
+        }
+        let mut is_changed = false;
+        for ((name, ty), output) in columns.iter_mut().zip(&step.outputs) {
+            let own = literal(&step.input, output.id);
+            let own = own.unwrap_or_else(|| binder.columns.column(output.id));
+            let modifier = common_shape(&[Expr::Column { index: 0, ty: *ty }, own]);
+            if !is_anonymous(ty.oid) || modifier == ty.modifier || !are_names_mixed(modifier) {
+                continue;
+            }
+            if has_field_collations(binder.catalog, *ty) {
+                let message =
+                    format!("records in column \"{name}\" of a recursive query differ in names");
+                return Err(unsupported(message, operation.location).hint(
+                    "Records with collated fields need the same field names in both terms.",
+                ));
+            }
+            (ty.modifier, is_changed) = (modifier, true);
+        }
+        if !is_changed {
+            return Ok(Some((id, step)));
+        }
+        // The term has read the working table with the first term's names, and is bound again.
+        binder.columns.working_uses[..outer_uses.len()].copy_from_slice(&outer_uses);
+    }
 }
 
 fn bind_term(
@@ -135,7 +177,7 @@ fn working_columns(
     // Later iterations may produce records with other field types, unless the fields have
     // collations, which the types must keep.
     for (_, ty) in &mut columns {
-        if super::record_names::is_anonymous(ty.oid) && !has_field_collations(binder.catalog, *ty) {
+        if is_anonymous(ty.oid) && !has_field_collations(binder.catalog, *ty) {
             ty.modifier = super::record_names::names_only(ty.modifier);
         }
     }
@@ -183,9 +225,8 @@ fn coerce_recursive_term(
         let place = places.get(position).copied().unwrap_or(operation.location);
         let cast = try_coerce(binder, column, target, context, place)?;
         let overall = if cast.is_some() { target } else { source };
-        let loses_modifier = ty.modifier >= 0
-            && source.modifier != ty.modifier
-            && !super::record_names::is_anonymous(ty.oid);
+        let loses_modifier =
+            ty.modifier >= 0 && source.modifier != ty.modifier && !is_anonymous(ty.oid);
         match cast.filter(|_| !loses_modifier) {
             Some(Expr::Column { .. }) => {}
             Some(cast) => {
