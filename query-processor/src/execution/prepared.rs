@@ -335,23 +335,32 @@ impl Prepared {
         Some(written)
     }
 
-    /// The statement to run instead if other statements may run between its rows. `None` if the
-    /// usual plan follows their changes of settings and of locked rows.
+    /// The statement to run instead for a portal that is suspended after `rows` rows. `None` if the usual
+    /// `plan` computes no further row that has effects, and follows the changes that other statements make
+    /// to settings and locked rows. No statement runs before the next Execute unless the portal `is_named`.
     pub fn interleaved(
         &self,
-        values: &[Datum],
-        environment: &StatementEnvironment,
-    ) -> SqlResult<Option<Prepared>> {
-        let is_query = matches!(self.statement.as_deref(), Some(Statement::Query(_)));
-        let is_affected = |plan: &planner::plan::Statement| {
-            plan.effects.assumes_fixed_settings || plan.has_locking_clause() && !plan.is_trivial
+        plan: &planner::plan::Statement,
+        rows: usize,
+        is_named: bool,
+    ) -> Option<Prepared> {
+        let (effects, locks) = (plan.effects, plan.has_locking_clause());
+        let is_affected = match (is_named, plan.is_trivial) {
+            (true, false) => effects.assumes_fixed_settings || locks,
+            (true, true) => {
+                effects.assumes_fixed_settings
+                    || (rows > 0 || effects.is_volatile) && plan.may_return_more_than(rows)
+            }
+            (false, is_trivial) => {
+                effects.calls_volatile && (is_trivial || locks) && plan.may_return_more_than(rows)
+            }
         };
-        if !is_query || !is_affected(&self.choose_again(values, environment)?.plan) {
-            return Ok(None);
+        if !is_affected || !plan.only_reads() {
+            return None;
         }
-        let Some(mut written) = self.as_written() else { return Ok(None) };
+        let mut written = self.as_written()?;
         (written.columns, written.is_interleaved) = (self.columns.clone(), true);
-        Ok(Some(written))
+        Some(written)
     }
 
     fn choose_cached(

@@ -17,7 +17,7 @@ use crate::protocol::simple_query::begin_statement;
 use crate::session::Session;
 use crate::session::commit::finish_implicit;
 use crate::session::execute::{
-    count_planned, count_utility, next_batch, start_planned, start_planned_in,
+    count_planned, count_utility, next_batch, start_planned, start_planned_in, start_suspendable,
 };
 use crate::session::output::{complete_statement, complete_utility, send_error, stream_rows};
 use crate::session::portal::{Portal, PortalState, Running, Source};
@@ -128,10 +128,8 @@ async fn execute_portal(
     begin_statement(session, &statement, &prepared.text).await?;
     begin_response(session);
     let saved = session.cell.may_retry().then(|| portal.parameters.clone());
-    // Another statement would replace the unnamed portal.
-    let is_interleaved = is_named && limit.is_some();
     while let Err(error) =
-        run_statement(session, portal, &prepared, &statement, limit, is_interleaved).await
+        run_statement(session, portal, &prepared, &statement, limit, is_named).await
     {
         // Do not retry if the client has bound other portals, because the rollback before the retry
         // would close them.
@@ -153,7 +151,7 @@ async fn run_statement(
     prepared: &Arc<Prepared>,
     statement: &Arc<Statement>,
     limit: Option<usize>,
-    is_interleaved: bool,
+    is_named: bool,
 ) -> SqlResult<()> {
     // The portal stays in this state unless its statement returns rows.
     let state = std::mem::replace(&mut portal.state, PortalState::Failed);
@@ -174,8 +172,9 @@ async fn run_statement(
             portal.state = PortalState::Completed(tag);
             return Ok(());
         }
-        PortalState::Ready if is_interleaved && prepared::is_planned(statement) => {
-            Box::pin(start_interleaved(session, portal)).await?
+        PortalState::Ready if limit.is_some() && matches!(**statement, Statement::Query(_)) => {
+            let (environment, rows) = (reused_environment(session).await?, limit.unwrap_or(0));
+            Box::pin(start_suspendable(session, environment, portal, rows, is_named)).await?
         }
         PortalState::Ready => {
             let parameters = std::mem::take(&mut portal.parameters);
@@ -192,23 +191,14 @@ async fn run_statement(
     run_portal(session, portal, running, limit).await
 }
 
-/// Starts a portal's planned statement, between whose rows other statements may run.
-async fn start_interleaved(session: &mut Session, portal: &mut Portal) -> SqlResult<Box<Running>> {
-    let parameters = std::mem::take(&mut portal.parameters);
-    let environment = reused_environment(session).await?;
-    let own = errors::guarded(|| portal.prepared.interleaved(&parameters, &environment))?;
-    let own = own.map(Arc::new);
-    let prepared = own.as_ref().unwrap_or(&portal.prepared);
-    start_planned_in(session, environment, prepared, parameters, &portal.formats).await
-}
-
 /// Starts the queries that are bound but not yet executed. This precedes any other statement,
 /// because they must not see its writes.
 pub(super) async fn start_bound_queries(session: &mut Session) -> SqlResult<()> {
     let names: Vec<String> = session.portals.bound_queries().map(str::to_owned).collect();
     for name in names {
         let Some(mut portal) = session.portals.remove(&name) else { continue };
-        let running = start_interleaved(session, &mut portal).await?;
+        let environment = reused_environment(session).await?;
+        let running = start_suspendable(session, environment, &mut portal, 0, true).await?;
         session.statement_succeeded();
         running.environment.freeze();
         portal.state = PortalState::Running(running);

@@ -123,6 +123,7 @@ async fn finish_statements(
         return count_temporary_objects(session).map(|()| false);
     }
     finish_deferred(session, transaction).await?;
+    transaction.state.early_writes.check_fetched()?;
     session.cell.audit.check_complete()?;
     if has_temporary {
         Box::pin(apply_on_commit_actions(session, transaction)).await?;

@@ -10,7 +10,7 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::errors::{guarded, panicked};
 use crate::execution::ddl::conflict_errors::parameters_changed;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::prepared::{self, Prepared};
+use crate::execution::prepared::{self, Chosen, Prepared};
 use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::self_contained::fires_self_contained_triggers;
 use crate::execution::routines::session_requests::reads_session_views;
@@ -20,7 +20,7 @@ use crate::services::Services;
 use crate::services::distance::counted;
 use crate::session::Session;
 use crate::session::admission::{count_writes, reserve_thread};
-use crate::session::portal::{Running, Source, Step};
+use crate::session::portal::{Portal, Running, Source, Step};
 use crate::session::prepared::publish_system_views;
 use crate::session::restart::{may_restart, run_restartable};
 use crate::session::snapshot::{
@@ -208,13 +208,42 @@ pub async fn start_planned_in(
     parameters: Vec<Datum>,
     formats: &[i16],
 ) -> SqlResult<Box<Running>> {
-    let chosen = guarded(|| {
-        crate::fault_injection::reach(&prepared.text, "plan");
-        prepared.choose(&parameters, &environment)
-    })?;
-    crate::fault_injection::reach(&prepared.text, "session");
+    let chosen = choose(prepared, &parameters, &environment)?;
     let values = split_values(chosen.values, parameters);
     start_with(session, prepared, environment, chosen.plan, values, formats).await
+}
+
+/// As [`start_planned_in`], for a portal that is suspended after `rows` rows.
+pub async fn start_suspendable(
+    session: &mut Session,
+    environment: Arc<StatementEnvironment>,
+    portal: &mut Portal,
+    rows: usize,
+    is_named: bool,
+) -> SqlResult<Box<Running>> {
+    let parameters = std::mem::take(&mut portal.parameters);
+    let mut chosen = choose(&portal.prepared, &parameters, &environment)?;
+    let own = guarded(|| Ok(portal.prepared.interleaved(&chosen.plan, rows, is_named)))?;
+    let own = own.map(Box::new);
+    if let Some(own) = &own {
+        chosen = choose(own, &parameters, &environment)?;
+    }
+    let prepared = own.as_deref().unwrap_or(&portal.prepared);
+    let values = split_values(chosen.values, parameters);
+    start_with(session, prepared, environment, chosen.plan, values, &portal.formats).await
+}
+
+fn choose(
+    prepared: &Prepared,
+    parameters: &[Datum],
+    environment: &StatementEnvironment,
+) -> SqlResult<Chosen> {
+    let chosen = guarded(|| {
+        crate::fault_injection::reach(&prepared.text, "plan");
+        prepared.choose(parameters, environment)
+    })?;
+    crate::fault_injection::reach(&prepared.text, "session");
+    Ok(chosen)
 }
 
 /// As [`start_planned`], with a plan that was made for `environment`.

@@ -16,6 +16,7 @@ use crate::admission::memory::{Charge, Kept, SessionMemory, UNCOUNTED_BYTES};
 use crate::execution::current_of::CursorPosition;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
+use crate::execution::routines::queries::EarlyWrite;
 use crate::execution::session_cell::SessionCell;
 use crate::session::plan_log::WatchedPlan;
 use crate::session::stale_reads::only_reads;
@@ -290,6 +291,8 @@ pub struct CursorRows {
     /// The [`SessionCell::cursor_uses`] when the cursor was opened, and when it was last moved.
     pub opened: u64,
     pub moved: u64,
+    /// Set until the first fetch, if the statement has written when it was opened.
+    pub early_write: Option<EarlyWrite>,
 }
 
 impl CursorRows {

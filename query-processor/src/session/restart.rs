@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use commit::snapshots::Age;
-use executor::lock_pass;
 use locks::Wait;
 use planner::plan::{Statement, StatementKind};
 use types::SqlResult;
@@ -69,9 +68,10 @@ struct ClientStatement<'a> {
 }
 
 impl ClientStatement<'_> {
-    /// Whether the statement is the query of a cursor, which at first runs only its [`lock_pass`].
+    /// Whether the statement is the query of a cursor, which at first only takes its locks.
     fn locks_first(&self) -> bool {
-        self.bound.plan().effects.is_interleaved && lock_pass::is_possible(self.bound.plan())
+        let plan = self.bound.plan();
+        plan.effects.is_interleaved && plan.has_locking_clause() && plan.only_reads()
     }
 
     fn replan(&mut self, environment: Arc<StatementEnvironment>) -> SqlResult<()> {
@@ -198,7 +198,7 @@ async fn lock_rows_first(
 ) -> SqlResult<Box<Running>> {
     let lock = move || {
         if let Source::Plan { execution, .. } = &mut running.source {
-            execution.get_mut().lock_rows_first()?;
+            execution.get_mut().run_early(false)?;
         }
         Ok(running)
     };

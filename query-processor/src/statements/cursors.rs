@@ -131,6 +131,9 @@ pub async fn fetch_cursor(session: &mut Session, fetch: &ast::Fetch) -> SqlResul
         });
     }
     portal.buffer.iter_mut().for_each(|buffer| buffer.moved = session.cell.count_cursor_use());
+    if let Some(write) = portal.buffer.as_mut().and_then(|buffer| buffer.early_write.take()) {
+        write.release();
+    }
     let answer = fetch_from(session, &mut portal, fetch).await;
     session.portals.insert(fetch.cursor.clone(), portal);
     answer
@@ -185,7 +188,7 @@ async fn fetch_from(
 /// Opens a cursor on behalf of a function. The result has no rows and one column. The column's name
 /// tells the caller the name of the cursor.
 pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResult<Rows> {
-    let OpenedCursor { cursor, query, tables, snapshot } = opened;
+    let OpenedCursor { cursor, query, tables, snapshot, early_write } = opened;
     let name = cursor.name.unwrap_or_else(|| session.portals.generate_name());
     if session.portals.contains(&name) {
         return Err(SqlError::new(
@@ -218,6 +221,7 @@ pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResu
         is_window: !cursor.scrolls || cursor.is_in_loop,
         snapshot,
         is_in_loop: cursor.is_in_loop,
+        early_write,
         opened: session.cell.count_cursor_use(),
         ..CursorRows::default()
     };

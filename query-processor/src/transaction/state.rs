@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use commit::outcome::Xid;
+use executor::EarlyWrites;
 use parking_lot::Mutex;
 use types::{Oid, SqlResult};
 
@@ -30,6 +31,7 @@ pub struct TransactionState {
     /// and whether it was set to DEFERRED.
     constraint_timing: Mutex<Vec<(Oid, bool)>>,
     pub setting_changes: Mutex<SettingChanges>,
+    pub early_writes: EarlyWrites,
 }
 
 /// The state at a savepoint, or at the start of a block with exception handlers.
@@ -37,6 +39,7 @@ pub struct TransactionState {
 pub struct StateMark {
     pub is_read_only: bool,
     constraint_timing: usize,
+    early_writes: u64,
 }
 
 impl TransactionState {
@@ -55,6 +58,7 @@ impl TransactionState {
             is_provisional: false.into(),
             constraint_timing: Mutex::default(),
             setting_changes: Mutex::default(),
+            early_writes: EarlyWrites::default(),
         })
     }
 
@@ -137,12 +141,14 @@ impl TransactionState {
 
     pub fn mark(&self) -> StateMark {
         let constraint_timing = self.constraint_timing.lock().len();
-        StateMark { is_read_only: self.is_read_only(), constraint_timing }
+        let early_writes = self.early_writes.mark();
+        StateMark { is_read_only: self.is_read_only(), constraint_timing, early_writes }
     }
 
     pub fn roll_back_to(&self, mark: StateMark) {
         self.set_read_only(mark.is_read_only);
         self.constraint_timing.lock().truncate(mark.constraint_timing);
+        self.early_writes.roll_back_to(mark.early_writes);
     }
 }
 

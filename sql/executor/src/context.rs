@@ -50,6 +50,9 @@ pub struct Context {
     statement: Arc<Statement>,
     parameters: Arc<[Datum]>,
     pub(crate) exec_parameters: RefCell<Vec<Datum>>,
+    /// For each of them, the number of the assignment from which its value comes.
+    pub(crate) parameter_origins: RefCell<Vec<u64>>,
+    assignments: Cell<u64>,
     pub(crate) subplans: RefCell<FastMap<usize, Box<SubPlanState>>>,
     pub(crate) in_sets: RefCell<FastMap<usize, Arc<InSet>>>,
     pub(crate) caches: Arc<Caches>,
@@ -73,6 +76,8 @@ pub struct Context {
     /// The pace of the plan node that is currently running.
     pace: Cell<Pace>,
     pub(crate) lock_pass: LockPass,
+    /// Set while [`EarlyRows`](crate::early_rows::EarlyRows) are computed.
+    pub(crate) early_entries: RefCell<Option<RowBuffer>>,
 }
 
 impl Context {
@@ -90,9 +95,12 @@ impl Context {
             env,
             pace: Cell::new(Pace::within(&statement)),
             lock_pass: LockPass::default(),
+            early_entries: RefCell::default(),
             statement,
             parameters: parameters.into(),
             exec_parameters: RefCell::new(exec_parameters),
+            parameter_origins: RefCell::default(),
+            assignments: Cell::new(0),
             subplans: RefCell::default(),
             in_sets: RefCell::default(),
             cached_catalogs: RefCell::default(),
@@ -164,6 +172,10 @@ impl Context {
             slots.resize(id + 1, Datum::Null);
         }
         slots[id] = value;
+        let mut origins = self.parameter_origins.borrow_mut();
+        origins.resize(slots.len(), 0);
+        self.assignments.set(self.assignments.get() + 1);
+        origins[id] = self.assignments.get();
     }
 
     /// Returns the codec of a relation, cached for the statement.

@@ -1,9 +1,13 @@
 //! The results of WITH queries, computed on demand and shared by all readers.
+//!
+//! The ids of [`Statement::ctes`](planner::plan::Statement::ctes) come first. A query that is computed
+//! again for each outer row gets a further id when it is first [started](Context::start_rows).
 
 use std::sync::Arc;
 
+use planner::expression::SubPlan;
 use planner::plan::Plan;
-use types::{SqlError, SqlResult};
+use types::{Datum, SqlError, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::{Context, internal};
@@ -24,6 +28,7 @@ const EXACT_MEMORY_DIVISOR: usize = 8;
 /// The runtime state of a WITH query.
 #[derive(Default)]
 pub struct CteState {
+    correlated: Option<Correlated>,
     chunks: Vec<Arc<RowBuffer>>,
     rows: u64,
     /// The memory of `chunks`, counted only while they are single batches.
@@ -31,6 +36,14 @@ pub struct CteState {
     /// The first rows of the next chunk, which a reader has taken batch by batch.
     open: Option<RowBuffer>,
     producer: Producer,
+}
+
+/// A WITH query that uses outer values.
+struct Correlated {
+    plan: Arc<Plan>,
+    starts: u32,
+    /// The origins of its parameters at its last start. `None` if a working table has changed since.
+    origins: Option<Vec<u64>>,
 }
 
 #[derive(Default)]
@@ -45,6 +58,30 @@ enum Producer {
 }
 
 impl Context {
+    /// Starts a [`SubPlanKind::Rows`](planner::expression::SubPlanKind::Rows) query, whose parameters
+    /// have been set. It keeps its rows if they all come from the same outer rows as before. Returns a handle
+    /// for [`id_of`], which changes with the rows, so that no reader takes a memoized result for it.
+    pub(crate) fn start_rows(&self, query: &SubPlan) -> Datum {
+        let mut ctes = self.ctes.borrow_mut();
+        let is_own = |state: &CteState| {
+            state.correlated.as_ref().is_some_and(|known| Arc::ptr_eq(&known.plan, &query.plan))
+        };
+        let id = ctes.iter().position(is_own).unwrap_or(ctes.len());
+        if id == ctes.len() {
+            ctes.push(CteState::default());
+        }
+        let all = self.parameter_origins.borrow();
+        let origins = Some(query.parameters.iter().map(|(slot, _)| all[*slot]).collect());
+        let known = ctes[id].correlated.as_ref();
+        let mut starts = known.map_or(0, |known| known.starts);
+        if known.is_none_or(|known| known.origins != origins) {
+            starts = starts.wrapping_add(1);
+            let correlated = Some(Correlated { plan: Arc::clone(&query.plan), starts, origins });
+            ctes[id] = CteState { correlated, ..CteState::default() };
+        }
+        Datum::Int8((i64::from(starts) << 32) | id as i64)
+    }
+
     /// Returns chunk `number` of a WITH query's rows; `None` after the last. Each reader requests
     /// the chunks in order.
     pub(crate) fn cte_chunk(&self, id: usize, number: usize) -> SqlResult<Option<Arc<RowBuffer>>> {
@@ -118,11 +155,19 @@ impl Context {
         id: usize,
         work: impl FnOnce(&mut Node, &Plan, &mut Option<RowBuffer>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let cte = self.statement().ctes.get(id).ok_or_else(unknown_query)?;
+        let correlated = self
+            .ctes
+            .borrow()
+            .get(id)
+            .and_then(|state| Some(Arc::clone(&state.correlated.as_ref()?.plan)));
+        let plan: &Plan = match &correlated {
+            Some(plan) => plan,
+            None => &self.statement().ctes.get(id).ok_or_else(unknown_query)?.plan,
+        };
         let (mut node, mut open) = {
             let state = &mut self.ctes.borrow_mut()[id];
             match std::mem::replace(&mut state.producer, Producer::Running) {
-                Producer::Unstarted => (Node::new(&cte.plan), None),
+                Producer::Unstarted => (Node::new(plan), None),
                 Producer::Paused(node) => (node, state.open.take()),
                 Producer::Failed(error) => {
                     state.producer = Producer::Failed(error.clone());
@@ -134,7 +179,7 @@ impl Context {
             }
         };
         self.cte_depth.set(self.cte_depth.get() + 1);
-        let result = work(&mut node, &cte.plan, &mut open);
+        let result = work(&mut node, plan, &mut open);
         self.cte_depth.set(self.cte_depth.get() - 1);
         let state = &mut self.ctes.borrow_mut()[id];
         state.open = open;
@@ -148,11 +193,20 @@ impl Context {
     /// Discards the results of the given WITH queries, and all cached subquery results, which may
     /// depend on them.
     pub(crate) fn reset_ctes(&self, ids: &[usize]) {
+        for state in self.ctes.borrow_mut().iter_mut() {
+            state.correlated.iter_mut().for_each(|query| query.origins = None);
+        }
         for id in ids {
             self.ctes.borrow_mut()[*id] = CteState::default();
             self.subplans.borrow_mut().clear();
         }
     }
+}
+
+/// The id of the WITH query for which [`Context::start_rows`] has returned `handle`.
+pub(crate) fn id_of(handle: &Datum) -> SqlResult<usize> {
+    let Datum::Int8(handle) = handle else { return Err(unknown_query()) };
+    Ok(*handle as u32 as usize)
 }
 
 fn unknown_query() -> SqlError {

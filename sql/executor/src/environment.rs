@@ -175,6 +175,11 @@ pub trait Environment: EvalContext {
     /// in step `since` or later. Without `since`, the writes that the statement does not see count.
     fn changed_by_transaction(&self, key: &[u8], since: Option<u64>) -> SqlResult<bool>;
 
+    /// `None` in an environment that has no cursors.
+    fn early_writes(&self) -> Option<&crate::EarlyWrites> {
+        None
+    }
+
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
     /// transaction, and with 54000 if the transaction exceeds its size limits.
     fn write(&self, write: Write) -> SqlResult<()>;

@@ -11,8 +11,10 @@ use types::{Datum, Row, SqlError, SqlResult};
 
 use crate::batch::{Batch, BatchReader};
 use crate::context::{Context, NodeActuals};
+use crate::early_rows::{EarlyRows, UnfetchedWrites, WriteWatch};
 use crate::environment::Environment;
 use crate::evaluate::subplan::discard_kept_rows;
+use crate::lock_pass;
 use crate::modify::foreign_keys::run_events;
 use crate::node::{BATCH_ROWS, Node};
 use crate::pace::Pace;
@@ -35,11 +37,14 @@ pub struct Execution {
     finished: bool,
     /// The version of the settings when the last rows were computed.
     settings_version: u64,
+    unfetched_writes: Option<UnfetchedWrites>,
 }
 
 enum Source {
     /// A read-only query, whose rows are computed on demand.
     Live(Box<Node>),
+    /// A read-only query that has run to its end before its first fetch.
+    Early(Box<EarlyRows>),
     /// A data-modifying statement that has not been executed yet.
     Unrun,
     /// The operator of a completed modification, and the first batch of its RETURNING rows.
@@ -90,13 +95,23 @@ impl Execution {
             error: None,
             has_begun: false,
             finished: false,
+            unfetched_writes: None,
         })
     }
 
-    /// Runs the [lock pass](crate::lock_pass), which must be possible. Call this before the first
-    /// fetch.
-    pub fn lock_rows_first(&mut self) -> SqlResult<()> {
-        limits::catch(|| crate::lock_pass::run(&mut self.context))
+    /// Takes all row locks of a query that only reads, before its first fetch. With `makes_calls`, also
+    /// makes all its calls of user-defined functions.
+    pub fn run_early(&mut self, makes_calls: bool) -> SqlResult<()> {
+        let (statement, mut watch) = (&self.statement, WriteWatch::new(&self.context));
+        limits::catch(|| {
+            if lock_pass::is_possible(statement, makes_calls) {
+                return lock_pass::run(&mut self.context, makes_calls, &mut watch);
+            }
+            self.source = Source::Early(Box::new(EarlyRows::compute(&self.context, &mut watch)?));
+            Ok(())
+        })?;
+        self.unfetched_writes = watch.finish(&self.context);
+        Ok(())
     }
 
     /// The memory that the statement's operators hold.
@@ -106,7 +121,7 @@ impl Execution {
 
     /// Whether the next fetch returns rows that are already computed.
     pub fn has_rows_ready(&self) -> bool {
-        !self.pending.is_exhausted()
+        !self.pending.is_exhausted() || matches!(self.source, Source::Early(_))
     }
 
     /// As [`Execution::fetch`], with each row in its own vector, for a caller that keeps the rows.
@@ -116,6 +131,14 @@ impl Execution {
 
     /// Up to `max_rows` rows (at least one), in the statement's order; `None` at the end.
     pub fn fetch(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
+        let batch = self.next_rows(max_rows)?;
+        if let Some(writes) = self.unfetched_writes.take() {
+            self.unfetched_writes = writes.after(batch.as_ref(), &self.context);
+        }
+        Ok(batch)
+    }
+
+    fn next_rows(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
         if let Some(error) = self.error.take() {
             return Err(error);
         }
@@ -134,7 +157,7 @@ impl Execution {
             node.begin_fetch(max_rows);
         }
         if self.pending.is_exhausted() {
-            match limits::catch(|| self.pull())? {
+            match limits::catch(|| self.pull(max_rows))? {
                 Some(batch) if batch.len() <= max_rows => return Ok(Some(batch)),
                 Some(batch) => self.pending = batch.into_iter(),
                 None => return Ok(None),
@@ -174,7 +197,7 @@ impl Execution {
         false
     }
 
-    fn pull(&mut self) -> SqlResult<Option<Batch>> {
+    fn pull(&mut self, max_rows: usize) -> SqlResult<Option<Batch>> {
         if matches!(self.source, Source::Unrun) {
             self.run_modification()?;
         }
@@ -190,6 +213,7 @@ impl Execution {
                 context.at_pace(pace, || node.next(&statement.root, context))?
             }
             Source::Live(node) => node.next(&self.statement.root, &self.context)?,
+            Source::Early(rows) => rows.next(max_rows, &self.context)?,
             Source::Returning(node, first) => match first.take() {
                 None => node.next(&self.statement.root, &self.context)?,
                 first => first,
@@ -206,7 +230,7 @@ impl Execution {
 
     fn run_modification(&mut self) -> SqlResult<()> {
         self.source = Source::Done;
-        self.begin_locking_queries()?;
+        self.read_old_rows()?;
         let root = &self.statement.root;
         // These operators make all their changes, and buffer their rows, before they return one.
         let source = if matches!(
@@ -224,22 +248,12 @@ impl Execution {
         Ok(())
     }
 
-    /// Reads the first row of each locking WITH query that is written before a modifying one. A locking
-    /// clause skips the rows that its statement has changed, so otherwise the join order would decide
-    /// whether `WITH old AS (SELECT … FOR UPDATE), new AS (UPDATE …) SELECT … FROM old, new` has a row.
-    fn begin_locking_queries(&self) -> SqlResult<()> {
-        let ctes = &self.statement.ctes;
-        let first_write = ctes.iter().position(|cte| cte.modifies).unwrap_or(0);
-        for (id, cte) in ctes[..first_write].iter().enumerate() {
-            let mut plan = &cte.plan;
-            while let Operator::Project { input, .. } | Operator::Limit { input, .. } =
-                &plan.operator
-            {
-                plan = input;
-            }
-            let is_uncorrelated = self.statement.exec_parameters == 0;
-            if is_uncorrelated && matches!(plan.operator, Operator::LockRows { .. }) {
-                self.context.cte_chunk(id, 0)?;
+    /// Computes the WITH queries that must not see the statement's writes.
+    fn read_old_rows(&self) -> SqlResult<()> {
+        for (id, cte) in self.statement.ctes.iter().enumerate() {
+            let mut chunk = 0;
+            while cte.is_read_first && self.context.cte_chunk(id, chunk)?.is_some() {
+                chunk += 1;
             }
         }
         Ok(())

@@ -27,7 +27,7 @@ pub fn expression_type(expression: &Expr) -> SqlType {
         Expr::Subscript(subscript) => subscript.ty,
         Expr::SubPlan(subplan) => match subplan.kind {
             SubPlanKind::Exists | SubPlanKind::Quantified { .. } => SqlType::new(oid::BOOL),
-            SubPlanKind::Scalar | SubPlanKind::Array { .. } => subplan.ty,
+            SubPlanKind::Scalar | SubPlanKind::Array { .. } | SubPlanKind::Rows => subplan.ty,
         },
         Expr::Array { element, .. } => {
             SqlType::new(builtin::array_of(*element).unwrap_or(oid::ANYARRAY))

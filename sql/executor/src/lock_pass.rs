@@ -9,18 +9,21 @@
 //! 2. The fetches run it again. Each LockRows node replays its recorded rows, without those that the
 //!    transaction has changed since. If a LIMIT then needs more, the node resumes its input.
 //!
-//! What lies below a LockRows node therefore runs once. A node that may depend on an outer row is not
-//! recorded. It runs again on the same snapshot, and finds its rows locked.
+//! What lies below a LockRows node therefore runs once. The query's own select list is usually
+//! [left to the fetches](SelectList). A node that may depend on an outer row is not recorded. It runs
+//! again on the same snapshot, and finds its rows locked.
 
 use std::cell::{Cell, RefCell};
 
 use planner::expression::Expr;
 use planner::plan::{LockTarget, Operator, Plan, Statement};
 use planner::walk::{has_effects, has_subplan};
-use types::SqlResult;
+use types::{Datum, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::{Context, internal};
+use crate::early_rows::{WriteWatch, note_locked};
+use crate::evaluate::evaluate;
 use crate::inspect::is_pure;
 use crate::keys::FastMap;
 use crate::node::{BATCH_ROWS, Node};
@@ -28,15 +31,15 @@ use crate::operators::lock_rows::{LockRowsState, is_changed};
 use crate::spill::{BufferCursor, RowBuffer};
 
 /// Whether the statement is a locking query that can run twice without calling a volatile function
-/// twice.
-pub fn is_possible(statement: &Statement) -> bool {
+/// twice. With `makes_calls`, the lock pass must also make all calls of user-defined functions.
+pub(crate) fn is_possible(statement: &Statement, makes_calls: bool) -> bool {
     statement.has_locking_clause()
-        && statement.ctes.iter().all(|cte| !cte.modifies)
-        && (!statement.effects.calls_volatile || main_lock(statement).is_some())
+        && (!statement.effects.calls_volatile_below_output || main_lock(statement).is_some())
+        && (!makes_calls || makes_all_calls(statement))
 }
 
-/// Whether the lock pass makes all of the statement's calls of user-defined functions.
-pub fn makes_all_calls(statement: &Statement) -> bool {
+/// Whether no user-defined function is called above the locking clause.
+fn makes_all_calls(statement: &Statement) -> bool {
     let mut plan = &statement.root;
     while let Operator::Project { input, expressions } = &plan.operator
         && expressions.iter().all(is_pure)
@@ -85,16 +88,102 @@ fn main_lock(statement: &Statement) -> Option<&Plan> {
     }
 }
 
+/// A select list that lies below its LockRows node, and is computed only for the rows that are fetched.
+/// The node records the input rows of that projection.
+struct SelectList {
+    /// The tables to lock, with their key columns in those rows.
+    tables: Vec<LockTarget>,
+}
+
+impl SelectList {
+    /// The select list below `lock`, if it is not pure and the lock pass does not need its values.
+    fn below(lock: &Plan, statement: &Statement) -> Option<SelectList> {
+        let is_column = |value: &Expr| matches!(value, Expr::Column { .. });
+        let mut plan = locking_part(statement);
+        while !std::ptr::eq(plan, lock) {
+            plan = match &plan.operator {
+                Operator::Limit { input, with_ties: None, .. } => input,
+                Operator::Project { input, expressions } if expressions.iter().all(is_column) => {
+                    input
+                }
+                // Any other node may read the values.
+                _ => return None,
+            };
+        }
+        let Operator::LockRows { input, tables, .. } = &lock.operator else { return None };
+        let (_, values) = projection(input)?;
+        let locks_more = |value| has_subplan(value) && may_lock(statement, value);
+        if values.iter().all(is_pure) || values.iter().any(locks_more) {
+            return None;
+        }
+        let in_input = |table: &LockTarget| {
+            let Expr::Column { index, .. } = values.get(table.key_column)? else { return None };
+            Some(LockTarget { key_column: *index, ..table.clone() })
+        };
+        Some(SelectList { tables: tables.iter().map(in_input).collect::<Option<_>>()? })
+    }
+}
+
+fn projection(plan: &Plan) -> Option<(&Plan, &[Expr])> {
+    let Operator::Project { input, expressions } = &plan.operator else { return None };
+    Some((input, expressions))
+}
+
 /// The rows that a LockRows node has returned in the lock pass, and its state after them.
 struct Recording {
     rows: RowBuffer,
     rest: LockRowsState,
+    select_list: Option<SelectList>,
+}
+
+impl Recording {
+    fn new(lock: &Plan, input: &Plan, state: LockRowsState, context: &Context) -> Recording {
+        let select_list =
+            SelectList::below(lock, context.statement()).filter(|_| !context.lock_pass.makes_calls);
+        let rest = match select_list.as_ref().and(projection(input)) {
+            Some((below, _)) => state.for_input(below),
+            None => state,
+        };
+        Recording { rows: RowBuffer::new(context), rest, select_list }
+    }
+
+    /// Locks the next rows of the input.
+    fn lock_next(
+        &mut self,
+        (input, tables): (&Plan, &[LockTarget]),
+        is_limited: bool,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        match self.select_list.as_ref().zip(projection(input)) {
+            Some((list, (below, _))) => self.rest.next(below, &list.tables, is_limited, context),
+            None => self.rest.next(input, tables, is_limited, context),
+        }
+    }
+
+    /// The node's result for rows of [`Recording::lock_next`]. `compute` gives a value of the select list.
+    fn output(
+        &self,
+        rows: Batch,
+        input: &Plan,
+        compute: impl Fn(&Expr, &[Datum]) -> SqlResult<Datum>,
+    ) -> SqlResult<Batch> {
+        let Some((_, values)) = self.select_list.as_ref().and(projection(input)) else {
+            return Ok(rows);
+        };
+        let mut output = Batch::new();
+        for row in &rows {
+            output.push(values.iter().map(|value| compute(value, row)).collect::<SqlResult<_>>()?);
+        }
+        Ok(output)
+    }
 }
 
 /// What a [`Context`] knows of the lock pass.
 #[derive(Default)]
 pub(crate) struct LockPass {
     is_running: Cell<bool>,
+    /// Whether the lock pass must make all calls of user-defined functions.
+    makes_calls: bool,
     /// By the address of the plan node. A node takes its recording out while it uses it.
     recordings: RefCell<FastMap<usize, Box<Recording>>>,
     /// The context of the finished lock pass, and the transaction's step at its end.
@@ -102,11 +191,16 @@ pub(crate) struct LockPass {
 }
 
 /// Runs the lock pass in `context`, and then replaces that with the context for the fetches.
-pub(crate) fn run(context: &mut Context) -> SqlResult<()> {
+pub(crate) fn run(
+    context: &mut Context,
+    makes_calls: bool,
+    watch: &mut WriteWatch,
+) -> SqlResult<()> {
+    context.lock_pass.makes_calls = makes_calls;
     let plan = locking_part(context.statement());
     context.lock_pass.is_running.set(true);
     let mut node = Node::new(plan);
-    while node.next(plan, context)?.is_some() {}
+    while watch.count(node.next(plan, context)?.as_ref(), context) {}
     context.lock_pass.is_running.set(false);
     for recording in context.lock_pass.recordings.get_mut().values_mut() {
         recording.rows.finish()?;
@@ -151,8 +245,8 @@ impl LockRowsNode {
         if !(pass.is_running.get() && is_uncorrelated()) {
             return Role::Plain;
         }
-        let rest = std::mem::replace(&mut self.state, LockRowsState::new(input));
-        let recording = Box::new(Recording { rows: RowBuffer::new(context), rest });
+        let state = std::mem::replace(&mut self.state, LockRowsState::new(input));
+        let recording = Box::new(Recording::new(plan, input, state, context));
         pass.recordings.borrow_mut().insert(address, recording);
         Role::Records
     }
@@ -173,28 +267,39 @@ impl LockRowsNode {
                 let recording = pass.recordings.borrow_mut().remove(&address);
                 let mut recording =
                     recording.ok_or_else(|| internal("a locking clause has two readers"))?;
-                let batch = recording.rest.next(input, tables, is_limited, context)?;
+                let batch = recording.lock_next((input, tables), is_limited, context)?;
                 if pass.is_running.get() {
                     let mut rows = batch.iter().flatten();
                     rows.try_for_each(|row| recording.rows.push(context, row.to_vec()))?;
                 }
+                let output =
+                    batch.map(|rows| recording.output(rows, input, |_, _| Ok(Datum::Null)));
                 pass.recordings.borrow_mut().insert(address, recording);
-                Ok(batch)
+                output.transpose()
             }
             (Some(Role::Replays(recording, cursor)), Some((finished, step))) => {
                 let (pace, since) = (context.pace(), Some(*step));
                 let size = pace.batch_rows(BATCH_ROWS.get());
-                while let Some(mut batch) = recording.rows.read(cursor, size)? {
+                let compute = |value: &Expr, row: &[Datum]| evaluate(value, row, &context.scope());
+                loop {
+                    let mut rows = recording.rows.read(cursor, size)?;
+                    if rows.is_none() {
+                        let resume = || recording.lock_next((input, tables), is_limited, finished);
+                        rows = finished.at_pace(pace, resume)?;
+                    }
+                    let Some(rows) = rows else { return Ok(None) };
+                    let mut batch = recording.output(rows, input, compute)?;
                     batch.retain(|row| Ok(!is_changed(row, tables, since, context)?))?;
                     if !batch.is_empty() {
                         return Ok(Some(batch));
                     }
                     context.check_interrupts()?;
                 }
-                finished.at_pace(pace, || recording.rest.next(input, tables, is_limited, finished))
             }
             (None | Some(Role::Plain | Role::Replays(..)), _) => {
-                self.state.next(input, tables, is_limited, context)
+                let batch = self.state.next(input, tables, is_limited, context)?;
+                batch.iter().try_for_each(|rows| note_locked(rows, tables, context))?;
+                Ok(batch)
             }
         }
     }

@@ -271,6 +271,9 @@ pub enum SubPlanKind {
     Array {
         element: Oid,
     },
+    /// A volatile WITH query that uses outer values. It computes no row, and gives a `bigint` handle,
+    /// through which [`READ_ROWS`](crate::intrinsics::READ_ROWS) computes them on demand.
+    Rows,
     /// `left op ANY/ALL (SELECT …)`. `tests[i]` is the function that compares `left[i]` with column
     /// `i` of the subquery. With several columns, the rows are compared for equality.
     ///

@@ -15,6 +15,18 @@ use crate::walk::type_of;
 /// value, a flag that says whether each row must exist, and the ids of the tables to search. The
 /// executor implements this function.
 pub static RESOLVE_TID: FunctionDef = define("resolve_tid", FunctionBody::Catalog);
+/// Returns the rows of a [`SubPlanKind::Rows`](crate::expression::SubPlanKind::Rows) query, given its
+/// handle. The executor implements this function.
+pub static READ_ROWS: FunctionDef = {
+    let mut function = define("with_query", FunctionBody::CatalogSet);
+    (function.kind, function.volatility) = (FunctionKind::SetReturning, Volatility::Volatile);
+    function
+};
+
+pub fn reads_rows(call: &crate::plan::SetCall) -> bool {
+    std::ptr::eq(&*call.function, &READ_ROWS)
+}
+
 /// A function that returns its argument. Wrapping an expression in it lets the expression appear in
 /// FROM as a function call.
 pub(crate) static IDENTITY: FunctionDef =

@@ -223,6 +223,8 @@ pub struct Effects {
     pub is_volatile: bool,
     /// The statement is volatile for another reason than its row locks.
     pub calls_volatile: bool,
+    /// As `calls_volatile`, apart from the projection at the top of the plan.
+    pub calls_volatile_below_output: bool,
     /// The statement has a locking clause without SKIP LOCKED.
     pub waits_for_rows: bool,
     /// The plan may reuse a result that would differ after a change of a setting.
@@ -234,6 +236,11 @@ pub struct Effects {
 }
 
 impl Statement {
+    /// Whether the statement is a query without a data-modifying WITH query.
+    pub fn only_reads(&self) -> bool {
+        self.kind == StatementKind::Select && self.ctes.iter().all(|cte| !cte.modifies)
+    }
+
     /// Whether the statement has a locking clause, such as FOR UPDATE.
     pub fn has_locking_clause(&self) -> bool {
         self.relations.iter().any(|used| used.access == Access::Lock)
@@ -244,6 +251,8 @@ pub struct Cte {
     pub name: String,
     pub plan: Plan,
     pub modifies: bool,
+    /// Whether the query locks rows, and is read to its end before the statement writes.
+    pub is_read_first: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

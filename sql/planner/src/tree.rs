@@ -3,6 +3,7 @@
 use functions::Volatility;
 
 use crate::expression::Expr;
+use crate::intrinsics::reads_rows;
 use crate::logical::{Bound, ColumnId, Columns, Logical, Subquery};
 use crate::plan::{Effects, LockWait, Operator, SetCall};
 use crate::walk;
@@ -86,12 +87,21 @@ pub fn causes_effects(node: &mut Logical, effects: Effects) -> bool {
 /// The effects of a whole statement, with its subqueries and WITH queries.
 pub fn effects(root: &mut Bound, columns: &mut Columns) -> Effects {
     let mut found = Effects::default();
+    let top: &Logical = root.input_mut();
+    let is_select_list = matches!(top, Logical::Project { items, .. }
+        if !items.iter().any(|(_, value)| walk::has_subplan(value)));
+    let output = is_select_list.then_some(std::ptr::from_ref(top));
     for bound in columns.ctes.iter_mut().map(|cte| &mut cte.bound).chain([root]) {
         each_statement_node(bound, &mut columns.subqueries, &mut |node| {
             let locks_rows = matches!(node, Logical::Lock { .. });
             // The nodes of subqueries are visited too, so one that only locks rows does not count.
-            found.calls_volatile = found.calls_volatile
-                || !locks_rows && is_volatile_by(node, walk::calls_volatile_function);
+            let reads_subquery =
+                matches!(node, Logical::Function { calls, .. } if calls.iter().any(reads_rows));
+            let calls = !locks_rows
+                && !reads_subquery
+                && is_volatile_by(node, walk::calls_volatile_function);
+            found.calls_volatile |= calls;
+            found.calls_volatile_below_output |= calls && output != Some(std::ptr::from_ref(node));
             found.is_volatile |= found.calls_volatile || locks_rows;
             found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
                 if tables.iter().any(|table| table.3 != LockWait::SkipLocked));

@@ -137,7 +137,12 @@ impl Environment for StatementEnvironment {
         self.transaction.has_changed(key, since.or_else(|| self.view().map(|view| view.step())))
     }
 
+    fn early_writes(&self) -> Option<&executor::EarlyWrites> {
+        Some(&self.transaction.state.early_writes)
+    }
+
     fn write(&self, write: Write) -> SqlResult<()> {
+        self.transaction.state.early_writes.count_write();
         if self.modes.is_read_only() && !is_temporary(&write.key) {
             return Err(transaction::read_only_error("a write"));
         }
@@ -153,6 +158,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
+        self.transaction.state.early_writes.count_write();
         if self.modes.is_read_only() && !is_temporary(&row_delta.key) {
             return Err(transaction::read_only_error("a write"));
         }

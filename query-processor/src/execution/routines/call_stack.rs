@@ -5,6 +5,7 @@ use std::sync::Arc;
 use procedures::CallFrame;
 
 use crate::execution::routines::activations::IdleActivations;
+use crate::execution::routines::set_clauses::CursorSettings;
 use crate::execution::routines::triggers::TransitionTable;
 
 /// The function and trigger calls that enclose a statement. Empty for a statement that the client
@@ -15,6 +16,8 @@ pub struct CallStack {
     frame: Option<Arc<CallFrame>>,
     /// The activations of the functions and triggers that this statement has called.
     pub(super) idle: IdleActivations,
+    /// The settings for the functions that this statement calls, if they are not the session's.
+    pub(super) cursor_settings: Option<CursorSettings>,
     routine_depth: u32,
     trigger_depth: i32,
     transitions: Vec<TransitionTable>,
@@ -26,6 +29,7 @@ impl CallStack {
         CallStack {
             frame: self.frame.clone(),
             idle: self.idle.nested(),
+            cursor_settings: None,
             routine_depth: self.routine_depth,
             trigger_depth: self.trigger_depth,
             transitions: self.transitions.clone(),

@@ -68,6 +68,8 @@ pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()
 
 /// Runs a user-defined function.
 pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> SqlResult<Vec<Row>> {
+    let _pinned =
+        environment.calls.cursor_settings.as_ref().map(|own| own.apply(&environment.session));
     // An idle activation has passed the checks below, under the same catalog, role and settings.
     let is_ready = |idle: &FunctionActivation| idle.serves(called) && !idle.has_set_clauses();
     if let Some(activation) = activations::resume(environment, is_ready) {

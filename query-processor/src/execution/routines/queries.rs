@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use executor::{Execution, lock_pass};
+use executor::Execution;
 use parking_lot::Mutex;
 use planner::plan::{Statement, StatementKind};
 use procedures::{Binding, Command, NewCursor, Reader, RowLimit, RowSource, Rows};
@@ -19,8 +19,10 @@ use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::routines::compiled::with_escapes;
 use crate::execution::routines::session_requests::{self, Operation};
+use crate::execution::routines::set_clauses::CursorSettings;
 use crate::execution::routines::statements::{Call, Source};
 use crate::execution::start::Started;
+use crate::transaction::state::TransactionState;
 
 /// The size limit for the rows that one statement keeps for its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
@@ -92,27 +94,19 @@ impl Fetching {
     }
 
     fn start_of(self, plan: &Statement, environment: &StatementEnvironment) -> Start {
-        let is_query =
-            plan.kind == StatementKind::Select && plan.ctes.iter().all(|cte| !cte.modifies);
-        if !is_query || matches!(self, Fetching::Now(_)) {
+        if !plan.only_reads() || matches!(self, Fetching::Now(_)) {
             return Start::Complete;
         }
         // A query that waits for a row may have to be restarted, so no row of it can be used before
         // all are locked.
         let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
-        // The functions in the query of a SECURITY DEFINER function must not run under the
-        // settings of whoever fetches from the cursor.
-        let calls_at_open = self == Fetching::ByCursor
+        let makes_calls = self == Fetching::ByCursor
             && !plan.routines.is_empty()
-            && (environment.role.is_fixed()
-                || environment.calls.routine_depth() > MAXIMUM_CURSOR_DEPTH);
-        if !may_restart && !calls_at_open {
+            && environment.calls.routine_depth() > MAXIMUM_CURSOR_DEPTH;
+        if !may_restart && !makes_calls {
             return Start::Lazy;
         }
-        let locks_first = self.goal() != Goal::AllRows
-            && lock_pass::is_possible(plan)
-            && (!calls_at_open || lock_pass::makes_all_calls(plan));
-        if locks_first { Start::LocksFirst } else { Start::Complete }
+        if self.goal() == Goal::AllRows { Start::Complete } else { Start::Early { makes_calls } }
     }
 }
 
@@ -121,8 +115,10 @@ impl Fetching {
 enum Start {
     /// Rows are computed as they are fetched.
     Lazy,
-    /// As `Lazy`, after a [lock pass](lock_pass).
-    LocksFirst,
+    /// As `Lazy`, after [`Execution::run_early`].
+    Early {
+        makes_calls: bool,
+    },
     Complete,
 }
 
@@ -165,13 +161,16 @@ impl Query {
             own.modes.set_may_commit(false);
             if fetching == Fetching::ByCursor {
                 own.interrupts.set_statement_timeout(None);
+                if own.role.is_fixed() && !plan.routines.is_empty() {
+                    own.calls.cursor_settings = Some(CursorSettings::of(&own.session));
+                }
             }
             own.catalog_pin.set_free(false);
             own.freeze();
             let own = Arc::new(own);
             let mut execution = started.execution(&own, parameters)?;
-            if start == Start::LocksFirst {
-                environment.attempt.lend_to(&own.attempt, || execution.lock_rows_first())?;
+            if let Start::Early { makes_calls } = start {
+                environment.attempt.lend_to(&own.attempt, || execution.run_early(makes_calls))?;
             }
             return Ok(Query { running: Some((execution, own)), ..query });
         }
@@ -276,6 +275,17 @@ pub struct OpenedCursor {
     /// The tables whose row keys end each row, for `WHERE CURRENT OF`.
     pub tables: Vec<Oid>,
     pub snapshot: Timestamp,
+    pub early_write: Option<EarlyWrite>,
+}
+
+/// The writes of a cursor's statement, which PostgreSQL makes at the first fetch. They cannot be
+/// committed before that.
+pub struct EarlyWrite(Arc<TransactionState>, u64);
+
+impl EarlyWrite {
+    pub fn release(self) {
+        self.0.early_writes.release(self.1);
+    }
 }
 
 pub(super) fn open_cursor(
@@ -297,6 +307,8 @@ pub(super) fn open_cursor(
     };
     let (syntax, tables) = keyed().unzip();
     let source = syntax.as_ref().map_or(Source::Text(sql), |syntax| Source::Keyed { sql, syntax });
+    let state = Arc::clone(&call.environment().transaction.state);
+    let mark = state.early_writes.mark();
     let query = call.start_source(source, variables, values, Fetching::ByCursor)?;
     if query.columns.is_empty() {
         return Err(SqlError::new(
@@ -309,7 +321,10 @@ pub(super) fn open_cursor(
     if call.is_volatile() {
         refresh_in_function(&environment)?;
     }
-    let opened = Box::new(OpenedCursor { cursor, query, tables, snapshot });
+    let has_written = query.running.is_none() && state.early_writes.mark() != mark;
+    let early_write =
+        has_written.then(|| EarlyWrite(Arc::clone(&state), state.early_writes.hold()));
+    let opened = Box::new(OpenedCursor { cursor, query, tables, snapshot, early_write });
     let reply = session_requests::send(&environment, Operation::Open(opened))?;
     Ok(reply.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())
 }

@@ -1,16 +1,17 @@
-//! Applies a function's SET clauses for the duration of a call.
+//! Applies a function's SET clauses, or the settings of a cursor, for the duration of a call.
 //!
 //! The first call of a statement computes the function's settings. It and later calls then exchange
 //! them with the caller's, epoch included. So the function keeps its activation, and the caller its
 //! prepared expressions and memoized subqueries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::Routine;
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::session_cell::SavedSettings;
+use crate::execution::session_cell::{SavedSettings, SessionCell};
 use crate::execution::transaction_modes::change_transaction_mode;
 use crate::settings::{MODES, Settings, is_custom};
 use crate::transaction::state::TransactionState;
@@ -101,6 +102,48 @@ impl Drop for SettingOverrides<'_> {
         // The function has changed a setting, the catalog or the transaction.
         for (name, before) in settings.before.into_iter().rev() {
             session.restore_setting(&name, before, self.mark);
+        }
+    }
+}
+
+/// The settings under which a SECURITY DEFINER function has opened a cursor. The functions in its query
+/// run as the owner, so they must not run under the `search_path` of whoever fetches from it.
+pub struct CursorSettings {
+    values: BTreeMap<String, String>,
+}
+
+/// Restores the session's own settings when it is dropped.
+pub struct AppliedCursorSettings<'a> {
+    session: &'a SessionCell,
+    before: Vec<(String, Option<String>)>,
+    mark: usize,
+}
+
+impl CursorSettings {
+    pub fn of(session: &SessionCell) -> CursorSettings {
+        CursorSettings { values: session.with_settings(|settings| settings.values().clone()) }
+    }
+
+    pub fn apply<'a>(&self, session: &'a SessionCell) -> AppliedCursorSettings<'a> {
+        let changed: Vec<String> = session.with_settings(|settings| {
+            let now = settings.values();
+            let added = now.keys().filter(|name| !self.values.contains_key(*name));
+            let names = self.values.keys().chain(added);
+            names.filter(|name| now.get(*name) != self.values.get(*name)).cloned().collect()
+        });
+        let put = |name: String| {
+            let before = session.put_setting(&name, self.values.get(&name).cloned());
+            (name, before)
+        };
+        let mark = session.setting_mark();
+        AppliedCursorSettings { session, before: changed.into_iter().map(put).collect(), mark }
+    }
+}
+
+impl Drop for AppliedCursorSettings<'_> {
+    fn drop(&mut self) {
+        for (name, before) in self.before.drain(..) {
+            self.session.restore_setting(&name, before, self.mark);
         }
     }
 }

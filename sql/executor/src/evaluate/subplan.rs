@@ -249,6 +249,13 @@ pub(super) fn evaluate(subplan: &SubPlan, row: &[Datum], context: &Context) -> S
     let (slot, scope) = (slot_of(subplan), context.scope());
     for (id, expression) in &subplan.parameters {
         context.set_exec_parameter(*id, evaluate_expression(expression, row, &scope)?);
+        if let Expr::ExecParameter { id: outer, .. } = expression {
+            let mut origins = context.parameter_origins.borrow_mut();
+            origins[*id] = origins[*outer];
+        }
+    }
+    if matches!(subplan.kind, SubPlanKind::Rows) {
+        return Ok(context.start_rows(subplan));
     }
     let known = || context.subplans.borrow().get(&slot).and_then(|state| state.result.clone());
     if subplan.parameters.is_empty()
@@ -403,6 +410,7 @@ fn kind_number(kind: &SubPlanKind) -> usize {
         SubPlanKind::Scalar => 2,
         SubPlanKind::Array { .. } => 3,
         SubPlanKind::Quantified { hashable, .. } => 4 + usize::from(*hashable),
+        SubPlanKind::Rows => 6,
     }
 }
 
@@ -410,6 +418,7 @@ fn kind_number(kind: &SubPlanKind) -> usize {
 fn run(subplan: &SubPlan, node: &mut Node, left: Row, context: &Context) -> SqlResult<Datum> {
     let plan = &*subplan.plan;
     match &subplan.kind {
+        SubPlanKind::Rows => Err(internal("a WITH query is run by its readers")),
         SubPlanKind::Exists => {
             node.expect_rows(plan, 1);
             Ok(Datum::Bool(node.next(plan, context)?.is_some()))

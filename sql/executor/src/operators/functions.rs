@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::evaluate::evaluate;
 use crate::memory::{Reservation, row_bytes};
 use crate::node::{BATCH_ROWS, Input};
+use crate::operators::recursive::BufferScanState;
 use crate::pace::Pace;
 use crate::spill::{BufferCursor, RowBuffer};
 
@@ -90,6 +91,8 @@ fn call(
 pub struct FunctionScanState {
     /// Set if the only function is an integer `generate_series`, whose rows need no buffer.
     series: Option<Series>,
+    /// Set if the function reads a WITH query: its id, and the reader's position.
+    query: Option<(usize, BufferScanState)>,
     results: Option<Vec<(RowBuffer, BufferCursor)>>,
     ordinal: i64,
 }
@@ -113,6 +116,15 @@ impl FunctionScanState {
         ordinality: bool,
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
+        if let ([only], None) = (functions, &self.query)
+            && planner::intrinsics::reads_rows(only)
+        {
+            let handle = evaluate(&only.arguments[0], &[], &context.scope())?;
+            self.query = Some((crate::ctes::id_of(&handle)?, BufferScanState::default()));
+        }
+        if let Some((id, reader)) = &mut self.query {
+            return reader.next_cte(*id, context);
+        }
         if self.results.is_none()
             && self.series.is_none()
             && let [only] = functions

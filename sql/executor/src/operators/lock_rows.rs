@@ -60,6 +60,15 @@ impl LockRowsState {
         self.input.node.expect_rows(input, rows.saturating_add(3));
     }
 
+    /// A state that expects as many rows as this unstarted one, and reads them from `input`.
+    pub(crate) fn for_input(&self, input: &Plan) -> LockRowsState {
+        let mut state = LockRowsState::new(input);
+        if self.may_stop {
+            state.expect_rows(input, self.expected_rows);
+        }
+        state
+    }
+
     /// Records that the statement can no longer be restarted, so that it needs no candidates.
     pub(crate) fn end_candidates(&mut self) {
         self.has_candidates = Some(false);

@@ -57,6 +57,8 @@ pub struct NestedLoopState {
 struct RightSide {
     input: Input,
     is_fresh: bool,
+    /// Whether a row that is computed and not read could have effects.
+    is_exact: bool,
     /// The result of [`RightSide::ends_join`], once the input has been tried.
     ends_join: Option<bool>,
     memo: Option<Memo<Arc<[Row]>>>,
@@ -129,7 +131,7 @@ impl RightSide {
         if !std::mem::replace(&mut self.is_fresh, false) {
             self.input.rescan(&join.right, !join.parameters.is_empty());
         }
-        if matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
+        if self.is_exact || matches!(join.kind, JoinKind::Semi | JoinKind::Anti) {
             self.input.node.expect_rows(&join.right, 1);
         }
     }
@@ -264,6 +266,7 @@ impl NestedLoopState {
             right: RightSide {
                 input: Input::new(&join.right),
                 is_fresh: true,
+                is_exact: false,
                 ends_join: None,
                 memo: None,
                 recorded: Vec::new(),
@@ -359,7 +362,10 @@ impl NestedLoopState {
         context: &Context,
     ) -> SqlResult<()> {
         let width = join.right.columns.len();
-        let (mut steps, size) = (0usize, context.pace().batch_rows(self.size.take()));
+        self.right.is_exact = self.may_stop && context.statement().effects.calls_volatile;
+        let size =
+            if self.right.is_exact { 1 } else { context.pace().batch_rows(self.size.take()) };
+        let mut steps = 0usize;
         // A match takes the values of the left row, and `moved` is then their number. They are copied
         // back from the output only if the row is needed again.
         let (mut moved, mut spare) = (None, Row::new());

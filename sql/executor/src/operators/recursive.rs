@@ -140,7 +140,7 @@ impl BufferScanState {
             if let Some(batch) = self.read()? {
                 return Ok(Some(batch));
             }
-            if context.pace() != Pace::Batches
+            if (context.pace() != Pace::Batches || context.statement().effects.calls_volatile)
                 && let Some(batch) = context.cte_batch(id, self.next_chunk, self.taken)?
             {
                 self.taken += batch.len();

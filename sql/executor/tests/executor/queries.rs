@@ -201,7 +201,12 @@ fn spilled_cte_can_be_scanned_twice() {
         Operator::Append { inputs: vec![scan(), scan()], pruning: None, order: Vec::new() },
         1,
     );
-    let cte = Cte { name: "c".to_owned(), plan: series_plan(1, 5_000), modifies: false };
+    let cte = Cte {
+        name: "c".to_owned(),
+        plan: series_plan(1, 5_000),
+        modifies: false,
+        is_read_first: false,
+    };
     let env = MemoryEnv::new(20_000);
     let (rows, _) = run_statement(with_ctes(root, vec![cte]), &env).expect("valid");
     let wanted: Vec<Row> = (1..=5_000).chain(1..=5_000).map(|value| ints(&[value])).collect();

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use syntax::ast;
 use types::{SqlResult, SqlType, sqlstate};
 
-use super::cte_buffers::{add_buffers, buffer_cte, may_be_endless, read_buffer};
+use super::cte_buffers::{add_buffers, buffer_cte, read_buffer};
 use super::from::{Source, query_as_source};
 use super::recursive_cte::{
     RecursiveTerm, bind_recursive_union, check_recursive_use, scan_working_table,
@@ -25,15 +25,8 @@ pub enum CteKind {
     Shared { id: usize, columns: Vec<(String, SqlType)>, returns: bool },
     /// A WITH query that is bound again at each reference, because it refers to an outer query or
     /// is declared NOT MATERIALIZED.
-    Inline {
-        table: Rc<ast::CommonTable>,
-        recursive: bool,
-        levels: usize,
-        visible: usize,
-        /// A volatile query may have only one reference.
-        is_volatile: bool,
-    },
-    /// A volatile WITH query that refers to an outer query. Its rows are collected in an array, so
+    Inline { table: Rc<ast::CommonTable>, recursive: bool, levels: usize, visible: usize },
+    /// A volatile WITH query that refers to an outer query. Its rows are buffered, so
     /// that all references see the same rows.
     Buffered(Box<super::cte_buffers::CteBuffer>),
     /// The working table of a recursive query. Inside the recursive term, the query's own name
@@ -135,7 +128,6 @@ fn bind_common_table(
     recursive: bool,
 ) -> SqlResult<CteKind> {
     let working_uses = binder.columns.working_uses.clone();
-    let volatile_reads = binder.ctes.volatile_reads();
     binder.scopes.push(Boundary::SubPlan(Vec::new())).of_with = true;
     let bound = binder.nested(|binder| bind_common_statement(binder, table, recursive));
     let boundary = binder.scopes.pop();
@@ -149,9 +141,8 @@ fn bind_common_table(
             return Err(unsupported(message, table.location));
         }
         let is_volatile = crate::tree::is_volatile(bound.input_mut());
-        if let Bound::Query { mut input, outputs } = bound
+        if let Bound::Query { input, outputs } = bound
             && is_volatile
-            && !(recursive && may_be_endless(&mut input))
         {
             let columns = outputs
                 .iter()
@@ -167,11 +158,9 @@ fn bind_common_table(
             );
             return Ok(CteKind::Buffered(Box::new(buffer)));
         }
-        binder.ctes.forget_volatile_reads(volatile_reads);
         return Ok(CteKind::Inline {
             table: Rc::new(table.clone()),
             recursive,
-            is_volatile,
             levels: binder.scopes.depth(),
             visible: binder.ctes.count(),
         });
@@ -196,7 +185,6 @@ fn bind_common_table(
         return Ok(CteKind::Inline {
             table: Rc::new(table.clone()),
             recursive,
-            is_volatile: false,
             levels: binder.scopes.depth(),
             visible: binder.ctes.count(),
         });
@@ -319,12 +307,7 @@ pub(super) fn bind_cte_reference(
                 table.location,
             ));
         }
-        CteKind::Inline { table: common, recursive, levels, visible, is_volatile } => {
-            if is_volatile && !binder.ctes.note_volatile_read(&common) {
-                let message = format!("volatile WITH query \"{name}\" can be referenced only once");
-                return Err(unsupported(message, table.location)
-                    .detail("It uses columns of an outer query, and may be recursive."));
-            }
+        CteKind::Inline { table: common, recursive, levels, visible } => {
             bind_again(binder, &common, recursive, (levels, visible))?
         }
     };

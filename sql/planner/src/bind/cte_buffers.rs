@@ -1,9 +1,9 @@
 //! Binds WITH queries that are volatile and also refer to an outer query.
 //!
 //! All references to such a query must see the same rows, but the rows must be computed again for
-//! each outer row. So the query that has the WITH clause first collects the rows in an array, and
-//! each reference unnests that array. A query that is [read only once](unbuffer_sole_input) needs no
-//! array.
+//! each outer row. So the query that has the WITH clause first starts an empty buffer, and each
+//! reference reads that through a handle. The executor fills it as far as it is read. A query that is
+//! [read only once](unbuffer_sole_input) needs no buffer.
 
 use std::rc::Rc;
 
@@ -17,30 +17,21 @@ use super::select::BoundQuery;
 use super::state::{CteScope, Scopes};
 use super::subqueries::{make_subplan, pack_into_record};
 use crate::expression::{ExecParameter, Expr, SubPlanKind};
+use crate::intrinsics::READ_ROWS;
 use crate::logical::{ColumnId, Columns, Join, Logical, Output};
 use crate::plan::{JoinKind, SetCall};
 use crate::syntax_walk::{self, Place};
 
-const UNNEST: types::Oid = 2_331;
-
 #[derive(Clone)]
 pub struct CteBuffer {
-    /// The plan column that holds the WITH query's rows as an array, and the expression that
-    /// computes the array.
-    array: (ColumnId, Expr),
-    /// The query level that provides the array column, which holds the WITH query's rows.
+    /// The plan column that holds the handle of the WITH query's rows, and the expression that
+    /// computes it.
+    handle: (ColumnId, Expr),
+    /// The query level that provides that column.
     level: usize,
     columns: Vec<(String, SqlType)>,
     /// A query without a reference is not computed.
     pub is_read: bool,
-}
-
-/// Whether the rows come from a recursive query or from another WITH query. Only a reader's LIMIT may
-/// end them, so they cannot be collected first.
-pub(super) fn may_be_endless(node: &mut Logical) -> bool {
-    limits::check();
-    matches!(node, Logical::Recursive(_) | Logical::Cte { .. })
-        || node.inputs_mut().into_iter().any(may_be_endless)
 }
 
 pub(super) fn buffer_cte(
@@ -51,20 +42,14 @@ pub(super) fn buffer_cte(
     columns: Vec<(String, SqlType)>,
 ) -> CteBuffer {
     let (rows, _) = pack_into_record(plan_columns, query);
-    let ty = SqlType::new(oid::RECORD_ARRAY);
-    let value = make_subplan(
-        plan_columns,
-        SubPlanKind::Array { element: oid::RECORD },
-        rows,
-        parameters,
-        ty,
-    );
-    let array = (plan_columns.add("rows", ty), value);
-    CteBuffer { array, level: scopes.depth() - 1, columns, is_read: false }
+    let ty = SqlType::new(oid::INT8);
+    let value = make_subplan(plan_columns, SubPlanKind::Rows, rows, parameters, ty);
+    let handle = (plan_columns.add("rows", ty), value);
+    CteBuffer { handle, level: scopes.depth() - 1, columns, is_read: false }
 }
 
 /// If the FROM clause of `query` is just one of its buffered WITH queries, and nothing else refers to
-/// that, makes it a subquery. It is then computed only as far as it is read. The WITH queries of `query`
+/// that, makes it a subquery. The reader's LIMIT then decides how many rows it locks. The WITH queries of `query`
 /// start at position `first`.
 pub(super) fn unbuffer_sole_input(binder: &mut Binder<'_>, query: &ast::Query, first: usize) {
     let Some(with) = query.with.as_ref().filter(|with| !with.recursive) else { return };
@@ -92,7 +77,7 @@ pub(super) fn unbuffer_sole_input(binder: &mut Binder<'_>, query: &ast::Query, f
     }
     let (levels, visible) = (binder.scopes.depth(), first + index);
     let table = Rc::new(table);
-    let kind = CteKind::Inline { table, recursive: false, levels, visible, is_volatile: false };
+    let kind = CteKind::Inline { table, recursive: false, levels, visible };
     binder.ctes.set_kind(first + index, kind);
 }
 
@@ -100,13 +85,13 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
     if buffer.level >= binder.scopes.depth() {
         return Err(super::unsupported("outer-level aggregate cannot use a nested CTE", 0));
     }
-    let array = reference_at_level(binder, buffer.level, binder.columns.column(buffer.array.0), 0);
+    let handle =
+        reference_at_level(binder, buffer.level, binder.columns.column(buffer.handle.0), 0);
     let record = SqlType::new(oid::RECORD);
-    let function = functions::tables::function(UNNEST).expect("unnest is built in");
     let call = SetCall {
-        function: function.into(),
-        arguments: vec![array],
-        argument_types: vec![oid::RECORD_ARRAY],
+        function: (&READ_ROWS).into(),
+        arguments: vec![handle],
+        argument_types: vec![oid::INT8],
         columns: vec![record],
     };
     let row = binder.columns.add("row", record);
@@ -120,27 +105,27 @@ pub(super) fn read_buffer(binder: &mut Binder<'_>, buffer: CteBuffer) -> SqlResu
     Ok(BoundQuery { input: input.projected(items), outputs })
 }
 
-/// Adds steps at the start of `query` that collect the rows of each buffered WITH query in an
-/// array. A WITH query is buffered if it is volatile and refers to an outer query. The entries of
-/// `ctes` before position `first` are skipped.
+/// Adds steps at the start of `query` that start each buffered WITH query. A WITH query is buffered
+/// if it is volatile and refers to an outer query. The entries of `ctes` before position `first` are
+/// skipped.
 pub(super) fn add_buffers(ctes: &CteScope, query: &mut Logical, first: usize) {
-    // Each array of a WITH query's rows is attached to `query` by a join. Wrap that join in barrier
-    // nodes, so that the optimizer does not merge it with other joins. In a merged join, the array
-    // could be computed more than once.
+    // The handle of each WITH query is attached to `query` by a join. Wrap that join in barrier
+    // nodes, so that the optimizer does not merge it with other joins. In a merged join, the query
+    // could be started more than once.
     let apart = |input: Logical| Logical::Barrier { input: Box::new(input) };
-    let mut arrays = Vec::new();
+    let mut handles = Vec::new();
     for position in first..ctes.count() {
         if let CteKind::Buffered(buffer) = ctes.kind(position)
             && buffer.is_read
         {
-            arrays.push(buffer.array.clone());
+            handles.push(buffer.handle.clone());
         }
     }
     // Under WITH RECURSIVE, a query may read a later one. That one was then bound first, and so has
     // the lower column id.
-    arrays.sort_by_key(|(column, _)| *column);
-    for array in arrays.into_iter().rev() {
-        let left = Logical::one_row().projected(vec![array]);
+    handles.sort_by_key(|(column, _)| *column);
+    for handle in handles.into_iter().rev() {
+        let left = Logical::one_row().projected(vec![handle]);
         let right = apart(std::mem::replace(query, Logical::one_row()));
         *query =
             apart(Logical::Join(Box::new(Join::new(JoinKind::Inner, left, right, Vec::new()))));

@@ -137,7 +137,7 @@ pub fn expression(expr: &Expr, columns: &[String]) -> String {
         Expr::RowCompare { operator, pairs } => row_comparison(*operator, pairs, columns),
         Expr::SubPlan(plan) => match &plan.kind {
             SubPlanKind::Exists => "EXISTS(SubPlan)".to_owned(),
-            SubPlanKind::Scalar => "(SubPlan)".to_owned(),
+            SubPlanKind::Scalar | SubPlanKind::Rows => "(SubPlan)".to_owned(),
             SubPlanKind::Array { .. } => "ARRAY(SubPlan)".to_owned(),
             SubPlanKind::Quantified { left, tests, all, hashable } => {
                 let name = tests.first().and_then(|test| operator_name(test.oid)).unwrap_or("=");

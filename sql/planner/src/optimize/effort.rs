@@ -74,7 +74,10 @@ fn of_expression(expr: &Expr) -> Effort {
         Expr::SubPlan(subplan) => {
             let tests = match &subplan.kind {
                 SubPlanKind::Quantified { tests, .. } => &tests[..],
-                SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
+                SubPlanKind::Exists
+                | SubPlanKind::Scalar
+                | SubPlanKind::Array { .. }
+                | SubPlanKind::Rows => &[],
             };
             let tests = highest(tests.iter().map(|test| of_function(test)));
             highest([Effort::SelfContained, tests, of_plan(&subplan.plan)])
@@ -203,7 +206,31 @@ fn of_insert(insert: &Insert) -> Effort {
     ])
 }
 
+/// An upper bound on the number of rows of a trivial plan, or of one with a LIMIT.
+fn most_rows(plan: &Plan) -> Option<usize> {
+    limits::check();
+    match &plan.operator {
+        Operator::Values { rows } => Some(rows.len()),
+        Operator::Scan(scan) => is_unique_lookup(scan).then_some(scan.ranges.len()),
+        Operator::Limit {
+            limit: Some(Expr::Constant { value: Datum::Int8(count), .. }),
+            with_ties: None,
+            input,
+            ..
+        } => usize::try_from(*count).ok().into_iter().chain(most_rows(input)).min(),
+        Operator::Project { input, .. }
+        | Operator::Filter { input, .. }
+        | Operator::LockRows { input, .. } => most_rows(input),
+        // No bound is always a right answer.
+        _ => None,
+    }
+}
+
 impl Statement {
+    pub fn may_return_more_than(&self, rows: usize) -> bool {
+        most_rows(&self.root).is_none_or(|most| most > rows)
+    }
+
     /// Whether the statement is self-contained if the triggers of the table that it writes are.
     pub fn is_self_contained_without_triggers(&self) -> bool {
         self.ctes.is_empty() && of_plan(&self.root) <= Effort::FiresTriggers

@@ -75,7 +75,7 @@ impl Failure {
             SubPlanKind::Exists => true,
             SubPlanKind::Quantified { tests, .. } => tests.iter().all(|test| is_comparison(test)),
             SubPlanKind::Scalar => has_one_row(input),
-            SubPlanKind::Array { .. } => false,
+            SubPlanKind::Array { .. } | SubPlanKind::Rows => false,
         };
         if is_safe_kind && !plan.is_volatile { Failure::of_tree(input) } else { Failure::Possible }
     }
@@ -371,7 +371,10 @@ fn is_total(expr: &Expr) -> bool {
             SubPlanKind::Quantified { tests, .. } => {
                 plan.parameters.is_empty() && tests.iter().all(|test| is_comparison(test))
             }
-            SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => false,
+            SubPlanKind::Exists
+            | SubPlanKind::Scalar
+            | SubPlanKind::Array { .. }
+            | SubPlanKind::Rows => false,
         },
         Expr::Array { nested, .. } => !nested,
         Expr::Constant { .. }

@@ -169,7 +169,10 @@ impl Planner<'_> {
         let is_correlated = !plan.parameters.is_empty();
         let tests = match &plan.kind {
             SubPlanKind::Quantified { tests, .. } => tests.as_slice(),
-            SubPlanKind::Exists | SubPlanKind::Scalar | SubPlanKind::Array { .. } => &[],
+            SubPlanKind::Exists
+            | SubPlanKind::Scalar
+            | SubPlanKind::Array { .. }
+            | SubPlanKind::Rows => &[],
         };
         let may_memoize = is_correlated
             && self.uses(Rule::MemoizeSubqueries)

@@ -18,7 +18,7 @@ pub(super) fn known_value(plan: &SubPlan, input: &Logical, effects: Effects) -> 
         SubPlanKind::Exists => Datum::Bool(false),
         SubPlanKind::Quantified { all, .. } => Datum::Bool(all),
         SubPlanKind::Scalar => Datum::Null,
-        SubPlanKind::Array { .. } => return None,
+        SubPlanKind::Array { .. } | SubPlanKind::Rows => return None,
     };
     Some(Expr::Constant { value, ty: plan.ty })
 }

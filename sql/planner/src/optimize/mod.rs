@@ -40,6 +40,7 @@ pub mod fold;
 mod inline_ctes;
 mod known_subqueries;
 mod laterals;
+mod old_rows;
 mod outer_joins;
 mod postpone;
 pub mod push;

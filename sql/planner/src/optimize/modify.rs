@@ -48,10 +48,12 @@ pub fn plan_statement(
     }
     drop_unused_markers(&mut bound, &mut planner.columns);
     let mut ctes = Vec::new();
+    let read_first = super::old_rows::joined_with_writes(&mut bound, &mut planner.columns);
     for cte in std::mem::take(&mut planner.columns.ctes) {
         let plan = plan_bound(&mut planner, cte.bound, false)?;
         planner.record_cte(&plan);
-        ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies });
+        let is_read_first = read_first.contains(&ctes.len());
+        ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies, is_read_first });
     }
     let kind = match &bound {
         Bound::Query { .. } => StatementKind::Select,

@@ -716,6 +716,7 @@ pub(super) fn function_rows<'c>(calls: impl Iterator<Item = &'c crate::plan::Set
                     }
                     _ => 10.0,
                 },
+                _ if crate::intrinsics::reads_rows(call) => 10.0,
                 "pg_partition_ancestors" | "_pg_expandarray" | "generate_subscripts" => 10.0,
                 _ => 1_000.0,
             }

@@ -158,3 +158,40 @@ fetch all from c;
 fetch all from shared;
 rollback;
 drop table private;
+
+-- A cursor calls a user's function for a row when that row is fetched.
+create table task (id int primary key, v int);
+create table done (id int);
+insert into task select i, 0 from generate_series(1, 24) i;
+create function finish(id int) returns int language plpgsql as $$ begin insert into done values (id); return id; end $$;
+create function total() returns bigint language plpgsql as $$ begin return (select sum(v) from task); end $$;
+create function two_rows(query text) returns text language plpgsql as $$
+declare c refcursor; first record; second record; calls text;
+begin
+  open c for execute query;
+  fetch c into first;
+  update task set v = 5 where id = 1;
+  delete from task where id = 2;
+  fetch c into second;
+  close c;
+  update task set v = 0;
+  insert into task values (2, 0);
+  with gone as (delete from done returning id) select string_agg(id::text, ',' order by id) into calls from gone;
+  return concat_ws(' ', first, second, calls);
+end $$;
+create function two_as_owner(query text) returns text language sql security definer as 'select two_rows(query)';
+--! let fetcher = two_rows // two_as_owner
+--! let ending = for update // limit 5 for update // limit 5 offset 1 for share // limit 5
+--! text-only
+select @fetcher@('select finish(id), total() from task order by id @ending@');
+select as_owner('select stable_id(id) as id from item order by id limit 12 for update', 'delete from item where id = $1 + 7');
+select as_owner('select stable_id(id) as id from (select * from item order by id limit 12 for update) s', 'delete from item where id = $1 + 7');
+select @reader@('select s.id, clock_timestamp() from (select * from item order by id limit 24 for update) s left join (values (1), (2)) o (n) on n = s.id', 'delete from item where id = $1 + 11');
+select @reader@('select s.id from (select * from item where id < 25 for update) s order by id + random() / 2', 'delete from item where id = $1 + 11');
+begin;
+declare c cursor for select finish(id), total() from task order by id for update;
+fetch c;
+update task set v = 1 where id = 1;
+fetch c;
+commit;
+select * from done order by 1;

@@ -14,6 +14,7 @@ mod databases;
 mod descriptions;
 mod dsql;
 mod dumps;
+mod early_rows;
 mod estimates;
 mod exclusion;
 mod extensions;

@@ -20,9 +20,24 @@ async fn records_with_different_field_names_are_not_converted_to_json() {
         ("select to_json(r) from (select s r from (table a) s union all select s from (table b) s) u", REFUSED),
         ("select to_jsonb(case when a > 1 then x else y end) from (table a) x, (table b) y", REFUSED),
         ("select to_json(array[x, y]) from (table a) x, (table b) y", REFUSED),
+        ("select to_json(array[x] || y) from (table a) x, (table b) y", REFUSED),
+        ("select to_json(array_prepend(x, array[y])) from (table a) x, (table b) y", REFUSED),
+        ("select to_json(array[x] || array[y]) from (table a) x, (table b) y", REFUSED),
         ("select coalesce(x, y), array[x, y] from (table a) x, (table b) y", r#"(1)|{(1),(2)}"#),
         ("select to_json(array[null, x, y]) from (table a) x, (table a) y", r#"[null,{"a":1},{"a":1}]"#),
         ("select to_json(case when a = 1 then row(1) else row(1, 2) end) from a", r#"{"f1":1}"#),
+        (
+            "with recursive r (n, v) as (select 1, x from (table a) x
+               union all select 2, y from r, (table b) y where n = 1)
+             select to_json(v) from r",
+            REFUSED,
+        ),
+        (
+            "with recursive r (n, v, j) as (select 1, x, null::json from (table a) x
+               union all select n + 1, y, to_json(v) from r, (table b) y where n < 3)
+             select j from r",
+            REFUSED,
+        ),
     ])
     .await;
 }
@@ -44,27 +59,6 @@ async fn keys_do_not_depend_on_trailing_blanks() {
         ("create table span partition of spans for values from ('a') to ('m ')", ""),
         ("insert into spans values ('a '), ('l')", ""),
         ("insert into spans values ('m')", REFUSED),
-    ])
-    .await;
-}
-
-#[tokio::test]
-async fn correlated_recursive_volatile_query_is_not_computed_twice() {
-    check(&[
-        ("create sequence s", ""),
-        (
-            "select (with recursive r (i, n) as (select g, nextval('s')
-                       union all select i + 1, nextval('s') from r where i < 2)
-                     select count(*) from r x join r y using (n)) from generate_series(1, 1) g",
-            REFUSED,
-        ),
-        (
-            "select (with recursive r (i, n) as (select g, nextval('s')
-                       union all select i + 1, nextval('s') from r where i < 2),
-                     copied as (select n from r)
-                     select sum(n) from copied) from generate_series(1, 1) g",
-            "3",
-        ),
     ])
     .await;
 }

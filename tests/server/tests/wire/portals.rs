@@ -216,3 +216,41 @@ fn set_constraints_applies_to_the_rest_of_its_pipeline() {
     wire.run(immediate);
     assert_eq!(errors(&wire.exchange(&[run(orphan), run(parent), sync()])), "");
 }
+
+#[test]
+fn portal_calls_no_function_for_the_rows_beyond_its_limit() {
+    let (_server, mut wire) = start();
+    wire.run("insert into t values (3, 3); create sequence s");
+    for mode in ["optimistic", "locking"] {
+        wire.run(&format!("set quorate.concurrency = {mode}"));
+        for sql in [
+            "values (nextval('s')), (nextval('s')), (nextval('s'))",
+            "select nextval('s') from t where id in (1, 2, 3)",
+            "select nextval('s') from t order by id limit 3",
+            "select nextval('s') from t order by id for update",
+            "select nextval('s') from t order by id limit 3 for update skip locked",
+        ] {
+            for portal in ["", "p"] {
+                wire.run("select setval('s', 1, false)");
+                let fetch = || execute(portal, 1);
+                let drawn = [bound("drawn", "select currval('s')"), execute("drawn", 0)].concat();
+                let answer = wire.exchange(&[bound(portal, sql), fetch(), fetch(), drawn, sync()]);
+                assert_eq!(values(&answer), ["1", "2", "2"], "{mode}, {portal:?}: {sql}");
+            }
+        }
+    }
+}
+
+#[test]
+fn portal_over_a_few_locked_rows_skips_one_that_has_changed() {
+    let (_server, mut wire) = start();
+    for mode in ["optimistic", "locking"] {
+        wire.run(&format!("set quorate.concurrency = {mode}"));
+        wire.run("begin");
+        let first = bound("p", "select id from t order by id limit 2 for update");
+        assert_eq!(values(&wire.exchange(&[first, execute("p", 1), sync()])), ["1"]);
+        wire.run("delete from t where id = 2");
+        assert_eq!(shape(&wire.exchange(&[execute("p", 1), sync()])), "CZ", "{mode}");
+        wire.run("rollback");
+    }
+}

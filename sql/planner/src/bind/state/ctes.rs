@@ -1,7 +1,5 @@
 //! The WITH queries in scope.
 
-use std::rc::Rc;
-
 use syntax::ast;
 
 use crate::bind::cte::CteKind;
@@ -22,8 +20,6 @@ pub struct CteScope {
     /// clause that is being bound. They are used only for the hint in an error about a forward
     /// reference.
     later: Vec<String>,
-    /// The volatile [`CteKind::Inline`] queries that have a reference.
-    volatile_reads: Vec<Rc<ast::CommonTable>>,
 }
 
 impl CteScope {
@@ -54,22 +50,6 @@ impl CteScope {
 
     pub fn set_kind(&mut self, position: usize, kind: CteKind) {
         self.visible[position].kind = kind;
-    }
-
-    /// Records a reference to a volatile query. Returns whether it is the first.
-    pub fn note_volatile_read(&mut self, table: &Rc<ast::CommonTable>) -> bool {
-        let is_first = !self.volatile_reads.iter().any(|known| Rc::ptr_eq(known, table));
-        self.volatile_reads.push(Rc::clone(table));
-        is_first
-    }
-
-    pub fn volatile_reads(&self) -> usize {
-        self.volatile_reads.len()
-    }
-
-    /// Keeps only the first `count` references. The others were in a query that is bound again.
-    pub fn forget_volatile_reads(&mut self, count: usize) {
-        self.volatile_reads.truncate(count);
     }
 
     /// Temporarily takes all but the first `count` WITH queries out of scope.

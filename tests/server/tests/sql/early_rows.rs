@@ -1,0 +1,159 @@
+//! Queries whose rows PostgreSQL computes as they are fetched, and Quorate partly before.
+
+use tests::connect::connect;
+use tests::{Options, Server};
+
+use crate::cases::{Case, check_cases};
+
+const REFUSED: &str = "ERROR 0A000";
+
+/// `walk` fetches up to `count` rows of a cursor, `depth` calls deep, and runs `change` after each.
+const SCHEMA: &str = "
+    create table item (id int primary key, v int default 0);
+    create table done (id int);
+    insert into item select generate_series(1, 4);
+    create function same(id int) returns int language plpgsql stable as 'begin return id; end';
+    create function finish(id int) returns int language plpgsql
+      as 'begin insert into done values (id); return id; end';
+    create function walk(query text, change text, count int default 9, depth int default 1)
+    returns text language plpgsql as $$
+    declare c refcursor; id int; seen text := '';
+    begin
+      if depth > 1 then return walk(query, change, count, depth - 1); end if;
+      open c for execute query;
+      for i in 1..count loop
+        fetch c into id; exit when not found; seen := seen || id; execute change using id;
+      end loop;
+      close c;
+      return seen;
+    end $$;
+    create view locked as select id from (select * from item order by id for update) s
+      where random() < 2;
+    create view finishing as select id from (select * from item order by id for update) s
+      where finish(id) > 0";
+
+async fn check(mode: &str, cases: &[Case]) {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    client.batch_execute(SCHEMA).await.expect("a schema");
+    client.batch_execute(&format!("set quorate.concurrency = {mode}")).await.expect("a mode");
+    check_cases(&client, cases).await;
+}
+
+#[tokio::test]
+async fn fetch_fails_only_if_it_would_return_a_locked_row_that_has_changed() {
+    check(
+        "locking",
+        &[
+            ("select walk('table locked', 'update item set v = 1 where id = $1')", "1234"),
+            ("select walk('table locked', 'update item set v = 1 where id = 4', 3)", "123"),
+            ("select walk('table locked', 'update item set v = 1 where id = 4')", REFUSED),
+            ("select walk('table locked order by -id', 'update item set v = 1')", "4321"),
+            ("begin; declare c cursor for table locked; fetch c", "1"),
+            ("savepoint s; delete from item; rollback to s; fetch c", "2"),
+            ("delete from item where id = 4; fetch c", "3"),
+            ("fetch c", REFUSED),
+            ("rollback", ""),
+        ],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn cursor_of_a_deep_recursion_fails_if_a_locked_row_has_changed() {
+    check(
+        "optimistic",
+        &[
+            (
+                "select walk('select same(id) from item order by id limit 3 for update',
+                         'update item set v = 1 where id = $1', 9, 12)",
+                "123",
+            ),
+            (
+                "select walk('select same(id) from (select * from item order by id for update) s',
+                         'delete from item where id = 3', 9, 12)",
+                REFUSED,
+            ),
+            ("select walk('select finish(id) from item order by id', 'select $1', 2, 12)", REFUSED),
+            ("select walk('select finish(id) from item order by id', 'select $1', 4, 12)", "1234"),
+            ("select count(*) from done", "4"),
+        ],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn writes_for_rows_that_were_not_fetched_are_not_committed() {
+    check("locking", &[
+        ("select walk('table finishing', 'select $1', 3)", REFUSED),
+        ("begin; declare c cursor for table finishing; fetch c", "1"),
+        ("commit", REFUSED),
+        ("begin; savepoint s; declare c cursor for table finishing; rollback to s; commit", ""),
+        ("select count(*) from done", "0"),
+        ("begin; declare c cursor for table finishing; savepoint s; rollback to s", ""),
+        ("commit", REFUSED),
+        ("select walk('table finishing', 'select $1', 4)", "1234"),
+        ("select walk('select finish(id) from item order by id for update', 'select $1', 1)", "1"),
+        ("select walk('select id from item where finish(id) > 0 for update', 'select $1', 1)", REFUSED),
+        ("select walk('table locked', 'select finish($1)', 2)", "12"),
+        ("select count(*) from done", "7"),
+            ("select walk('delete from done returning id', 'select $1', 0)", REFUSED),
+            ("select length(walk('delete from done returning id', 'select $1', 1))", "1"),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn cursor_of_a_security_definer_function_keeps_its_search_path() {
+    check(
+        "optimistic",
+        &[
+            (
+                "create schema other; create table other.done (id int);
+             create function opened() returns refcursor language plpgsql
+             security definer set search_path = public as $$
+             declare c refcursor := 'c';
+             begin open c for select finish(id) from item order by id; return c; end $$",
+                "",
+            ),
+            (
+                "begin; set local search_path = other; select public.opened(); fetch 2 from c",
+                "c ; 1 ; 2",
+            ),
+            ("show search_path", "other"),
+            ("commit; select count(*) from public.done; select count(*) from other.done", "2 ; 0"),
+        ],
+    )
+    .await;
+}
+
+/// PostgreSQL returns from none to all of these rows, depending on its plan.
+#[tokio::test]
+async fn locking_query_that_is_joined_with_an_update_has_all_old_rows() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let schema = "create table t (id int primary key, n int);
+                  insert into t select generate_series(1, 600), 0";
+    client.batch_execute(schema).await.expect("a table");
+    let old = "old as (select * from t for update)";
+    let new = "new as (update t set n = n + 1 returning *)";
+    for settings in [
+        "set quorate.concurrency = locking",
+        "set quorate.concurrency = optimistic",
+        "set enable_hashjoin = off",
+        "set enable_mergejoin = off",
+    ] {
+        client.batch_execute(settings).await.expect("a setting");
+        for with in [format!("{old}, {new}"), format!("{new}, {old}")] {
+            for query in [
+                "select sum(new.n - old.n) from old join new using (id)",
+                "select sum(new.n - old.n) from new left join old using (id)",
+                "select sum(n - (select n from old where old.id = new.id)) from new",
+                "select count(*) from old where id in (select id from new)",
+            ] {
+                let sql = format!("with {with} {query}");
+                assert_eq!(tests::connect::rows(&client, &sql).await, ["600"], "{settings}: {sql}");
+            }
+        }
+    }
+}
