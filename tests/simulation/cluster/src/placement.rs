@@ -10,10 +10,14 @@ use membership::{NodeRecord, NodeState};
 use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
+use simulation_core::plan::SECOND;
 
 use crate::clock::START;
 use crate::node::{Node, ZONES};
 use crate::world::{Provision, World};
+
+/// How long the nodes keep the snapshot of a peer that has stopped answering.
+const PIN_TIMEOUT: u64 = 60 * SECOND;
 
 /// The slots on every node, including the nodes that are down.
 #[derive(Default)]
@@ -107,9 +111,13 @@ pub fn is_copying(world: &World) -> bool {
     running(world).iter().any(|(_, row)| !row.held_slots().includes(row.wanted_slots()))
 }
 
-/// Whether a copy lacks row versions that are still retained. The old copy must stay until they expire.
+/// Whether a copy lacks row versions that are still retained, or that the last snapshot of a silent node
+/// still pins. The old copy must stay until they expire.
 pub fn waits_for_retention(world: &World) -> bool {
-    let oldest_read = Timestamp(START + world.now).minus_nanos(world.plan.retention);
+    let now = Timestamp(START + world.now);
+    let pinned = world.nodes().filter_map(|node| node.member.storage().oldest_snapshot());
+    let pinned = pinned.map(|tau| tau.max(now.minus_nanos(PIN_TIMEOUT)));
+    let oldest_read = pinned.fold(now.minus_nanos(world.plan.retention), Timestamp::min);
     running(world).iter().any(|(_, row)| row.held.is_some_and(|held| held.since > oldest_read))
 }
 
