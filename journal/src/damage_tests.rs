@@ -195,12 +195,15 @@ struct Cluster {
     transport: InProcessTransport,
     disks: [SimulatedFiles; 3],
     running: Vec<(Node, Arc<Sink>)>,
+    /// What the next node that starts has been told by its peers.
+    peer_entry: Option<EntryId>,
 }
 
 impl Cluster {
     async fn start(&mut self, number: u64, stored: u64) {
         let peers = (1..=3).filter(|peer| *peer != number).collect();
-        let config = JournalConfig { peers, may_repair: true, ..config(number) };
+        let peer_entries = self.peer_entry.take().map(|last| (FIRST, last)).into_iter().collect();
+        let config = JournalConfig { peers, may_repair: true, peer_entries, ..config(number) };
         let (files, sink) =
             (Arc::new(self.disks[number as usize - 1].clone()), Arc::new(Sink::default()));
         let (journals, transport) =
@@ -336,6 +339,40 @@ async fn power_loss_at_any_step_of_a_repair_forgets_no_missing_entry() {
         );
         log.close();
     }
+}
+
+/// Node 3 lags, and node 2 returns to an old copy. Node 1 answers its start check, and then stops.
+#[tokio::test(flavor = "multi_thread")]
+async fn old_copy_elects_no_log_that_lacks_the_entry_of_a_peer() {
+    let run = |is_told: bool| async move {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        let copy = SimulatedFiles::new();
+        for (path, bytes) in segments(&cluster.disks[1]) {
+            copy.create(&path).and_then(|file| file.write_at(&bytes, 0)).expect("copied");
+        }
+        cluster.running.pop().expect("three nodes").0.shutdown().await;
+        for number in 21..=25 {
+            let appended = journal(&cluster.running[0].0, FIRST).append(ceiling(BASE + number));
+            within(appended).await.expect("appended");
+        }
+        cluster.wait_for(25).await;
+        cluster.peer_entry = cluster.running[0].0.entry_for(FIRST, 2).filter(|_| is_told);
+        cluster.stop().await;
+        cluster.disks[1] = copy;
+        cluster.start(2, 0).await;
+        cluster.start(3, 0).await;
+        if is_told {
+            // Longer than an election takes.
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            cluster.start(1, 0).await;
+            cluster.wait_for(25).await;
+        } else {
+            let leads = cluster.running.iter().map(|(node, _)| journal(node, FIRST).lead());
+            assert!(within(futures::future::select_ok(leads)).await.is_ok());
+        }
+        cluster.stop().await;
+    };
+    futures::future::join_all([true, false].map(run)).await;
 }
 
 /// Two nodes return to old copies of all their files, which they cannot notice.

@@ -338,6 +338,7 @@ impl Log {
         let state = State {
             groups: groups.collect(),
             missing: BTreeMap::new(),
+            peer_entries: BTreeMap::new(),
             segments,
             queue: VecDeque::new(),
             committed: HashMap::new(),

@@ -15,6 +15,8 @@ use protocol::JournalId;
 
 use crate::following::View;
 use crate::group::types::JournalTypes;
+use crate::group::types::entry_id;
+use crate::log::EntryId;
 use crate::node::{Node, RunningGroup};
 
 /// A learner that lags by more than this many entries is not promoted to voter, because commits
@@ -289,6 +291,25 @@ impl Node {
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref()?.get(&node)?.as_ref()?.index;
         Some(matched.min(metrics.last_applied?.index))
+    }
+
+    /// The last entry that the voter `node` may have helped to commit, as far as this node can tell.
+    /// A follower cannot tell which of its entries are committed. A leader can, and the later entries
+    /// of a node without a vote may exist on no voter.
+    pub fn entry_for(&self, journal: JournalId, node: u64) -> Option<EntryId> {
+        let raft = &self.group(journal).ok().filter(|_| !self.is_following(journal))?.raft;
+        let (metrics, own) = (raft.metrics(), *raft.node_id());
+        let (voters, is_leader, applied) = {
+            let metrics = metrics.borrow_watched();
+            let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+            (
+                voters,
+                metrics.current_leader == Some(own),
+                metrics.last_applied.as_ref().map(entry_id),
+            )
+        };
+        let last = self.log.bounds(journal.0).1.filter(|_| !is_leader && voters.contains(&own));
+        last.max(applied).filter(|_| voters.contains(&node))
     }
 
     /// The highest committed index that this node has synced. It is unknown for a moment after an

@@ -34,7 +34,7 @@ use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
 use crate::log::preflight::Expected;
-use crate::log::{DiskLatency, Log, LogConfig, LogProgress, Peers};
+use crate::log::{DiskLatency, EntryId, Log, LogConfig, LogProgress, Peers};
 use crate::reader::RemoteJournals;
 use crate::transfer::Transfers;
 
@@ -76,6 +76,9 @@ pub struct JournalConfig {
     pub peers: Vec<u64>,
     /// Whether the peers can send a damaged WAL's entries again. Otherwise it does not open.
     pub may_repair: bool,
+    /// The latest entry of each journal that a peer has [reported](Node::entry_for) at this start. This
+    /// node helps to elect no shorter log, unless a leader or all voters prove the entry uncommitted.
+    pub peer_entries: BTreeMap<JournalId, EntryId>,
     /// The journals stop if their commits differ from these.
     pub stored: StoredCommits,
     pub segment_bytes: u64,
@@ -121,6 +124,7 @@ impl JournalConfig {
             voters: vec![1],
             peers: Vec::new(),
             may_repair: false,
+            peer_entries: BTreeMap::new(),
             stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
             cache_bytes: 16 << 20,
@@ -243,6 +247,9 @@ impl Node {
         let storage = GroupLog { log: self.log.clone(), group: journal.0 };
         let stored = config.stored.of(journal, persisted);
         let machine = open_state_machine(config, &storage, stored, sink).await?;
+        if let Some(last) = config.peer_entries.get(&journal) {
+            self.log.await_peer_entry(journal.0, *last);
+        }
         let (shared, feed) = (machine.shared.clone(), machine.feed.clone());
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;

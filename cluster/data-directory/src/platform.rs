@@ -20,6 +20,9 @@ use crate::disk_space::SpaceGuard;
 use crate::origin;
 use crate::small_files::{self, ADDRESS_CACHE};
 
+/// The file that marks a directory as an old copy of a member.
+const OUTDATED: &str = "outdated.txt";
+
 /// How often a running node verifies its small files.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
 
@@ -111,6 +114,20 @@ impl Platform for SystemPlatform {
 
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError> {
         Ok(ADDRESS_CACHE.write(&self.directory, bytes)?)
+    }
+
+    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError> {
+        Ok(exit::files::write_private(&self.directory.join(OUTDATED), reason.as_bytes())?)
+    }
+
+    fn check_not_outdated(&self) -> Result<(), NodeError> {
+        let path = self.directory.join(OUTDATED);
+        let Ok(reason) = std::fs::read(&path) else { return Ok(()) };
+        Err(NodeError::DataDirectory(format!(
+            "{}. If that cluster no longer exists, delete {} to run this copy alone",
+            String::from_utf8_lossy(&reason),
+            path.display()
+        )))
     }
 
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {

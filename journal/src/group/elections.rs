@@ -16,6 +16,9 @@
 //! There is no time limit, because an absent voter may have the only intact copy of a commit. If a
 //! torn write explains the doubt, the nodes that an operator has declared lost need not answer.
 //!
+//! An old copy of a log does not know what it lacks. So at each start, the entries that the peers
+//! [report](crate::Node::entry_for) are in doubt too.
+//!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
 //!
@@ -44,13 +47,13 @@ const ROUNDS_PER_WARNING: u64 = 100;
 
 /// Whether this node may vote for a candidate whose log ends with `last`.
 pub(crate) fn may_vote_for(log: &Log, journal: JournalId, last: Option<&LogId>) -> bool {
-    log.missing(journal.0).is_none_or(|missing| last.map(entry_id) >= missing.up_to())
+    log.awaited(journal.0).is_none_or(|missing| last.map(entry_id) >= missing.up_to())
         || Mutation::VoteWithShortLog.is_active()
 }
 
 /// Whether this node's log is fit to lead.
 pub(crate) fn may_lead(log: &Log, journal: JournalId) -> bool {
-    log.missing(journal.0).is_none() || Mutation::CampaignWithShortLog.is_active()
+    log.awaited(journal.0).is_none() || Mutation::CampaignWithShortLog.is_active()
 }
 
 /// Each peer's latest vote and last entry.
@@ -88,7 +91,7 @@ impl Elections {
         let (journal, is_willing) = (network.journal, Mutex::new(true));
         let lost_nodes = Mutex::default();
         let elections = Arc::new(Elections { raft, log, journal, is_willing, lost_nodes });
-        if elections.log.missing(journal.0).is_some() {
+        if elections.log.awaited(journal.0).is_some() {
             elections.set_willing(true);
             runtime::spawn(elections.clone().wait_for_entries(network, peers.to_vec()));
         }
@@ -116,9 +119,9 @@ impl Elections {
         if self.raft.is_initialized().await.is_err() {
             return;
         }
-        let mut answers = Answers::new();
+        let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
         for round in 1_u64.. {
-            let Some(missing) = log.missing(journal.0) else { break };
+            let Some(missing) = log.awaited(journal.0) else { break };
             if log.refusal().is_some() {
                 return;
             }
@@ -144,7 +147,9 @@ impl Elections {
             }
             sleep(ASK_INTERVAL).await;
         }
-        tracing::info!(%journal, "this node's log is complete again");
+        if has_lost_entries {
+            tracing::info!(%journal, "this node's log is complete again");
+        }
         {
             let is_willing = self.is_willing.lock();
             self.raft.runtime_config().elect(*is_willing);

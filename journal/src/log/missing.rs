@@ -116,9 +116,30 @@ impl Log {
         self.shared.state.lock().missing.get(&group).copied()
     }
 
+    /// Puts the entries up to `last`, which a peer has, in doubt: this log may be an old copy.
+    pub(crate) fn await_peer_entry(&self, group: u32, last: EntryId) {
+        self.shared.state.lock().peer_entries.insert(group, last);
+    }
+
+    /// The entries that a candidate needs for this node's vote: the [missing](Log::missing) ones, and
+    /// those that the peers had when this node started.
+    pub(crate) fn awaited(&self, group: u32) -> Option<Missing> {
+        let state = &mut *self.shared.state.lock();
+        let missing = state.missing.get(&group).copied();
+        let Some(&of_peers) = state.peer_entries.get(&group) else { return missing };
+        if state.groups.get(&group).and_then(|group| group.last_written()) >= Some(of_peers) {
+            state.peer_entries.remove(&group);
+            return missing;
+        }
+        let missing = missing.unwrap_or_default();
+        Some(Missing { in_doubt: missing.in_doubt.max(Some(of_peers)), ..missing })
+    }
+
     /// Records that no entry in doubt after `bound` needs to be waited for.
     pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
         let state = &mut *self.shared.state.lock();
+        let of_peers = state.peer_entries.remove(&group).min(bound);
+        state.peer_entries.extend(of_peers.map(|last| (group, last)));
         let Some(missing) = state.missing.remove(&group) else { return };
         let durable = state.groups.get(&group).and_then(|group| group.last_written());
         let rest = Missing { in_doubt: missing.in_doubt.min(bound), ..missing }.after(durable);

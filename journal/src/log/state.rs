@@ -172,6 +172,8 @@ pub(crate) struct State {
     pub groups: BTreeMap<u32, Group>,
     /// The groups that lack entries which this node may have acknowledged.
     pub missing: BTreeMap<u32, Missing>,
+    /// See [`crate::JournalConfig::peer_entries`].
+    pub peer_entries: BTreeMap<u32, EntryId>,
     pub segments: BTreeMap<u64, LiveSegment>,
     pub queue: VecDeque<Request>,
     /// The commit indexes that have changed since the last batch, by group. The writer includes

@@ -19,7 +19,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -131,6 +131,8 @@ pub struct Heartbeats {
     /// began.
     changed_at: AtomicU64,
     poll_soon: Notify,
+    /// The last node that has polled this one without being in its membership table.
+    unknown_caller: (AtomicU32, Notify),
     commits: AtomicU64,
     /// Each peer's response in the last heartbeat round.
     responses: Mutex<BTreeMap<u32, HeartbeatResponse>>,
@@ -162,6 +164,7 @@ impl Heartbeats {
             rounds: AtomicU64::new(0),
             changed_at: AtomicU64::new(0),
             poll_soon: Notify::new(),
+            unknown_caller: Default::default(),
             commits,
             responses,
             pins,
@@ -169,6 +172,12 @@ impl Heartbeats {
             distance_meter: Mutex::default(),
             measurements: Mutex::default(),
         })
+    }
+
+    /// Waits for a poll by a node that is not in this node's membership table.
+    pub(crate) async fn next_unknown_caller(&self) -> u32 {
+        self.unknown_caller.1.notified().await;
+        self.unknown_caller.0.load(Ordering::SeqCst)
     }
 
     /// Counts one commit whose deciding shard is not assigned to a home region. Heartbeats report
@@ -406,6 +415,12 @@ impl Service for Heartbeats {
     }
 
     fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        if let Ok(node) = u32::try_from(caller.node)
+            && self.membership.get(node).is_none()
+        {
+            self.unknown_caller.0.store(node, Ordering::SeqCst);
+            self.unknown_caller.1.notify_one();
+        }
         let (space, load) = (*self.space.lock(), self.meter.load());
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);
         let sizes = *self.slot_sizes.lock();

@@ -10,6 +10,12 @@
 //! Only a running leader knows what its followers have acknowledged, and no follower knows what the
 //! leader has synced. So each node also reports its synced indexes to its peers once a second.
 //!
+//! A copy that is only moments old passes that check. So each peer also names its own last entry, and
+//! the starting node [elects no shorter log](journal::JournalConfig::peer_entries).
+//!
+//! A copy from the time when the node was the only voter needs no peer, and may know none to ask. It
+//! exits when a member that it has never heard of [polls it](exit_if_unknown_member_calls).
+//!
 //! Upholds: D1
 
 use std::collections::BTreeMap;
@@ -19,23 +25,31 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use journal::Node as Journals;
+use journal::log::EntryId;
 use parking_lot::Mutex;
 use protocol::journal::Position;
+use protocol::storage::ReadStorage;
 use protocol::{Feature, JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
-use transport::{Caller, Class, Network, Route, Service};
+use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::member::Context;
 use crate::transfer::trimming::Trimmer;
-use crate::{Identity, Membership, NodeError, wire};
+use crate::{FailureSignal, Identity, Membership, NodeError, NodeState, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The membership view follows storage within this time.
+const ADMISSION_DELAY: Duration = Duration::from_millis(100);
 /// An unchanged report is repeated after this many intervals, for the peers that have restarted.
 const ROUNDS_PER_REPEAT: u32 = 5;
 
 /// For each journal, the highest committed index that a node has synced.
 pub(crate) type SyncedIndexes = BTreeMap<JournalId, u64>;
+
+/// For each journal, the last entry that a starting node may have helped to commit. It follows the
+/// [`Acknowledged`] as trailing bytes.
+pub(crate) type PeerEntries = BTreeMap<JournalId, EntryId>;
 
 /// How much of a journal a node has reported as durable.
 #[derive(Debug, Serialize, Deserialize)]
@@ -78,7 +92,9 @@ impl Service for StaleDataService {
                 in_storage: self.trimmer.durable_position(caller.node, journal),
             }
         });
-        Box::pin(std::future::ready(Ok(wire::encode(&acknowledged.collect::<Vec<_>>()))))
+        let entry = |id| Some((id, self.context.journals.entry_for(id, caller.node)?));
+        let entries: PeerEntries = self.context.journal_ids().filter_map(entry).collect();
+        Box::pin(std::future::ready(Ok(wire::encode(&(acknowledged.collect::<Vec<_>>(), entries)))))
     }
 
     fn notice(&self, caller: Caller, body: Bytes) {
@@ -118,12 +134,60 @@ pub async fn report_synced_indexes(context: Arc<Context>, network: Network) {
 
 /// Asks the reachable peers how much of each journal this node had reported as durable before its
 /// restart.
-pub async fn ask_peers(membership: &Membership) -> Vec<Acknowledged> {
-    let asked = membership.peers().into_iter().map(|node| {
+pub async fn ask_peers(
+    membership: &Membership,
+    network: &Network,
+) -> (Vec<Acknowledged>, PeerEntries) {
+    let ask = async |node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
-        membership.call::<Vec<Acknowledged>>(route, &(), REQUEST_TIMEOUT)
-    });
-    join_all(asked).await.into_iter().flatten().flatten().collect()
+        let body = network.request(route, wire::encode(&()), REQUEST_TIMEOUT).await.ok()?;
+        let (acknowledged, mut trailing) = wire::decode_prefix::<Vec<Acknowledged>>(&body).ok()?;
+        Some((acknowledged, wire::take_optional::<PeerEntries>(&mut trailing).ok()?))
+    };
+    let (mut all, mut latest) = (Vec::new(), PeerEntries::new());
+    let answers = join_all(membership.peers().into_iter().map(ask)).await;
+    for (acknowledged, entries) in answers.into_iter().flatten() {
+        all.extend(acknowledged);
+        for (journal, entry) in entries {
+            latest.entry(journal).and_modify(|known| *known = entry.max(*known)).or_insert(entry);
+        }
+    }
+    (all, latest)
+}
+
+/// Ends the process once a member of this cluster polls this node, although this node has committed
+/// everything alone and has never admitted that member. The directory is marked, because each further
+/// start would acknowledge commits until the next poll.
+pub async fn exit_if_unknown_member_calls(context: Arc<Context>, failure: FailureSignal) {
+    let Context { membership, journals, storage, heartbeats, .. } = &*context;
+    let own = membership.node_id();
+    let votes_alone = |journal| {
+        let members = journals.status(journal).map(|status| status.members).unwrap_or_default();
+        members.iter().filter(|one| one.is_voter).map(|one| one.node).eq([u64::from(own)])
+    };
+    loop {
+        let caller = heartbeats.next_unknown_caller().await;
+        // A node that was declared lost may have gone on as a cluster, and have admitted others.
+        if !context.journal_ids().all(votes_alone)
+            || membership.all().iter().any(|record| record.state == NodeState::Gone)
+        {
+            continue;
+        }
+        // The caller's admission may not have been applied yet.
+        let is_current = storage.wait_for(context.clock.now().latest).await.is_ok();
+        tokio::time::sleep(ADMISSION_DELAY).await;
+        if is_current && membership.get(caller).is_none() && context.journal_ids().all(votes_alone)
+        {
+            let message = format!(
+                "this data directory is an earlier copy of node {own}: it does not know node {caller}, which is a \
+                 member of its cluster. What it has committed since it was put back is not in the cluster. \
+                 Start the node on its latest data directory, or join a new node and run quorate node decommission {own}"
+            );
+            let marked = context.platform.mark_outdated(&message);
+            failure.raise(marked.err().unwrap_or(NodeError::DataDirectory(message)));
+            return;
+        }
+    }
 }
 
 /// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers.

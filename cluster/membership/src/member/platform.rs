@@ -38,6 +38,12 @@ pub trait Platform: Send + Sync {
     /// Stores the cached list of nodes, atomically and durably.
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError>;
 
+    /// Records durably why this directory must not serve again.
+    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError>;
+
+    /// Fails with the reason that was given to [`Platform::mark_outdated`], if any.
+    fn check_not_outdated(&self) -> Result<(), NodeError>;
+
     /// The file system and path of [`Folder::Journal`].
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf);
 

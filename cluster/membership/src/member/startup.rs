@@ -35,7 +35,7 @@ use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
 use crate::health::quorum::QuorumMonitor;
 use crate::health::recovery::RecoveryService;
-use crate::health::stale_data_check::{self, StaleDataService};
+use crate::health::stale_data_check::{self, PeerEntries, StaleDataService};
 use crate::member::clocks::{self, ClockSync};
 use crate::member::cluster_version::{VersionService, Versions};
 use crate::member::platform::{Folder, blocking, open_storage};
@@ -214,19 +214,20 @@ impl Startup {
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
     async fn finish(self) -> Result<Opened, NodeError> {
+        self.config.platform.check_not_outdated()?;
         let clock_check = async {
             let Some(sync) = &self.clock_sync else { return Ok(()) };
             sync.begin().await
         };
-        let (clock_check, (), acknowledged, round_trip) = tokio::join!(
+        let (clock_check, (), (acknowledged, peer_entries), round_trip) = tokio::join!(
             clock_check,
             self.heartbeats.round(),
-            stale_data_check::ask_peers(&self.membership),
+            stale_data_check::ask_peers(&self.membership, &self.config.network),
             longest_round_trip(&self.config.network, &self.membership)
         );
         clock_check?;
         let crossbar = self.start_crossbar()?;
-        let journals = match self.open_journals(&crossbar, round_trip).await {
+        let journals = match self.open_journals(&crossbar, round_trip, peer_entries).await {
             Err(OpenError::Trimmed { journal, trimmed, .. })
                 if !self.membership.peers().is_empty() =>
             {
@@ -290,6 +291,7 @@ impl Startup {
         &self,
         crossbar: &Arc<Crossbar>,
         round_trip: Duration,
+        peer_entries: PeerEntries,
     ) -> Result<Journals, OpenError> {
         let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
         let (files, directory) = platform.journal_files();
@@ -301,6 +303,7 @@ impl Startup {
             && (peers.len() < 2 || self.membership.settings().journal_replicas < 2);
         let config = hooks.journal_config(JournalConfig {
             peers,
+            peer_entries,
             may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
             stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
@@ -462,6 +465,8 @@ impl Startup {
         runtime::spawn(member.placer.clone().run());
         let network = self.config.network.clone();
         runtime::spawn(stale_data_check::report_synced_indexes(member.context.clone(), network));
+        let (context, failure) = (member.context.clone(), self.failure.clone());
+        runtime::spawn(stale_data_check::exit_if_unknown_member_calls(context, failure));
         runtime::spawn(member.disk.clone().run());
         runtime::spawn(Repairer::new(&member.context).run(self.clock.clone()));
         if let Some(sync) = self.clock_sync.clone() {

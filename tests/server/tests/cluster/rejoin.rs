@@ -176,6 +176,25 @@ async fn old_copies_of_the_leader_and_a_follower_are_refused_without_a_checkpoin
     assert_eq!(counted, [written.to_string()]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_from_before_the_other_nodes_joined_exits_and_does_not_start_again() {
+    let options = Options::adjudicators(1);
+    let mut first = Server::start(options.clone());
+    let old = copy_directory(&first);
+    let others = forming::join(&first, vec![options.clone(), options]);
+    forming::wait_formed(&first, 3);
+    first.kill();
+    let directory = first.data_directory();
+    std::fs::remove_dir_all(&directory).expect("removed");
+    std::fs::rename(old, &directory).expect("renamed");
+    for wanted in ["is an earlier copy of node 1", "outdated.txt"] {
+        first.spawn();
+        assert_eq!(first.wait_exit().code(), Some(6), "{}", first.log());
+        assert!(first.log().contains(wanted), "{}", first.log());
+    }
+    assert_eq!(rows(&connect_soon(&others[0]).await, "select 1").await, ["1"]);
+}
+
 fn cert(ca_directory: &Path, arguments: &[&str]) {
     let mut command = Command::new(program());
     command.env_clear().args(["cert", "--certs-dir"]).arg(ca_directory).args(arguments);

@@ -25,6 +25,7 @@ pub const JOURNAL: &str = "/journal";
 pub struct DataDirectory {
     pub identity: Option<Identity>,
     pub address_cache: Option<Vec<u8>>,
+    pub outdated: Option<String>,
     pub is_below_reserve: bool,
     pub engines: BTreeMap<Folder, SimulatedEngine>,
     /// How far this machine has read the commit stream. It stands for the end of an archive.
@@ -46,6 +47,15 @@ impl Platform for Setup {
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError> {
         self.directory.lock().address_cache = Some(bytes.to_vec());
         Ok(())
+    }
+
+    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError> {
+        self.directory.lock().outdated = Some(reason.to_owned());
+        Ok(())
+    }
+
+    fn check_not_outdated(&self) -> Result<(), NodeError> {
+        self.directory.lock().outdated.clone().map(NodeError::DataDirectory).map_or(Ok(()), Err)
     }
 
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {
