@@ -247,7 +247,7 @@ impl Member {
     }
 
     /// Shows `sink` each delivery of the crossbar before storage applies it. Returns the timestamp after which
-    /// it gets every commit. There can be one such subscriber, and it must not block.
+    /// it gets every commit. It must not block.
     pub fn subscribe(&self, sink: Weak<dyn DeliverySink>) -> Timestamp {
         self.late_subscriber.subscribe(sink)
     }

@@ -8,6 +8,7 @@ use exit::Exit;
 use gateway::{ClientListener, Gateway, GatewayConfig};
 use protocol::adjudication::Commit;
 use query_processor::jobs::garbage::GarbageCollector;
+use query_processor::services::node::LockChanges;
 use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
 use replication::{Replication, WriteFence};
 use session::CancelRegistry;
@@ -74,6 +75,8 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         .map_err(|error| exit::from_io(&spill_directory, "create", &error))?;
     let garbage = Arc::new(GarbageCollector::default());
     let rows = member.rows();
+    let lock_changes = Arc::new(LockChanges::default());
+    member.subscribe(Arc::<LockChanges>::downgrade(&lock_changes));
     let view = View {
         storage: rows.clone(),
         replica: member.storage().clone(),
@@ -91,6 +94,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         replication: status.replication.clone(),
         access: status.access.clone(),
         locks: server.locks.clone(),
+        lock_changes,
         slots: status.slots.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };

@@ -14,6 +14,7 @@ use commit::uncertain_reads::KeyRange;
 use membership::health::heartbeat::Heartbeats;
 use membership::member::cluster_version::Versions;
 use membership::table::view::Membership;
+use protocol::journal::BoxFuture;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, JournalId, ShardId, Timestamp};
@@ -21,6 +22,7 @@ use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::logical::slots::CommitBatch;
 use query_processor::logical::slots::record::CommitPosition;
 use query_processor::logical::slots::sweep::SlotLimits;
+use query_processor::services::node::{LockChanges, LockIndex};
 use query_processor::{NodeView, PageSample, Start};
 use replication::Replication;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
@@ -48,6 +50,7 @@ pub struct View {
     pub replication: Arc<Replication>,
     pub access: Arc<Access>,
     pub locks: Arc<dyn locks::Router>,
+    pub lock_changes: Arc<LockChanges>,
     pub slots: Arc<SlotKeeper>,
     /// A random number that differs each time the node's process starts.
     pub start: u64,
@@ -212,7 +215,7 @@ impl commit::Node for View {
         self.pusher.reader_begins()
     }
 
-    fn refresh_clock(&self) -> protocol::journal::BoxFuture<()> {
+    fn refresh_clock(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
     }
 
@@ -228,7 +231,7 @@ impl commit::Node for View {
         &self,
         ranges: Vec<KeyRange>,
         interval: (Timestamp, Timestamp),
-    ) -> protocol::journal::BoxFuture<Timestamp> {
+    ) -> BoxFuture<Timestamp> {
         let pending = last_write_above_watermark(self, &*self.storage, &ranges, interval);
         Box::pin(std::future::ready(pending.max(self.replica.last_write(&ranges, interval))))
     }
@@ -237,6 +240,10 @@ impl commit::Node for View {
 impl NodeView for View {
     fn lock_router(&self) -> Arc<dyn locks::Router> {
         self.locks.clone()
+    }
+
+    fn next_lock_change(&self, index: LockIndex, tau: Timestamp) -> BoxFuture<Timestamp> {
+        self.lock_changes.after(index, tau)
     }
 
     fn start(&self) -> Start {

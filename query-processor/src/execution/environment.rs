@@ -269,7 +269,7 @@ impl StatementEnvironment {
         }
     }
 
-    fn view(&self) -> Option<&ReadView> {
+    pub(super) fn view(&self) -> Option<&ReadView> {
         self.view.get()
     }
 

@@ -17,6 +17,7 @@ pub(crate) mod identity;
 pub(crate) mod large_objects;
 pub(crate) mod literals;
 pub(crate) mod lock_visibility;
+pub(crate) mod lock_wait;
 pub(crate) mod locking;
 pub(crate) mod mark;
 pub(crate) mod notices;

@@ -2,9 +2,7 @@
 
 mod relation_sizes;
 
-use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::bound::{Owner, Tree, Usage};
 use catalog::large_objects::LargeObject;
@@ -22,6 +20,7 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use crate::execution::ddl::job_view;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
+use crate::execution::lock_wait::LockWait;
 use crate::execution::locking::collection;
 use crate::execution::locking::views::{listed_locks, lock_blockers, lock_of_reader};
 use crate::execution::peers::{list_sessions, signal_session};
@@ -49,27 +48,6 @@ fn lock_request(environment: &StatementEnvironment, key: AdvisoryKey, mode: Mode
     let limit = environment.session.with_settings(|settings| settings.role_limits().advisory_locks);
     let quota = Quota { role: environment.session.login(), limit };
     LockRequest { process_id, database, key, mode, quota }
-}
-
-/// Calls `take`, which acquires an advisory lock, with a `Waiter` that ends the wait on
-/// `lock_timeout` or when the statement is interrupted. The statement is parked from the first time
-/// that the wait checks for an interrupt.
-pub fn with_waiter<T>(
-    environment: &StatementEnvironment,
-    take: impl FnOnce(Waiter<'_>) -> SqlResult<T>,
-) -> SqlResult<T> {
-    let millis = environment.session.with_settings(|settings| settings.integer("lock_timeout"));
-    let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
-    let parked = RefCell::new(None);
-    take(Waiter {
-        timeout: millis.map(Duration::from_millis),
-        interrupted: &|| {
-            environment.check_interrupts_now()?;
-            environment.session.resources.threads.stay_parked(&mut parked.borrow_mut())
-        },
-        registry: &environment.services.registry,
-        now: environment.services.now(),
-    })
 }
 
 fn currval_undefined(name: &str) -> SqlError {
@@ -208,15 +186,16 @@ impl SystemContext for StatementEnvironment {
             // those permits, which would be a deadlock.
             self.transaction.locks.release_permits();
         }
-        let (taken, held) = with_waiter(self, |waiter| {
+        let (taken, held) = {
             let _timer = request.waits.then(|| self.session.trace.time_lock_wait());
-            let waiter = request.waits.then_some(waiter);
-            if request.for_transaction {
-                let held = HeldLock::acquire(Arc::clone(locks), &wanted, waiter)?;
-                return Ok((held.is_some(), held));
+            let requester = &LockWait::new(self);
+            let waiter = Waiter { since: request.waits.then(|| self.services.now()), requester };
+            match request.for_transaction {
+                true => HeldLock::acquire(Arc::clone(locks), &wanted, waiter)
+                    .map(|held| (held.is_some(), held))?,
+                false => (locks.acquire(&wanted, waiter)?, None),
             }
-            Ok((locks.acquire(&wanted, waiter)?, None))
-        })?;
+        };
         if taken {
             if !request.for_transaction {
                 self.session.set_may_retry(false);

@@ -210,7 +210,7 @@ impl<'a> Rewrite<'a> {
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
         let tables = [TableId(self.definitions.old.oid)].into();
-        while !until_available(services, || lease.try_add(services, &tables, &[])).await? {
+        while !until_available(services, || lease.try_add(&tables, &())).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
             if reported.elapsed() >= REPORT_INTERVAL {

@@ -5,16 +5,22 @@
 //! The query processor signals the interrupt by shutting down its sending half of the RPC's socket.
 //! It still reads the response, so it always learns what the node did.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
+use coordination::advisory::Requester as LockRequester;
+use futures::future::LocalBoxFuture;
 use limits::shared::Mutex;
 use limits::{Account, Supervisor};
 use rustix::net::{RecvFlags, recv};
 use serde::de::DeserializeOwned;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::process::messages::{Request, WireError};
@@ -83,6 +89,51 @@ pub fn check_requester(socket: &UnixStream) -> SqlResult<()> {
         _ => {
             Err(SqlError::new(sqlstate::QUERY_CANCELED, "canceling statement due to user request"))
         }
+    }
+}
+
+/// Resolves when `socket` has data or its other end is shut down.
+#[allow(deprecated, reason = "its replacement is unsafe; the borrow keeps the descriptor open")]
+pub async fn readable(socket: &UnixStream) {
+    match AsyncFd::with_interest(socket.as_fd(), Interest::READABLE) {
+        Ok(watched) => drop(watched.readable().await),
+        Err(_) => {
+            while check_requester(socket).is_ok() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// In the node, the statement of a query processor that has requested an advisory lock on a socket. That
+/// process applies the statement's timeouts.
+pub struct RemoteRequester<'a> {
+    socket: &'a UnixStream,
+    has_begun: Cell<bool>,
+}
+
+impl RemoteRequester<'_> {
+    pub fn new(socket: &UnixStream) -> RemoteRequester<'_> {
+        RemoteRequester { socket, has_begun: Cell::new(false) }
+    }
+}
+
+impl LockRequester for RemoteRequester<'_> {
+    fn check(&self) -> SqlResult<()> {
+        check_requester(self.socket)
+    }
+
+    fn signalled(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(readable(self.socket))
+    }
+
+    fn begin_wait(&self) -> SqlResult<()> {
+        self.has_begun.set(true);
+        Ok(())
+    }
+
+    fn has_begun(&self) -> bool {
+        self.has_begun.get()
     }
 }
 

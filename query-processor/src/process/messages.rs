@@ -27,7 +27,7 @@ use crate::logical::slots::record::CommitPosition;
 use crate::process::local_reads::PageRequest;
 use crate::services::Services;
 use crate::services::advisory::Quota;
-use crate::services::node::ProcessorConfig;
+use crate::services::node::{LockIndex, ProcessorConfig};
 use crate::services::notifications::ListenAction;
 use crate::services::pressure::Pressure;
 use crate::services::sequences::{OrderedRequest, ValueRange};
@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 19;
+const NUMBER: u32 = 20;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -324,14 +324,16 @@ pub enum Request {
     Sessions,
     /// Allocates a transaction id. Response: `Xid`.
     NextXid,
-    /// Takes an advisory lock. If `waits` is set, the node waits for the lock, and the caller can
+    /// Takes an advisory lock. With `waits_since`, the node waits for the lock, and the caller can
     /// cancel that wait by sending one more byte on the socket. Response: `Result<bool,
     /// WireError>`.
-    Lock { lock: WireLock, waits: bool, timeout_millis: Option<u64>, now: i64 },
+    Lock { lock: WireLock, waits_since: Option<i64> },
     /// Releases an advisory lock. Response: `bool`, whether it was held.
     Unlock { lock: WireLock },
     /// Releases all session-level advisory locks of a session. Response: `()`.
     UnlockSession { process_id: i32 },
+    /// Makes the node refuse further attempts of a commit. Response: `()`.
+    AbandonCommit { id: TransactionId },
     /// Lists the advisory locks, for `pg_locks`. Response: `Vec<WireLockRow>`.
     Locks,
     /// Lists the sessions that block an advisory lock request of the session `process_id`.
@@ -473,6 +475,9 @@ pub enum AsyncRequest {
     Reach { tau: Timestamp },
     /// See [`commit::Node::last_write`]. Response: `Timestamp`.
     LastWrite { ranges: Vec<(Bytes, Bytes)>, interval: (Timestamp, Timestamp) },
+    /// See [`crate::services::node::LockChanges::after`]. Response: `Option<Timestamp>`, which is `None`
+    /// if nothing has changed for some time.
+    NextLockChange { index: LockIndex, tau: Timestamp },
     /// Adds the process's buffered metrics to the node's. Response: `()`.
     Metrics { entries: Vec<crate::process::metrics_buffer::Entry> },
     /// Adds the process's table and statement counters to the node's cumulative statistics.

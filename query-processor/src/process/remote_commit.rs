@@ -16,7 +16,7 @@ use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::commit::history::commit_number;
-use crate::services::node::NodeView;
+use crate::services::node::{LockIndex, NodeView};
 use crate::statistics::sample::PageSample;
 
 pub struct RemoteCommit {
@@ -119,6 +119,20 @@ impl commit::Node for RemoteNodeView {
 impl NodeView for RemoteNodeView {
     fn lock_router(&self) -> Arc<dyn locks::Router> {
         Arc::new(RemoteRouter(Arc::clone(&self.rpc)))
+    }
+
+    fn next_lock_change(&self, index: LockIndex, tau: Timestamp) -> BoxFuture<Timestamp> {
+        let (rpc, request) = (Arc::clone(&self.rpc), AsyncRequest::NextLockChange { index, tau });
+        Box::pin(async move {
+            loop {
+                match rpc.call_async::<Option<Timestamp>>(&request).await {
+                    Ok(Some(changed_at)) => return changed_at,
+                    Ok(None) => {}
+                    // This process is about to exit.
+                    Err(_) => std::future::pending().await,
+                }
+            }
+        })
     }
 
     fn system_rows(&self, relation: &str) -> Option<Vec<Vec<Datum>>> {

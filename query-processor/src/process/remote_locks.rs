@@ -1,24 +1,25 @@
 //! Advisory, row and table locks by RPC.
 
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::AdvisoryLock;
+use coordination::advisory::{Requester, unless_interrupted};
+use limits::shared::Mutex;
 use locks::advisory::Scope;
 use protocol::TransactionId;
 use protocol::journal::BoxFuture;
 use protocol::transaction::Refusal;
+use tokio::runtime::Handle;
 use types::{Oid, SqlError, SqlResult};
 
-use crate::process::interrupts::InterruptibleRequests;
+use crate::process::interrupts::{InterruptibleRequests, readable};
 use crate::process::messages::{AsyncRequest, Request, WireError, WireLock, WireLockRow};
 use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
 use crate::services::advisory::{CommitTerms, LockRequest, LockService, Mode, Waiter};
-
-/// How often a waiter checks for an interrupt.
-const WAITING_TICK: Duration = Duration::from_millis(50);
 
 /// Forwards requests for row and table locks from a query processor child process to its node,
 /// which routes them.
@@ -40,37 +41,95 @@ impl locks::Router for RemoteRouter {
 pub struct RemoteLocks {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,
+    runtime: Handle,
+    /// The sessions that have taken a session-level lock in this process.
+    holders: Mutex<HashSet<i32>>,
+    /// The commits that this process may still submit again, each with its session.
+    undecided: Mutex<HashMap<i32, Vec<TransactionId>>>,
 }
 
 impl RemoteLocks {
     pub fn new(rpc: Arc<RpcClient>) -> RemoteLocks {
-        RemoteLocks { rpc, requests: InterruptibleRequests::default() }
+        let (requests, holders, undecided) = Default::default();
+        RemoteLocks { rpc, requests, runtime: Handle::current(), holders, undecided }
+    }
+
+    /// Precedes each release. The node aborts only the attempts that it has received by then.
+    fn abandon_commits(&self, process_id: i32) {
+        let undecided = self.undecided.lock().remove(&process_id);
+        undecided.into_iter().flatten().for_each(|id| self.abandon_commit(id));
+    }
+
+    /// Waits for a lock on a dedicated socket, which is closed afterwards.
+    fn wait(&self, request: &Request, requester: &dyn Requester) -> io::Result<Answer> {
+        let mut socket = self.rpc.socket()?;
+        socket.send(&[], request)?;
+        let answered = async {
+            readable(socket.incoming()).await;
+            Ok(())
+        };
+        let waited = unless_interrupted(requester, answered);
+        let interrupted = tokio::task::block_in_place(|| self.runtime.block_on(waited)).err();
+        if interrupted.is_some() {
+            socket.outgoing().write_all(&[0])?;
+        }
+        loop {
+            match socket.receive() {
+                Ok(Some(answer)) => return Ok((self.rpc.read(&answer)?, interrupted)),
+                Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 }
 
 /// Errors from releasing a lock are ignored. If this process cannot reach its node, the node has
 /// exited and its locks are gone.
 impl LockService for RemoteLocks {
-    fn obtain(
-        &self,
-        wanted: &LockRequest,
-        scope: Scope,
-        waiter: Option<Waiter<'_>>,
-    ) -> SqlResult<bool> {
-        obtain(&self.rpc, &self.requests, wanted, scope, waiter)
+    fn obtain(&self, wanted: &LockRequest, scope: Scope, waiter: Waiter<'_>) -> SqlResult<bool> {
+        if scope == Scope::Session {
+            self.holders.lock().insert(wanted.process_id);
+        }
+        let lock = WireLock::new(wanted, scope);
+        let request = |waits_since| Request::Lock { lock: lock.clone(), waits_since };
+        // The lock is nearly always free, so first try without waiting. That request can use a pooled
+        // socket; a waiting request needs its own.
+        let taken: bool = self.requests.call(&self.rpc, &request(None)).map_err(with_severity)?;
+        if taken || waiter.since.is_none() {
+            return Ok(taken);
+        }
+        waiter.requester.begin_wait()?;
+        match self.wait(&request(waiter.since), waiter.requester).map_err(NodeUnreachable::from)? {
+            (answer, None) => answer.map_err(|error| with_severity(error.into())),
+            (answer, Some(interrupted)) => {
+                // The lock may have been granted just before the interrupt arrived. If so, release it.
+                if let Ok(true) = answer {
+                    self.rpc.call::<bool>(&Request::Unlock { lock })?;
+                }
+                Err(interrupted)
+            }
+        }
     }
 
     fn release(&self, wanted: &LockRequest, scope: Scope) -> bool {
+        self.abandon_commits(wanted.process_id);
         self.rpc.call(&Request::Unlock { lock: WireLock::new(wanted, scope) }).unwrap_or(false)
     }
 
     fn release_session(&self, process_id: i32) {
+        self.abandon_commits(process_id);
         let _ = self.rpc.call::<()>(&Request::UnlockSession { process_id });
     }
 
-    /// Does nothing. Only the node knows whether the session has ended or has merely moved to
-    /// another process, so the node releases the locks.
-    fn end_session(&self, _: i32) {}
+    /// The node also releases the locks, but only after others can see that the session is gone.
+    fn end_session(&self, process_id: i32) {
+        self.abandon_commits(process_id);
+        let was_holder = self.holders.lock().remove(&process_id);
+        if was_holder {
+            self.release_session(process_id);
+        }
+    }
 
     fn sessions(&self) -> Vec<i32> {
         shown(&self.rpc).iter().map(|lock| lock.process_id).collect()
@@ -89,18 +148,30 @@ impl LockService for RemoteLocks {
         shown(&self.rpc)
     }
 
-    /// Does nothing in this process. When the node receives the commit request, the node itself
-    /// adds the checks that the session still holds its advisory locks.
+    /// When the node receives the commit request, the node itself adds the checks that the session
+    /// still holds its advisory locks.
     fn commit_terms(
         &self,
         _: &Services,
-        _: i32,
-        _: TransactionId,
+        process_id: i32,
+        id: TransactionId,
     ) -> Result<Option<CommitTerms>, Refusal> {
+        self.undecided.lock().entry(process_id).or_default().push(id);
         Ok(None)
     }
 
-    fn commit_decided(&self, _: i32) {}
+    fn commit_decided(&self, process_id: i32, id: TransactionId) {
+        if let Entry::Occupied(mut undecided) = self.undecided.lock().entry(process_id) {
+            undecided.get_mut().retain(|other| *other != id);
+            if undecided.get().is_empty() {
+                undecided.remove();
+            }
+        }
+    }
+
+    fn abandon_commit(&self, id: TransactionId) {
+        let _ = self.rpc.call::<()>(&Request::AbandonCommit { id });
+    }
 }
 
 impl WireLock {
@@ -142,40 +213,6 @@ impl From<WireLockRow> for AdvisoryLock {
     }
 }
 
-/// Takes a lock as [`crate::services::advisory::AdvisoryLocks`] does.
-fn obtain(
-    rpc: &RpcClient,
-    requests: &InterruptibleRequests,
-    wanted: &LockRequest,
-    scope: Scope,
-    waiter: Option<Waiter<'_>>,
-) -> SqlResult<bool> {
-    let lock = WireLock::new(wanted, scope);
-    let call = |waits, timeout_millis, now| Request::Lock {
-        lock: lock.clone(),
-        waits,
-        timeout_millis,
-        now,
-    };
-    // The lock is nearly always free, so first try without waiting. That request can use a pooled
-    // socket; a waiting request needs its own.
-    let taken: bool = requests.call(rpc, &call(false, None, 0)).map_err(with_severity)?;
-    let Some(waiter) = waiter.filter(|_| !taken) else { return Ok(taken) };
-    let millis = |timeout: Duration| u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-    let request = call(true, waiter.timeout.map(millis), waiter.now);
-    let (answer, interrupted) = wait(rpc, &request, &waiter).map_err(NodeUnreachable::from)?;
-    match interrupted {
-        None => answer.map_err(|error| with_severity(error.into())),
-        Some(interrupted) => {
-            // The lock may have been granted just before the interrupt arrived. If so, release it.
-            if let Ok(true) = answer {
-                rpc.call::<bool>(&Request::Unlock { lock })?;
-            }
-            Err(interrupted)
-        }
-    }
-}
-
 /// Restores the FATAL severity, which [`WireError`] does not carry.
 fn with_severity(error: SqlError) -> SqlError {
     let is_fatal = error.sqlstate() == types::sqlstate::ADMIN_SHUTDOWN;
@@ -183,28 +220,6 @@ fn with_severity(error: SqlError) -> SqlError {
 }
 
 type Answer = (Result<bool, WireError>, Option<SqlError>);
-
-/// Waits for a lock on a dedicated socket, which is closed afterwards.
-fn wait(rpc: &RpcClient, request: &Request, waiter: &Waiter<'_>) -> io::Result<Answer> {
-    let mut socket = rpc.socket()?;
-    socket.send(&[], request)?;
-    socket.incoming().set_read_timeout(Some(WAITING_TICK))?;
-    let mut interrupted = None;
-    loop {
-        match socket.receive() {
-            Ok(Some(answer)) => return Ok((rpc.read(&answer)?, interrupted)),
-            Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
-        if interrupted.is_none()
-            && let Err(error) = (waiter.interrupted)()
-        {
-            interrupted = Some(error);
-            socket.outgoing().write_all(&[0])?;
-        }
-    }
-}
 
 /// The advisory lock rows of `pg_locks`.
 fn shown(rpc: &RpcClient) -> Vec<AdvisoryLock> {

@@ -182,14 +182,9 @@ fn answer_shared(
     let (locks, sequences) = (&services.shared.locks, &services.shared.sequences);
     let notifications = &services.shared.notifications;
     match request {
-        Request::Lock { lock, waits, timeout_millis, now } => {
-            let interrupted = || interrupts::check_requester(socket.incoming());
-            let waiter = waits.then_some(Waiter {
-                timeout: timeout_millis.map(Duration::from_millis),
-                interrupted: &interrupted,
-                registry: &services.registry,
-                now,
-            });
+        Request::Lock { lock, waits_since } => {
+            let requester = &interrupts::RemoteRequester::new(socket.incoming());
+            let waiter = Waiter { since: waits_since, requester };
             respond(services, &sql_to_wire(locks.obtain(&lock.request(), lock.scope(), waiter)))
         }
         Request::Unlock { lock } => {
@@ -198,6 +193,7 @@ fn answer_shared(
         Request::UnlockSession { process_id } => {
             respond(services, &locks.release_session(process_id))
         }
+        Request::AbandonCommit { id } => respond(services, &locks.abandon_commit(id)),
         Request::Locks => {
             let rows: Vec<WireLockRow> = locks.shown().into_iter().map(WireLockRow::from).collect();
             respond(services, &rows)
@@ -333,6 +329,11 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
         AsyncRequest::Usage { counted } => respond(services, &services.usage.add_counted(counted)),
         AsyncRequest::LastWrite { ranges, interval } => {
             respond(services, &services.node.last_write(ranges, interval).await)
+        }
+        AsyncRequest::NextLockChange { index, tau } => {
+            // The child may have stopped waiting, so the request must end even without a change.
+            let changed = services.node.next_lock_change(index, tau);
+            respond(services, &tokio::time::timeout(Duration::from_secs(2), changed).await.ok())
         }
         AsyncRequest::Reach { tau } => {
             services.node.reader_begins();

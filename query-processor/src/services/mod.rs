@@ -16,6 +16,7 @@ pub mod events;
 pub(crate) mod hot_keys;
 pub(crate) mod identifiers;
 pub(crate) mod interruptible;
+mod lock_rows;
 pub(crate) mod monitor;
 pub mod node;
 pub mod notifications;
@@ -31,11 +32,13 @@ pub(crate) mod temporary_rows;
 pub mod temporary_tables;
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ::commit::Committer;
 use ::commit::outcome::FinishedIds;
 pub use ::commit::{micros_of, timestamp_of};
 use bytes::Bytes;
+use coordination::barriers::LeaseWaiters;
 use executor::large_values::{LargeValues, Wanted};
 use protocol::adjudication::Commit;
 use protocol::key::prefix_end;
@@ -87,6 +90,7 @@ pub struct Services {
     pub(crate) reservations: Reservations,
     /// Row and table locks.
     pub(crate) locks: Arc<locks::Client>,
+    pub(crate) lease_waiters: Arc<LeaseWaiters>,
     pub(crate) jobs: Arc<JobSignals>,
     pub(crate) usage: Arc<Usage>,
     identifiers: ObjectIdentifiers,
@@ -108,10 +112,14 @@ pub(crate) struct SharedServices {
 }
 
 impl SharedServices {
-    fn local(services: &Weak<Services>, temporary_rows: Arc<TemporaryRows>) -> SharedServices {
+    fn local(
+        services: &Weak<Services>,
+        temporary_rows: Arc<TemporaryRows>,
+        advisory_lease: Duration,
+    ) -> SharedServices {
         SharedServices {
             sequences: Arc::new(Blocks::default()),
-            locks: AdvisoryLocks::new(services.clone()),
+            locks: AdvisoryLocks::new(services.clone(), advisory_lease),
             notifications: Arc::new(LocalNotifications::default()),
             ids: Arc::new(LocalIds::default()),
             temporary_rows,
@@ -138,7 +146,8 @@ impl Services {
         let local = Arc::new(TemporaryRows::new(Disk { directory, reserve_bytes }));
         let stored = commit::with_pending_reads(storage, node.clone());
         let storage = Arc::new(WithTemporaryRows { stored, local: Arc::clone(&local) });
-        let shared = |services: &Weak<Services>| SharedServices::local(services, local);
+        let lease = config.advisory_lock_lease;
+        let shared = |services: &Weak<Services>| SharedServices::local(services, local, lease);
         Services::with_shared(storage, commit, clock, registry, node, config, shared)
     }
 
@@ -185,6 +194,7 @@ impl Services {
                 vector_lists: CentroidCache::default(),
                 hot_keys: Arc::default(),
                 reservations: Reservations::default(),
+                lease_waiters: Arc::default(),
                 jobs: Arc::default(),
                 usage: Arc::default(),
                 identifiers: ObjectIdentifiers::default(),
@@ -222,8 +232,9 @@ impl Services {
     /// Removes an ended session's activity entry, advisory locks, LISTEN registrations and local
     /// temporary rows.
     pub fn session_ended(&self, process_id: i32) {
-        self.activity.remove(process_id);
+        // Whoever sees that the session is gone must find its locks free.
         self.shared.locks.end_session(process_id);
+        self.activity.remove(process_id);
         if let Some(notifications) = self.shared.notifications.local() {
             notifications.forget(process_id);
         }

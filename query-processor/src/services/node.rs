@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use coordination::lock_rows::{LockChanges, LockIndex};
+use protocol::Timestamp;
+use protocol::journal::BoxFuture;
 use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
@@ -86,6 +89,9 @@ pub trait NodeView: commit::Node {
 
     /// Routes requests for row and table locks to the cluster's lock tables.
     fn lock_router(&self) -> Arc<dyn locks::Router>;
+
+    /// See [`LockChanges::after`].
+    fn next_lock_change(&self, index: LockIndex, tau: Timestamp) -> BoxFuture<Timestamp>;
 
     /// The rows of a view in the schema `sys` whose contents come from the node. `None` if the node
     /// does not provide that view.

@@ -52,6 +52,10 @@ impl Tasks {
             scan_workers: Arc::new(Semaphore::new(cores)),
         }
     }
+
+    pub fn runtime(&self) -> &tokio::runtime::Handle {
+        &self.runtime
+    }
 }
 
 impl Services {
@@ -112,9 +116,23 @@ impl Services {
         blocking(|| tokio::task::block_in_place(|| self.tasks.runtime.block_on(future)))
     }
 
+    /// Like [`Services::block_on`], but keeps the thread's other tasks if `future` is ready at once.
+    pub fn block_on_unless_ready<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut future = std::pin::pin!(future);
+        let ready = {
+            let _runtime = self.tasks.runtime.enter();
+            futures::FutureExt::now_or_never(future.as_mut())
+        };
+        ready.unwrap_or_else(|| self.block_on(future))
+    }
+
     /// Blocks like [`Services::block_on`] for `time`, which does not count as a wait for another region.
     pub fn pause(&self, time: Duration) {
-        let sleep = async { tokio::time::sleep(time).await };
-        tokio::task::block_in_place(|| self.tasks.runtime.block_on(sleep));
+        self.block_on_uncounted(async { tokio::time::sleep(time).await });
+    }
+
+    /// Like [`Services::block_on`], for a wait that does not count as one for another region.
+    pub fn block_on_uncounted<T>(&self, future: impl Future<Output = T>) -> T {
+        tokio::task::block_in_place(|| self.tasks.runtime.block_on(future))
     }
 }

@@ -7,17 +7,19 @@ use std::time::{Duration, Instant};
 
 use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{Catalog, Relation};
-use commit::probe::{Persistence, Probe, Probed};
+use commit::probe::Probe;
+use coordination::barriers::{self, Leases, Taken};
+use protocol::TableId;
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, prefix_end, table_of};
-use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal, SchemaUse};
-use protocol::{TableId, Timestamp};
+use protocol::transaction::{Check, CommitRequest, ConflictClass, RangeCheck, Refusal};
+use tokio::time::timeout_at;
 use types::{SqlError, SqlResult, sqlstate};
+use uuid::Uuid;
 
-use crate::admission::threads::Parked;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::lock_wait::LockWait;
 use crate::execution::locking::tables::Changes;
-use crate::execution::system_context::with_waiter;
 use crate::services::Services;
 use crate::session::Session;
 use crate::session::block_state::BlockState;
@@ -30,15 +32,13 @@ use crate::session::table_probes::expect_check;
 use crate::transaction::Transaction;
 use crate::transaction::concurrency::rows_of;
 use crate::transaction::snapshot::Validation;
-use crate::transaction::table_locks::{Lease, Leases, TableLock};
+use crate::transaction::table_locks::{Lease, TableLock};
 
-/// The initial and the maximum interval for polling another transaction's DDL lease.
+/// The initial and the maximum interval for polling a job.
 const POLL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// How long a NOWAIT request still waits for another transaction's DDL lease. Leases are released
 /// in the background, so one may briefly outlast its transaction.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
-
-const BARRIER_ATTEMPTS: usize = 10;
 
 /// Whether to wait if another transaction holds a DDL lease (an expiring lock) on one of the
 /// tables.
@@ -57,35 +57,32 @@ pub enum Locked {
     Busy,
 }
 
-/// Sleeps between checks of another transaction's table lease or job, and fails if the statement is
-/// cancelled or times out.
+/// Sleeps between checks of a job, and fails if the statement is cancelled or times out.
 pub struct Poller<'a> {
-    environment: &'a StatementEnvironment,
-    began: Instant,
+    wait: LockWait<'a>,
     interval: Duration,
-    parked: Option<Parked>,
 }
 
 impl Poller<'_> {
     pub fn new(environment: &StatementEnvironment) -> Poller<'_> {
-        Poller { environment, began: Instant::now(), interval: POLL.0, parked: None }
+        Poller { wait: LockWait::new(environment), interval: POLL.0 }
     }
 
     pub async fn sleep(&mut self) -> SqlResult<()> {
-        self.environment.check_interrupts_now()?;
-        let timeout = with_waiter(self.environment, |waiter| Ok(waiter.timeout))?;
-        if timeout.is_some_and(|timeout| self.began.elapsed() >= timeout) {
-            return Err(errors::lock_timeout());
-        }
-        if let Some(lease) = self.environment.transaction.tables.lease() {
-            lease.note_wait();
-        }
-        self.environment.session.resources.threads.stay_parked(&mut self.parked)?;
-        let _timer = self.environment.session.trace.time_lock_wait();
-        tokio::time::sleep(self.interval).await;
+        self.wait.until(tokio::time::sleep(self.interval)).await?;
         self.interval = (self.interval * 2).min(POLL.1);
         Ok(())
     }
+}
+
+/// Waits until no other transaction holds a DDL lease on any of `ids`.
+async fn until_unleased(
+    environment: &StatementEnvironment,
+    holder: Option<Uuid>,
+    ids: Vec<TableId>,
+) -> SqlResult<()> {
+    let (services, database) = (&environment.services, environment.catalog.database);
+    services.lease_waiters.until_free(services.clone(), database, holder, ids).await
 }
 
 /// Takes a DDL lease on the tables of `locks`, which makes their writers wait at COMMIT. If
@@ -129,38 +126,29 @@ pub async fn lease_ids(
     if transaction.is_read_committed() {
         expect_check(services).await;
     }
-    let mut poller = Poller::new(environment);
+    let (waiting, busy_at) = (LockWait::new(environment), Instant::now() + RELEASE_TIME);
+    let validation = || validation(environment);
+    let validation = validates.then_some::<barriers::Validation<'_>>(&validation);
     let tau = loop {
         counted(environment, lease.wait_for_renewal()).await;
-        let watermark = services.storage.watermark();
-        let leases = Leases::read(services, database, watermark)?;
-        if !ids.iter().any(|id| leases.blocks(Some(lease.holder()), *id)) {
-            let probe = if validates {
-                validation(environment, &ids)
-            } else {
-                claim(services, watermark, &ids)
-            };
-            let together = lease.try_add_with(services, &ids, &tables, probe.into_request());
-            if let Some(tau) = counted(environment, together).await? {
-                break Some(tau);
-            }
-            let added = counted(environment, lease.try_add(services, &ids, &tables)).await;
-            if added.map_err(errors::not_committed)? {
-                break match validates {
-                    true => counted(environment, validating_barrier(environment, &ids)).await?,
-                    false => counted(environment, barrier(services, &ids)).await?,
-                };
-            }
+        let take = lease.try_take_reserving(services, &ids, validation, &tables);
+        match counted(environment, take).await.map_err(errors::not_committed)? {
+            Taken::WithBarrier(tau) => break Some(tau),
+            Taken::WithoutBarrier => break None,
+            Taken::Busy => {}
         }
-        if wait == Wait::No && poller.began.elapsed() >= RELEASE_TIME {
-            return Ok(Locked::Busy);
+        let free = until_unleased(environment, Some(lease.holder()), Vec::from_iter(ids.clone()));
+        match wait {
+            Wait::UntilFree => waiting.until(free).await??,
+            Wait::No => match waiting.until(timeout_at(busy_at.into(), free)).await? {
+                Ok(free) => free?,
+                Err(_) => return Ok(Locked::Busy),
+            },
         }
-        poller.sleep().await?;
     };
+    drop(waiting);
     transaction.tables.add_lease(lease, &ids, tau.is_some());
     let Some(tau) = tau else { return Ok(Locked::SameCatalog) };
-    services.committer.wait_for_storage(tau).await?;
-    services.committer.wait_until_past(tau).await;
     transaction.locks.raise_horizon(tau);
     if transaction.is_read_committed() {
         transaction.timestamps().into_iter().for_each(|mut all| all.note_barrier(tau));
@@ -238,10 +226,16 @@ pub async fn wait_for_leases(
     transaction.locks.release_permits();
     let environment = Box::pin(statement_environment(session)).await?;
     let mut poller = Poller::new(&environment);
-    while must_wait(&environment.services, &catalog, transaction, request)? {
+    let holder = transaction.tables.lease().map(|lease| lease.holder());
+    loop {
+        let ids = request.schema.iter().map(|used| used.table()).collect();
+        Box::pin(poller.wait.until(until_unleased(&environment, holder, ids))).await??;
+        if !must_wait(&environment.services, &catalog, transaction, request)? {
+            return Ok(());
+        }
+        // An online rewrite that has lost its lease may still hold back the table's writers.
         Box::pin(poller.sleep()).await?;
     }
-    Ok(())
 }
 
 /// Records in `retry` why a commit was refused, for use when the transaction is retried. Returns
@@ -281,7 +275,7 @@ fn must_wait(
     let ids = || request.schema.iter().map(|used| used.table());
     let leases = Leases::read(services, database, tau)?;
     let holder = transaction.tables.lease().map(|lease| lease.holder());
-    if ids().any(|id| leases.blocks(holder, id)) {
+    if leases.block_any(holder, ids()) {
         return Ok(true);
     }
     let is_replaced = |catalog: &Catalog| {
@@ -291,65 +285,10 @@ fn must_wait(
     Ok(is_replaced(catalog) && is_replaced(&*services.catalog_of(database, tau)?))
 }
 
-/// Builds a probe that marks the tables `ids` as changed by DDL. Once it commits, concurrent writers
-/// of those tables conflict with it.
-fn claim(services: &Services, since: Timestamp, ids: &BTreeSet<TableId>) -> Probe {
-    let schema = ids.iter().copied().map(SchemaUse::Definition).collect();
-    Probe { schema, ..services.committer.new_probe(since) }
-}
-
-/// Commits a transaction that writes no rows, but conflicts like DDL with the concurrent users of
-/// the tables whose lock ids are `ids`. The caller must hold a DDL lease on these ids. After this
-/// commit, a transaction can commit on those tables only if its snapshot is recent enough to see
-/// the lease. Returns the commit timestamp, or `None` if every attempt fails.
-pub async fn barrier(services: &Services, ids: &BTreeSet<TableId>) -> SqlResult<Option<Timestamp>> {
-    for _ in 0..BARRIER_ATTEMPTS {
-        let tau_start = services.committer.fresh_snapshot(Timestamp::ZERO).await?;
-        let probed = services.committer.probe(claim(services, tau_start, ids), Persistence::Retry);
-        if let Ok(tau) = probed.await.required() {
-            return Ok(Some(tau));
-        }
-    }
-    Ok(None)
-}
-
-/// Aborts the concurrent writers of the tables `ids` with a commit that writes no rows, as
-/// [`barrier`] does. That commit also checks that the catalog and this transaction's reads are
-/// unchanged. Returns its timestamp, or `None` if they have changed or the check could not be
-/// committed for another reason.
-///
-/// A commit that aborts the writers also aborts this transaction, unless this transaction advances
-/// its snapshot past that commit. Advancing is safe only if the reads are unchanged at that commit,
-/// so one commit does both the abort and the check.
-async fn validating_barrier(
-    environment: &StatementEnvironment,
-    ids: &BTreeSet<TableId>,
-) -> SqlResult<Option<Timestamp>> {
-    let services = &environment.services;
-    let submit = |probe| services.committer.probe(probe, Persistence::Retry);
-    match submit(validation(environment, ids)).await {
-        Probed::FreeUntil(tau) => Ok(Some(tau)),
-        // Fall back to separate commits: one aborts the concurrent writers, and the next checks that
-        // this transaction's reads are unchanged. The reads are also checked beforehand, because a
-        // transaction that cannot advance past its own barrier conflicts with it.
-        Probed::Refused(Refusal::Schema { .. }) | Probed::Unknown => {
-            let mut trial = validation(environment, &BTreeSet::new());
-            // An exclusive check would conflict with the same check of the last commit.
-            trial.checks.iter_mut().for_each(|check| check.class = ConflictClass::Read);
-            if submit(trial).await.required().is_err() {
-                return Ok(None);
-            }
-            barrier(services, ids).await?;
-            let last = validation(environment, &BTreeSet::new());
-            Ok(submit(last).await.required().ok())
-        }
-        Probed::Refused(_) => Ok(None),
-    }
-}
-
-fn validation(environment: &StatementEnvironment, ids: &BTreeSet<TableId>) -> Probe {
+/// Builds a probe that fails if the catalog, or anything that the transaction has read, has changed.
+fn validation(environment: &StatementEnvironment) -> Probe {
     let transaction = &environment.transaction;
-    let mut probe = claim(&environment.services, transaction.tau_start(), ids);
+    let mut probe = environment.services.committer.new_probe(transaction.tau_start());
     transaction.note_probe(probe.id);
     probe.checks = transaction.checks_of_system_writes();
     add_read_checks(transaction, &mut probe);

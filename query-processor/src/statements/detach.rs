@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use coordination::barriers::barrier;
 use ddl::DdlEffects;
 use locks::{Mode, Wait};
 use protocol::TableId;
@@ -17,7 +18,6 @@ use crate::session::Session;
 use crate::session::commit::restart_block;
 use crate::session::locking::lock_relations;
 use crate::session::snapshot::statement_environment;
-use crate::session::table_locks::barrier;
 use crate::statements::UtilityResult;
 
 pub(super) async fn detach_concurrently(
@@ -47,7 +47,7 @@ async fn exclude_earlier_writers(session: &mut Session, table: Oid) -> SqlResult
             continue;
         }
         let ids = tables.into_iter().map(TableId).collect();
-        let Some(tau) = barrier(&environment.services, &ids).await? else {
+        let Some(tau) = barrier(&*environment.services, &ids).await? else {
             let message = "could not exclude the writers of the detached partition";
             return Err(SqlError::new(sqlstate::LOCK_NOT_AVAILABLE, message));
         };

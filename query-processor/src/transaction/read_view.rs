@@ -10,7 +10,7 @@ use crate::write_set::Step;
 #[derive(Clone)]
 pub struct ReadView {
     step: Step,
-    /// See [`LockHorizon::beyond`](super::lock_horizon::LockHorizon::beyond). A later lock does not
+    /// See [`LockHorizon::beyond`](coordination::advisory::LockHorizon::beyond). A later lock does not
     /// change what the cursor must see.
     pub(super) lock_horizon: Option<Timestamp>,
 }

@@ -10,12 +10,14 @@
 //! | [`collection`] | taking all row locks of a statement after it has run |
 //! | [`advisory`] | advisory locks |
 //! | [`barriers`] | DDL leases and barriers |
+//! | [`lock_rows`] | what those two need from their node |
 //! | [`notifications`] | delivery of notifications |
 //! | [`sequences`] | blocks of sequence values |
 
 pub mod advisory;
 pub mod barriers;
 pub mod collection;
+pub mod lock_rows;
 pub mod notifications;
 pub mod sequences;
 pub mod waits;

@@ -62,6 +62,38 @@ impl Counts {
     }
 }
 
+/// One owner's acquisitions of a lock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Holdings {
+    shared: Counts,
+    exclusive: Counts,
+}
+
+impl Holdings {
+    pub fn in_mode(&mut self, mode: Mode) -> &mut Counts {
+        match mode {
+            Mode::Shared => &mut self.shared,
+            Mode::Exclusive => &mut self.exclusive,
+        }
+    }
+
+    pub fn count(&mut self, mode: Mode, scope: Scope) -> &mut u32 {
+        self.in_mode(mode).in_scope(scope)
+    }
+
+    pub fn has_scope(mut self, scope: Scope) -> bool {
+        *self.shared.in_scope(scope) > 0 || *self.exclusive.in_scope(scope) > 0
+    }
+
+    pub fn clear_scope(&mut self, scope: Scope) {
+        (*self.shared.in_scope(scope), *self.exclusive.in_scope(scope)) = (0, 0);
+    }
+
+    pub fn is_empty(self) -> bool {
+        self == Holdings::default()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder<O> {
     pub owner: O,
@@ -148,6 +180,52 @@ impl<O: Copy + Ord> ReentrantLock<O> {
         blockers.sort_unstable();
         blockers.dedup();
         blockers
+    }
+
+    /// Whether `owner` is queued, and cannot take the lock yet.
+    pub fn is_blocked(&self, owner: O) -> bool {
+        self.waiter(owner).is_some_and(|waiter| self.blockers(owner, waiter.mode).next().is_some())
+    }
+
+    pub fn has_conflicting_holder(&self, waiter: &Waiter<O>) -> bool {
+        self.0.conflicting_holders(waiter.owner, waiter.mode.table_mode()).next().is_some()
+    }
+
+    /// The waiters that can take the lock now.
+    pub fn unblocked(&self) -> Vec<O> {
+        let (holders, waiters) = (self.holders(), self.waiters());
+        let run = match holders.iter().any(|held| held.mode == Mode::Exclusive) {
+            true => 0,
+            false => waiters.iter().take_while(|waiter| waiter.mode == Mode::Shared).count(),
+        };
+        let mut free: Vec<O> = waiters[..run].iter().map(|waiter| waiter.owner).collect();
+        match holders.first() {
+            None if run == 0 => free.extend(waiters.first().map(|waiter| waiter.owner)),
+            // The only holder waits for nobody.
+            Some(first) if holders.iter().all(|held| held.owner == first.owner) => {
+                free.extend(self.waiter(first.owner).map(|waiter| waiter.owner));
+            }
+            None | Some(_) => {}
+        }
+        free
+    }
+
+    pub fn holdings(&self, owner: O) -> Holdings {
+        let mut holdings = Holdings::default();
+        for held in self.holders().iter().filter(|held| held.owner == owner) {
+            *holdings.in_mode(held.mode) = held.counts;
+        }
+        holdings
+    }
+
+    /// Undoes the acquisitions of `owner` that exceed `kept`.
+    pub fn reduce_to(&mut self, owner: O, mut kept: Holdings) {
+        for held in self.0.holders.iter_mut().filter(|held| held.owner == owner) {
+            let Counts { session, transaction } = *kept.in_mode(held.mode);
+            held.counts.session = held.counts.session.min(session);
+            held.counts.transaction = held.counts.transaction.min(transaction);
+        }
+        self.0.holders.retain(|held| !held.counts.is_zero());
     }
 
     /// Tries to take the lock, which the owner may already hold. On success the owner leaves the
@@ -298,6 +376,25 @@ mod tests {
         lock.release_scopes(1, &[Session, Transaction]);
         assert!(!lock.try_acquire(3, Shared, Session));
         assert!(lock.try_acquire(2, Exclusive, Session) && lock.waiter(2).is_none());
+    }
+
+    /// Checks: K4
+    #[test]
+    fn advisory_lock_lists_exactly_the_waiters_without_blockers() {
+        for (modes, released) in (0..64).flat_map(|modes| (0..16).map(move |set| (modes, set))) {
+            let mut lock = ReentrantLock::default();
+            for (request, owner) in [0, 1, 2, 0, 3, 1].into_iter().enumerate() {
+                let mode = if modes >> request & 1 == 0 { Shared } else { Exclusive };
+                if lock.waiter(owner).is_none() && !lock.try_acquire(owner, mode, Session) {
+                    lock.enqueue(Waiter { owner, mode, since: 0 });
+                }
+            }
+            lock.retain_holders(|owner| released >> owner & 1 == 0);
+            let is_free = |owner: &i32| lock.waiter(*owner).is_some() && !lock.is_blocked(*owner);
+            let mut unblocked = lock.unblocked();
+            unblocked.sort_unstable();
+            assert_eq!(unblocked, Vec::from_iter((0..4).filter(is_free)), "{lock:?}");
+        }
     }
 
     #[test]

@@ -37,7 +37,6 @@ enum Uncounted {
 const EXEMPT: &[(&str, Uncounted, &str)] = &[
     ("process/host.rs", Uncounted::Map, "each use is one call that copies or moves an entry"),
     ("services/interruptible.rs", Uncounted::Lock, "waiters hand off their thread first"),
-    ("services/advisory/local.rs", Uncounted::Lock, "waiters hand off their thread after 10 ms"),
     ("services/temporary_rows/mod.rs", Uncounted::Lock, "a table belongs to one session"),
     ("statistics/trace.rs", Uncounted::Lock, "a trace belongs to one session"),
     ("catalog/src/extensions.rs", Uncounted::Lock, "a running script belongs to one session"),

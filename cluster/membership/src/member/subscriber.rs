@@ -1,4 +1,4 @@
-//! Lets a part of the node that starts after the crossbar subscribe to it.
+//! Lets the parts of the node that start after the crossbar subscribe to it.
 
 use std::sync::Weak;
 
@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 
-/// Passes the crossbar's deliveries on, once there is a subscriber.
+/// Passes the crossbar's deliveries on to those that have subscribed.
 pub(crate) struct LateSubscriber(Mutex<State>);
 
 struct State {
-    sink: Option<Weak<dyn DeliverySink>>,
+    sinks: Vec<Weak<dyn DeliverySink>>,
     /// The watermark of the last delivery.
     delivered: Timestamp,
 }
@@ -18,13 +18,13 @@ struct State {
 impl LateSubscriber {
     /// The deliveries begin after `watermark`.
     pub fn new(watermark: Timestamp) -> LateSubscriber {
-        LateSubscriber(Mutex::new(State { sink: None, delivered: watermark }))
+        LateSubscriber(Mutex::new(State { sinks: Vec::new(), delivered: watermark }))
     }
 
     /// Returns the timestamp after which `sink` gets every commit.
     pub fn subscribe(&self, sink: Weak<dyn DeliverySink>) -> Timestamp {
         let mut state = self.0.lock();
-        assert!(state.sink.replace(sink).is_none(), "there is one late subscriber");
+        state.sinks.push(sink);
         state.delivered
     }
 }
@@ -33,8 +33,6 @@ impl DeliverySink for LateSubscriber {
     fn apply(&self, delivery: &Delivery) -> Result<(), ApplyError> {
         let mut state = self.0.lock();
         state.delivered = delivery.watermark;
-        let sink = state.sink.as_ref().and_then(Weak::upgrade);
-        drop(state);
-        sink.map_or(Ok(()), |sink| sink.apply(delivery))
+        state.sinks.iter().filter_map(Weak::upgrade).try_for_each(|sink| sink.apply(delivery))
     }
 }

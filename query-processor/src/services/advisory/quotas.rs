@@ -6,11 +6,12 @@
 
 use std::collections::HashMap;
 
+use coordination::advisory::LockName;
 use locks::advisory::{Counts, Scope};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use crate::services::advisory::{LockName, LockRequest};
+use crate::services::advisory::LockRequest;
 
 /// The number of locks that the roles of a node share.
 const MAXIMUM_LOCKS: usize = 200_000;
@@ -66,13 +67,6 @@ impl Quotas {
         *self.roles.entry(session.role).or_default() += usize::from(is_new);
         self.total += usize::from(is_new);
         Ok(())
-    }
-
-    /// The locks that a session holds for its transaction, at most `limit` of them.
-    pub fn transaction_locks(&self, process_id: i32, limit: usize) -> Vec<LockName> {
-        let locks = self.sessions.get(&process_id).into_iter().flat_map(|session| &session.locks);
-        let held = locks.filter(|(_, counts)| counts.transaction > 0);
-        held.map(|(name, _)| *name).take(limit).collect()
     }
 
     /// Applies `release` to a session's locks, and uncounts those that it removes.

@@ -57,7 +57,7 @@ impl Services {
         let admitted = self.reservations.admit(session, request, || Ok(())).await.ok();
         if let Some(terms) = terms {
             request.checks.extend(terms.checks);
-            self.shared.locks.commit_decided(session);
+            self.shared.locks.commit_decided(session, request.id);
         }
         Ok(admitted)
     }
@@ -78,19 +78,16 @@ impl Services {
             Err(refusal) => return Acknowledgement::failed(CommitFailure::Refused(refusal)),
         };
         releases.iter().for_each(|release| commit.request.writes.insert(release));
-        let locks = lock_checks.is_some().then(|| Arc::clone(&self.shared.locks));
         amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
         let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
-        let monitor = Arc::clone(&self.shared.monitor);
+        let (locks, monitor) = (Arc::clone(&self.shared.locks), Arc::clone(&self.shared.monitor));
         let tracked =
             monitor.commit_submitted(self, session, &commit.request, origin).map(|submitted| {
                 (submitted, Arc::clone(&self.diagnosis.commits), Arc::clone(&self.clock))
             });
         self.committer.submit(commit, move |result| {
-            if let Some(locks) = locks
-                && !matches!(result, Err(CommitFailure::Unknown { .. }))
-            {
-                locks.commit_decided(session);
+            if !matches!(result, Err(CommitFailure::Unknown { .. })) {
+                locks.commit_decided(session, id);
             }
             monitor.commit_decided(id);
             if let Some((submitted, history, clock)) = tracked {

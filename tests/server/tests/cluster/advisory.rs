@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use tests::connect::{connect, failure, rows, sqlstate};
 use tests::golden::Deployment;
+use tests::server::metric;
 use tests::{Options, forming};
+use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 /// The time allowed until a killed node's locks are released. It covers that node's lock lease,
@@ -156,4 +158,96 @@ async fn advisory_lock_waiters_keep_waiting_during_a_join() {
     for waiter in waiters {
         waiter.await.expect("no panic").expect("the lock is released");
     }
+}
+
+async fn until_queued(observer: &Client, count: usize) {
+    let queued = "select count(*) from pg_locks where locktype = 'advisory' and not granted";
+    while rows(observer, queued).await != [count.to_string()] {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Runs `sql` in the background, and returns the client with the SQLSTATE of a failure.
+fn start(client: Client, sql: &'static str) -> JoinHandle<(Client, Option<String>)> {
+    tokio::spawn(async move {
+        let failure = client.batch_execute(sql).await.err().map(|error| sqlstate(&error));
+        (client, failure)
+    })
+}
+
+/// One node runs its sessions in child processes.
+///
+/// Checks: K2, K4
+#[tokio::test(flavor = "multi_thread")]
+async fn advisory_waits_end_without_harm_to_other_sessions() {
+    let options = forming::stall_tolerant(Options::default());
+    let isolated = options.clone().with(&["--qp-isolation", "process"]);
+    let servers = forming::nodes_of(vec![options.clone(), isolated, options], None);
+    let (one, two) = (connect(&servers[0]).await, connect(&servers[1]).await);
+    let observer = connect(&servers[2]).await;
+
+    // A session that is only queued between the members of a deadlock is no victim, although the
+    // victim is chosen by the number of its node.
+    one.batch_execute("begin; select pg_advisory_xact_lock(1)").await.expect("free");
+    two.batch_execute("begin; select pg_advisory_xact_lock(2)").await.expect("free");
+    let bystander = start(connect(&servers[2]).await, "select pg_advisory_xact_lock(1)");
+    until_queued(&observer, 1).await;
+    let first = start(one, "select pg_advisory_xact_lock(2); commit");
+    let (two, failed) = start(two, "select pg_advisory_xact_lock(1)").await.expect("no panic");
+    assert_eq!(failed.as_deref(), Some("40P01"));
+    two.batch_execute("rollback").await.expect("ended");
+    let (one, failed) = first.await.expect("no panic");
+    assert_eq!((failed, bystander.await.expect("no panic").1), (None, None));
+
+    // A request that is cancelled or times out has left the queue when its client gets the error.
+    one.batch_execute("select pg_advisory_lock_shared(3)").await.expect("free");
+    let is_unqueued = "select pg_try_advisory_xact_lock_shared(3)";
+    for (setting, expected) in [("lock_timeout", "55P03"), ("statement_timeout", "57014")] {
+        let sql = format!("set {setting} = '200ms'; select pg_advisory_lock(3)");
+        assert_eq!(failure(&two, &sql).await, expected);
+        assert_eq!(rows(&observer, is_unqueued).await, ["t"]);
+    }
+    let process_id = rows(&two, "select pg_backend_pid()").await.remove(0);
+    let waits = start(two, "select pg_advisory_lock(3)");
+    until_queued(&observer, 1).await;
+    rows(&observer, &format!("select pg_cancel_backend({process_id})")).await;
+    let (two, failed) = waits.await.expect("no panic");
+    assert_eq!(failed.as_deref(), Some("57014"));
+    assert_eq!(rows(&observer, is_unqueued).await, ["t"]);
+
+    // A session's locks are free when `pg_stat_activity` no longer shows it.
+    for client in [one, two] {
+        client.batch_execute("select pg_advisory_lock(4)").await.expect("free");
+        let process_id = rows(&client, "select pg_backend_pid()").await.remove(0);
+        drop(client);
+        let shown = format!("select count(*) from pg_stat_activity where pid = {process_id}");
+        while rows(&observer, &shown).await != ["0"] {}
+        assert_eq!(rows(&observer, "select pg_try_advisory_xact_lock(4)").await, ["t"]);
+    }
+}
+
+/// Checks: K4
+#[tokio::test(flavor = "multi_thread")]
+async fn advisory_lock_passes_along_a_long_queue_at_the_cost_of_a_short_one() {
+    let servers = forming::nodes(3, &forming::stall_tolerant(Options::default()));
+    let holder = connect(&servers[0]).await;
+    let allocations = || -> f64 {
+        servers.iter().filter_map(|server| metric(server, "quorate_allocations_total")).sum()
+    };
+    let mut per_grant = Vec::new();
+    for count in [20, 200] {
+        holder.batch_execute("select pg_advisory_lock(1)").await.expect("free");
+        let mut waiters = Vec::new();
+        for server in servers.iter().cycle().take(count) {
+            waiters.push(start(connect(server).await, "select pg_advisory_xact_lock(1)"));
+        }
+        until_queued(&holder, count).await;
+        let before = allocations();
+        holder.batch_execute("select pg_advisory_unlock(1)").await.expect("held");
+        for waiter in waiters {
+            assert_eq!(waiter.await.expect("no panic").1, None);
+        }
+        per_grant.push((allocations() - before) / count as f64);
+    }
+    assert!(per_grant[1] < 2.0 * per_grant[0], "{per_grant:?}");
 }

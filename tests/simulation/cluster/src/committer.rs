@@ -49,7 +49,7 @@ pub fn connect(member: &Arc<Member>, setup: &Setup) -> (Arc<dyn ReadStorage>, Ar
     (storage.clone(), Committer::new(storage, Arc::new(guard), clock, node, host, lease))
 }
 
-struct View(Arc<Member>);
+pub struct View(pub Arc<Member>);
 
 impl commit::Node for View {
     fn number(&self) -> u32 {

@@ -8,6 +8,7 @@
 pub mod advisory;
 pub mod barriers;
 pub mod collection;
+mod lock_rows;
 pub mod lock_service;
 pub mod notifications;
 pub mod sequences;

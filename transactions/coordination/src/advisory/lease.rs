@@ -20,18 +20,20 @@
 //!
 //! Clocks only decide when a lease may be revoked. Mutual exclusion of commits does not depend on
 //! them.
+//!
+//! Upholds: K5
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::{LOCK_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
+use protocol::key::PREFIX_BYTES;
 use protocol::transaction::{Check, ConflictClass, Write};
 use serde::{Deserialize, Serialize};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::services::Services;
-use crate::services::advisory::LockOwner;
+use crate::advisory::LockOwner;
+use crate::lock_rows::{Host, LockIndex, rows_with_prefix};
 
 /// A node stops relying on its lease this long before the lease expires. After the expiry, other
 /// nodes may revoke the lease.
@@ -50,12 +52,21 @@ pub struct Lease {
 
 /// Builds a key in the system table that stores advisory locks and their leases.
 pub fn key(parts: &[&[u8]]) -> Bytes {
-    let start = prefix(LOCK_TABLE, PRIMARY_INDEX);
+    let start = LockIndex::Advisory.prefix();
     [&[&start[..]], parts].concat().concat().into()
 }
 
 fn row_key(node: u32) -> Bytes {
     key(&[&[LEASE_ROW], &node.to_be_bytes()])
+}
+
+pub fn is_lease(changed: &[u8]) -> bool {
+    changed.get(PREFIX_BYTES) == Some(&LEASE_ROW)
+}
+
+/// The start of all fences.
+pub fn fences() -> Bytes {
+    key(&[&[FENCE]])
 }
 
 fn lease_fence(node: u32, epoch: u64) -> Bytes {
@@ -69,7 +80,7 @@ pub fn session_fence(owner: LockOwner) -> Bytes {
 /// Whether `refused`, the key on which a commit conflicted, is a fence. Fences are written to
 /// revoke advisory locks, so such a conflict means that the committing session has lost its locks.
 pub fn is_fence(refused: &[u8]) -> bool {
-    refused.starts_with(&key(&[&[FENCE]]))
+    refused.starts_with(&fences())
 }
 
 /// The conflict checks that are added to every commit of a session that holds advisory locks. They
@@ -105,14 +116,14 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub fn read(services: &Services, tau: Timestamp) -> SqlResult<Leases> {
+    pub fn read(host: &dyn Host, tau: Timestamp) -> SqlResult<Leases> {
         let mut by_node = locks::lease::Leases::default();
-        for row in services.rows_with_prefix(key(&[&[LEASE_ROW]]).to_vec(), tau)? {
+        for row in rows_with_prefix(host, key(&[&[LEASE_ROW]]), tau)? {
             let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
             let Lease { epoch, until } = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
             *by_node.grant(u32::from_be_bytes(node.ok_or_else(corrupt)?), until) = epoch;
         }
-        Ok(Leases { by_node, now: services.clock.now().earliest })
+        Ok(Leases { by_node, now: host.clock().now().earliest })
     }
 
     /// Whether the lease under which a session took its locks is still valid.
@@ -123,8 +134,10 @@ impl Leases {
     /// The writes that revoke all expired advisory lock leases. A transaction that takes a lock
     /// away from a session whose lease has expired must include these writes.
     pub fn revocations(&self) -> impl Iterator<Item = Write> {
-        let expired = self.by_node.expired(self.now);
-        expired.flat_map(|(node, epoch)| [row_key(node), lease_fence(node, *epoch)]).map(deletion)
+        let mut expired: Vec<(u32, &u64)> = self.by_node.expired(self.now).collect();
+        expired.sort_unstable();
+        let keys = |(node, epoch): (u32, &u64)| [row_key(node), lease_fence(node, *epoch)];
+        expired.into_iter().flat_map(keys).map(deletion)
     }
 }
 
@@ -136,14 +149,18 @@ impl Lease {
 
     /// Extends the node's advisory lock lease `current`. If there is none, or it has expired or
     /// been revoked, starts a new lease with a new epoch.
-    pub async fn renew(services: &Services, current: Option<Lease>) -> SqlResult<Lease> {
-        let node = services.node.number();
+    pub async fn renew(
+        host: &dyn Host,
+        current: Option<Lease>,
+        time: Duration,
+    ) -> SqlResult<Lease> {
+        let node = host.node().number();
         let make = |tau| {
-            let Leases { by_node, now } = Leases::read(services, tau)?;
+            let Leases { by_node, now } = Leases::read(host, tau)?;
             let kept =
                 current.filter(|current| by_node.get_valid(node, now) == Some(&current.epoch));
             let epoch = kept.map_or_else(rand::random, |kept| kept.epoch);
-            let until = now.plus_nanos(services.config.advisory_lock_lease.as_nanos() as u64);
+            let until = now.plus_nanos(time.as_nanos() as u64);
             let lease = Lease { epoch, until };
             let value = postcard::to_stdvec(&lease).expect("two numbers always serialize");
             let mut writes = vec![Write { value: Some(value.into()), ..deletion(row_key(node)) }];
@@ -151,7 +168,7 @@ impl Lease {
             writes.extend(replaced.map(|old| deletion(lease_fence(node, *old))));
             Ok((writes, lease))
         };
-        services.committer.run_internal_transaction(make).await
+        host.committer().run_internal_transaction(make).await
     }
 }
 

@@ -26,27 +26,27 @@
 //! [`Feature::AdvisoryHolders`]: protocol::Feature::AdvisoryHolders
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
-use catalog::AdvisoryKey;
-use locks::advisory::Scope;
+use locks::advisory::{Mode, Scope};
 use protocol::Timestamp;
 use protocol::key::PREFIX_BYTES;
 use protocol::transaction::{ConflictClass, Write};
 use types::SqlResult;
 
-use crate::services::Services;
-use crate::services::advisory::lease::{LOCK_ROW, Leases, corrupt, key};
-use crate::services::advisory::{Lock, LockName, LockOwner};
+use crate::advisory::lease::{LOCK_ROW, Leases, corrupt, key};
+use crate::advisory::{Lock, LockName, LockOwner};
+use crate::lock_rows::{Host, read_row, rows_with_prefix};
 
 /// The length of the key of a combined row.
 const LOCK_KEY_BYTES: usize = PREFIX_BYTES + 15;
 
 pub fn lock_key(name: LockName) -> Bytes {
-    let AdvisoryKey { class, object, part } = name.key;
+    let LockName { database, class, object, part } = name;
     key(&[
         &[LOCK_ROW],
-        &name.database.to_be_bytes(),
+        &database.to_be_bytes(),
         &class.to_be_bytes(),
         &object.to_be_bytes(),
         &part.to_be_bytes(),
@@ -64,14 +64,24 @@ fn owner_key(name: LockName, LockOwner { node, epoch, process_id }: LockOwner) -
         .into()
 }
 
-fn name_of(key: &[u8]) -> Option<LockName> {
+fn owner_of(key: &[u8]) -> Option<LockOwner> {
+    let (node, rest) = key.get(LOCK_KEY_BYTES..)?.split_first_chunk()?;
+    let (epoch, process_id) = rest.split_first_chunk()?;
+    let (node, epoch) = (u32::from_be_bytes(*node), u64::from_be_bytes(*epoch));
+    Some(LockOwner { node, epoch, process_id: i32::from_be_bytes(process_id.try_into().ok()?) })
+}
+
+/// Returns `None` for the key of a lease or a fence.
+pub fn name_of(key: &[u8]) -> Option<LockName> {
+    if key.get(PREFIX_BYTES) != Some(&LOCK_ROW) {
+        return None;
+    }
     let number = |at: usize| -> Option<u32> {
         let at = PREFIX_BYTES + 1 + at;
         Some(u32::from_be_bytes(key.get(at..at + 4)?.try_into().ok()?))
     };
     let part = i16::from_be_bytes(key.get(PREFIX_BYTES + 13..LOCK_KEY_BYTES)?.try_into().ok()?);
-    let key = AdvisoryKey { class: number(4)?, object: number(8)?, part };
-    Some(LockName { database: number(0)?, key })
+    Some(LockName { database: number(0)?, class: number(4)?, object: number(8)?, part })
 }
 
 fn decode(value: &[u8]) -> SqlResult<Lock> {
@@ -94,24 +104,80 @@ fn retain(lock: &mut Lock, keep: impl Fn(LockOwner) -> bool) {
 pub struct LockRows {
     combined: Lock,
     by_owner: BTreeMap<LockOwner, Lock>,
+    // The indexes of `by_owner`. Waiters are ordered by the start of their wait.
+    holders: BTreeSet<LockOwner>,
+    waiters: BTreeSet<(i64, LockOwner)>,
+    exclusive_waiters: BTreeSet<(i64, LockOwner)>,
 }
 
 impl LockRows {
-    pub fn read(services: &Services, name: LockName, tau: Timestamp) -> SqlResult<LockRows> {
+    pub fn read(host: &dyn Host, name: LockName, tau: Timestamp) -> SqlResult<LockRows> {
         let mut rows = LockRows::default();
-        for row in services.rows_with_prefix(lock_key(name).to_vec(), tau)? {
+        for row in rows_with_prefix(host, lock_key(name), tau)? {
             rows.add(&row.key, &row.value)?;
         }
         Ok(rows)
     }
 
     fn add(&mut self, key: &[u8], value: &[u8]) -> SqlResult<()> {
-        let lock = decode(value)?;
+        self.set(key, Some(value))
+    }
+
+    /// Replaces or deletes one row.
+    pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> SqlResult<()> {
+        let lock = value.map(decode).transpose()?.unwrap_or_default();
         match key.len() == LOCK_KEY_BYTES {
             true => self.combined = lock,
-            false => self.by_owner.extend(lock.by_owner()),
+            false => self.set_part(owner_of(key).ok_or_else(corrupt)?, lock),
         }
         Ok(())
+    }
+
+    fn set_part(&mut self, owner: LockOwner, part: Lock) {
+        self.holders.remove(&owner);
+        for old in self.by_owner.remove(&owner).iter().flat_map(Lock::waiters) {
+            self.waiters.remove(&(old.since, owner));
+            self.exclusive_waiters.remove(&(old.since, owner));
+        }
+        self.holders.extend(part.is_held_by(owner).then_some(owner));
+        for new in part.waiters() {
+            self.waiters.insert((new.since, owner));
+            self.exclusive_waiters
+                .extend((new.mode == Mode::Exclusive).then_some((new.since, owner)));
+        }
+        if !part.is_unused() {
+            self.by_owner.insert(owner, part);
+        }
+    }
+
+    /// Whether the order of the queue is that of the start times.
+    pub fn is_ordered_by_time(&self) -> bool {
+        self.combined.waiters().is_empty()
+    }
+
+    /// The few rows from which a change by `owner` gets the same writes as from all rows: its own, one
+    /// blocker of each kind, the end of the queue, and those that the change deletes for lack of a lease.
+    pub fn excerpt(&self, owner: LockOwner, has_lease: impl Fn(LockOwner) -> bool) -> LockRows {
+        let leased = |(_, owner): &(i64, LockOwner)| has_lease(*owner).then_some(*owner);
+        let mut chosen = vec![owner];
+        chosen.extend(self.holders.iter().find(|other| **other != owner && has_lease(**other)));
+        chosen.extend(self.waiters.iter().find_map(leased));
+        chosen.extend(self.exclusive_waiters.iter().find_map(leased));
+        chosen.extend(self.waiters.iter().rev().find_map(leased));
+        // The owners of one lease are adjacent.
+        let mut next = self.by_owner.keys().next();
+        while let Some(&first) = next {
+            let last = LockOwner { process_id: i32::MAX, ..first };
+            if !has_lease(first) {
+                chosen.extend(self.by_owner.range(first..=last).map(|(owner, _)| owner));
+            }
+            next = self.by_owner.range((Excluded(last), Unbounded)).next().map(|(owner, _)| owner);
+        }
+        let mut excerpt = LockRows { combined: self.combined.clone(), ..LockRows::default() };
+        for (owner, part) in chosen.iter().filter_map(|owner| self.by_owner.get_key_value(owner)) {
+            excerpt.set_part(*owner, part.clone());
+        }
+        excerpt
     }
 
     /// The lock, with the entries of the owners that have a lease.
@@ -151,18 +217,37 @@ impl LockRows {
         writes.extend(grant.map(|_| write(grant_key(name), &unused, grant)));
         writes
     }
+
+    /// Makes `writes` conflict with any other change of the entries of `owner`.
+    pub fn add_rewrites(
+        &self,
+        name: LockName,
+        owner: LockOwner,
+        may_be_combined: bool,
+        writes: &mut Vec<Write>,
+    ) {
+        let (exclusive, unused) = (Some(ConflictClass::Exclusive), Lock::default());
+        let own = (owner_key(name, owner), self.by_owner.get(&owner).unwrap_or(&unused));
+        let combined = may_be_combined.then(|| (lock_key(name), &self.combined));
+        for (key, lock) in combined.into_iter().chain([own]) {
+            match writes.iter_mut().find(|write| write.key == key) {
+                Some(write) => write.class = exclusive,
+                None => writes.push(write(key, lock, exclusive)),
+            }
+        }
+    }
 }
 
 /// The write with which a transaction's own commit ends its acquisitions of a lock. It has no conflict
 /// check, because the transaction's snapshot may be older than the grant. `None` if the owner's entries
 /// are in the combined row, which cannot be written without a check.
 pub fn release_with_commit(
-    services: &Services,
+    host: &dyn Host,
     name: LockName,
     owner: LockOwner,
 ) -> SqlResult<Option<Write>> {
     let key = owner_key(name, owner);
-    let Some(value) = services.read_row(&key, services.storage.watermark())? else {
+    let Some(value) = read_row(host, &key, host.storage().watermark())? else {
         return Ok(None);
     };
     let mut lock = decode(&value)?;
@@ -172,12 +257,12 @@ pub fn release_with_commit(
 
 /// Reads all advisory locks as of `tau`. `leases` must have been read at the same timestamp.
 pub fn read_all(
-    services: &Services,
+    host: &dyn Host,
     leases: &Leases,
     tau: Timestamp,
 ) -> SqlResult<BTreeMap<LockName, Lock>> {
     let mut locks = BTreeMap::<LockName, LockRows>::new();
-    for row in services.rows_with_prefix(key(&[&[LOCK_ROW]]).to_vec(), tau)? {
+    for row in rows_with_prefix(host, key(&[&[LOCK_ROW]]), tau)? {
         let name = name_of(&row.key).ok_or_else(corrupt)?;
         locks.entry(name).or_default().add(&row.key, &row.value)?;
     }
@@ -198,8 +283,7 @@ mod tests {
 
     const ONE: LockOwner = LockOwner { node: 1, epoch: 5, process_id: 9 };
     const TWO: LockOwner = LockOwner { node: 2, epoch: 6, process_id: 9 };
-    const NAME: LockName =
-        LockName { database: 5, key: AdvisoryKey { class: 3, object: 7, part: 1 } };
+    const NAME: LockName = LockName { database: 5, class: 3, object: 7, part: 1 };
 
     fn stored(lock: &Lock) -> Bytes {
         write(lock_key(NAME), lock, None).value.expect("the lock is in use")
@@ -308,8 +392,39 @@ mod tests {
         }
     }
 
+    /// Every lock with up to four requests, of which any may have lost its lease.
+    #[test]
+    fn excerpt_of_an_advisory_lock_decides_like_the_whole_lock() {
+        let owner = |node| LockOwner { node, ..ONE };
+        for (modes, dead) in (0..16).flat_map(|modes| (0..16).map(move |dead| (modes, dead))) {
+            let (table, has_lease) =
+                (&mut Table::new(), |one: LockOwner| dead >> one.node & 1 == 0);
+            for node in [2, 0, 3, 1] {
+                let mode = if modes >> node & 1 == 0 { Shared } else { Exclusive };
+                change(table, true, |lock| {
+                    if !lock.try_acquire(owner(node), mode, Session) {
+                        lock.enqueue_last(Waiter { owner: owner(node), mode, since: 0 });
+                    }
+                });
+            }
+            let mut rows = LockRows::default();
+            table.iter().for_each(|(key, value)| rows.add(key, value).expect("valid"));
+            for (node, mode) in (0..5).flat_map(|node| [(node, Shared), (node, Exclusive)]) {
+                let request = |rows: &LockRows| {
+                    let mut lock = rows.lock(has_lease);
+                    if !lock.try_acquire(owner(node), mode, Session) {
+                        lock.enqueue_last(Waiter { owner: owner(node), mode, since: 0 });
+                    }
+                    rows.writes(NAME, &lock, true)
+                };
+                assert_eq!(request(&rows.excerpt(owner(node), has_lease)), request(&rows));
+            }
+        }
+    }
+
     #[test]
     fn advisory_lock_row_key_round_trips() {
+        assert_eq!(owner_of(&owner_key(NAME, ONE)), Some(ONE));
         assert_eq!(name_of(&lock_key(NAME)), Some(NAME));
         assert_eq!(name_of(&owner_key(NAME, ONE)), Some(NAME));
     }

@@ -1,10 +1,14 @@
 //! Tracks the timestamp up to which a transaction must see other commits after it has taken an
 //! advisory lock. This lets the transaction see the writes of the lock's previous holders.
+//!
+//! Upholds: K1
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use commit::snapshots::Age;
 use protocol::Timestamp;
+
+use crate::advisory::Mutation;
 
 /// The timestamp up to which a transaction must see other commits. It covers the commits of all
 /// earlier holders of the transaction's advisory locks.
@@ -24,7 +28,7 @@ pub struct LockHorizon {
 
 impl LockHorizon {
     pub fn raise(&self, horizon: Timestamp) {
-        if !self.is_ignored.load(Ordering::Relaxed) {
+        if !self.is_ignored.load(Ordering::Relaxed) && !Mutation::IgnoreHorizon.is_active() {
             self.wanted.fetch_max(horizon.0, Ordering::Relaxed);
         }
     }

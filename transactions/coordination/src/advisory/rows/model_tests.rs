@@ -9,7 +9,7 @@ use locks::advisory::Mode::{self, Exclusive, Shared};
 
 use super::*;
 
-const NAME: LockName = LockName { database: 5, key: AdvisoryKey { class: 3, object: 7, part: 1 } };
+const NAME: LockName = LockName { database: 5, class: 3, object: 7, part: 1 };
 
 /// A deliberate bug in the keys that a grant checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

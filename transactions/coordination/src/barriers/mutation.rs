@@ -1,0 +1,30 @@
+//! Deliberate bugs, each of which leaves out one rule of DDL leases and barriers. They show that
+//! the cluster simulator would notice a real one.
+
+use std::cell::Cell;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutation {
+    BarrierClaimsNothing,
+    AdvanceUnvalidated,
+    IgnoreLeases,
+    IgnoreExpiry,
+    RenewWhileIdle,
+    IgnoreChanges,
+}
+
+thread_local! {
+    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+}
+
+impl Mutation {
+    /// Sets the bug of the calling thread. Has no effect in a build without debug assertions.
+    pub fn inject(self) {
+        MUTATION.set(Some(self));
+    }
+
+    #[inline]
+    pub(super) fn is_active(self) -> bool {
+        cfg!(debug_assertions) && MUTATION.get() == Some(self)
+    }
+}
