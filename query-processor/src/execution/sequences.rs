@@ -4,11 +4,10 @@
 //! A temporary sequence keeps its counter in the session. A sequence that the transaction has
 //! restarted keeps its counter in the transaction's write set, so that a rollback undoes the
 //! restart and all values drawn since. For other sequences, each node reserves and caches a block
-//! of values. In locking mode, one node hands out a sequence's values for the whole cluster, from
-//! its own block.
+//! of values. For an ordered sequence, and for every sequence in locking mode, one node hands out the
+//! values for the whole cluster, from its own block.
 
-use catalog::{Catalog, Relation, Sequence};
-use executor::Environment;
+use catalog::{Catalog, Relation};
 use protocol::key::home_of;
 use protocol::{Feature, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -21,10 +20,13 @@ use crate::services::Services;
 use crate::services::peers::Request;
 use crate::services::sequences::counter::{Counter, decode, encode, limit_error, reserve};
 use crate::services::sequences::rows::{Stored, key};
+use crate::services::sequences::{
+    Definition, Draw, OrderedRequest, Sequence, ValuesRequest, definition_of,
+};
 use crate::shortcuts::Shortcut;
 use crate::transaction::{Transaction, read_only_error};
 
-pub fn find_sequence(catalog: &Catalog, oid: Oid) -> SqlResult<(&Relation, &Sequence)> {
+pub fn find_sequence(catalog: &Catalog, oid: Oid) -> SqlResult<(&Relation, &catalog::Sequence)> {
     let relation = catalog.relation(oid).ok_or_else(|| {
         let message = format!("could not open relation with OID {oid}");
         SqlError::new(sqlstate::UNDEFINED_TABLE, message)
@@ -50,24 +52,23 @@ fn with_restarted<T>(
     })
 }
 
-/// Returns the newest definition of the sequence, even if that definition was committed after the
+/// Returns the newest definition of the sequence and whether it is ordered, even if that was committed after the
 /// snapshot. The sequence's counter is not transactional, so the counter already follows the newest
 /// definition.
 fn newest_definition(
     environment: &StatementEnvironment,
-    oid: Oid,
-    known: &Sequence,
-) -> SqlResult<Sequence> {
+    relation: &Relation,
+    known: &catalog::Sequence,
+) -> SqlResult<(Definition, bool)> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
-    let storage = &services.storage;
+    let (storage, unchanged) = (&services.storage, (definition_of(known), relation.is_ordered()));
     if storage.catalog_changed_at() <= catalog.version {
-        return Ok(known.clone());
+        return Ok(unchanged);
     }
     let present = services.catalog_of(catalog.database, storage.watermark())?;
-    let newest = present.relation(oid).and_then(|relation| relation.sequence.as_ref());
-    let Some(newest) = newest.filter(|newest| newest.generation > known.generation) else {
-        return Ok(known.clone());
-    };
+    let Some(altered) = present.relation(relation.oid) else { return Ok(unchanged) };
+    let newest = altered.sequence.as_ref().filter(|newest| newest.generation > known.generation);
+    let Some(newest) = newest else { return Ok(unchanged) };
     // Fail if the table that owns the sequence was truncated since the snapshot. After TRUNCATE …
     // RESTART IDENTITY, new values would collide with rows that this snapshot still sees. Under READ
     // COMMITTED, a statement that uses the table has waited for the TRUNCATE.
@@ -78,14 +79,42 @@ fn newest_definition(
     {
         return Err(changed_concurrently(catalog, table));
     }
-    Ok(newest.clone())
+    Ok((definition_of(newest), altered.is_ordered()))
 }
 
 /// The table that owns the sequence, if that table has a home region.
-fn home_table(environment: &StatementEnvironment, definition: &Sequence) -> Option<TableId> {
+fn home_table(environment: &StatementEnvironment, definition: &Definition) -> Option<TableId> {
     let (owner, _) = definition.owned_by?;
     let table = environment.catalog.relation(owner)?.table_id;
     (home_of(table).is_some() && environment.services.has(Feature::HomeSequences)).then_some(table)
+}
+
+/// Draws a value that follows those of all earlier statements, and of the earlier holders of the
+/// transaction's locks, on any node.
+///
+/// Upholds: K1, Q2
+fn next_ordered_value(
+    environment: &StatementEnvironment,
+    sequence: Sequence<'_>,
+) -> SqlResult<i64> {
+    let Sequence { oid, name, definition } = sequence;
+    let (services, transaction) = (&environment.services, &environment.transaction);
+    let draws = environment.usage.count_draw(oid);
+    let draw = Draw {
+        sequence: oid,
+        generation: definition.generation,
+        draws: if Shortcut::PrefetchedSequences.is_on() { draws } else { Default::default() },
+        snapshot: transaction.tau_start(),
+        lock_horizon: transaction.locks.horizon().max(transaction.lock_horizon.wanted()),
+    };
+    let (value, follows) = environment.session.fetched_values.next(draw, |left_over, wanted| {
+        let name = name.to_owned();
+        let values = ValuesRequest { sequence: oid, name, definition, left_over, wanted };
+        let request = OrderedRequest { values, home: home_table(environment, &definition) };
+        services.shared.sequences.ordered_values(services, request)
+    })?;
+    transaction.locks.note_sequence_value(follows);
+    Ok(value)
 }
 
 pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlResult<i64> {
@@ -99,25 +128,26 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
     }
     lock_sequence(environment, oid)?;
     let restarted = with_restarted(&environment.transaction, oid, |counter| {
+        let definition = &definition_of(definition);
         let (value, _, after) =
             reserve(counter, definition, 1).ok_or_else(|| limit_error(definition, name))?;
         Ok((after, value))
     });
     restarted.unwrap_or_else(|| {
-        let (services, newest) =
-            (&environment.services, newest_definition(environment, oid, definition)?);
-        let value = if environment.draws_remotely() {
-            let (draws, home) =
-                (environment.usage.count_draw(oid), home_table(environment, &newest));
-            let draws =
-                if Shortcut::PrefetchedSequences.is_on() { draws } else { Default::default() };
-            environment.session.fetched_values.next(services, oid, name, &newest, home, draws)?
-        } else {
-            services.shared.sequences.next_value(services, oid, name, &newest)?
+        let (newest, is_ordered) = newest_definition(environment, relation, definition)?;
+        let (services, sequence) =
+            (&environment.services, Sequence { oid, name, definition: newest });
+        let allocator = &services.shared.sequences;
+        let value = match services.node.others_commit() {
+            true if is_ordered || environment.transaction.is_locking() => {
+                next_ordered_value(environment, sequence)?
+            }
+            false if is_ordered => allocator.next_values(services, sequence, None, 1)?.take_one(),
+            true | false => allocator.next_value(services, sequence)?,
         };
         // Check the definition again: a TRUNCATE … RESTART IDENTITY may have committed while a
         // block of sequence values was being reserved.
-        newest_definition(environment, oid, definition).map(|_| value)
+        newest_definition(environment, relation, definition).map(|_| value)
     })
 }
 
@@ -129,7 +159,7 @@ pub fn set_sequence_value(
 ) -> SqlResult<()> {
     let (relation, definition) = find_sequence(&environment.catalog, oid)?;
     let name = &relation.name;
-    let counter = Counter::set(definition, name, value, is_called);
+    let counter = Counter::set(&definition_of(definition), name, value, is_called);
     if relation.is_temporary() {
         environment.session.temporary.set_counter(oid, definition, counter?);
         return Ok(());
@@ -140,9 +170,10 @@ pub fn set_sequence_value(
     lock_sequence(environment, oid)?;
     environment.session.fetched_values.forget(oid);
     with_restarted(&environment.transaction, oid, |_| Ok((counter?, ()))).unwrap_or_else(|| {
-        let (services, newest) =
-            (&environment.services, newest_definition(environment, oid, definition)?);
-        services.shared.sequences.set_value(services, oid, name, &newest, value, is_called)?;
+        let (newest, _) = newest_definition(environment, relation, definition)?;
+        let (services, sequence) =
+            (&environment.services, Sequence { oid, name, definition: newest });
+        services.shared.sequences.set_value(services, sequence, value, is_called)?;
         // Wait until the other nodes have applied the commit of this `setval`. A transaction that
         // is already open on another node takes no new snapshot, so nothing else would make it see
         // the new value.
@@ -159,14 +190,14 @@ pub fn read_sequences(
     let mut shared = Vec::new();
     for &oid in oids {
         let (relation, definition) = find_sequence(&environment.catalog, oid)?;
-        let shown = |counter: Counter| Ok((counter, counter.shown(definition)));
+        let shown = |counter: Counter| Ok((counter, counter.shown(&definition_of(definition))));
         let state = match relation.is_temporary() {
             true => Some(environment.session.temporary.sequence_state(oid, definition)),
             false => with_restarted(&environment.transaction, oid, shown).transpose()?,
         };
         if state.is_none() {
             environment.transaction.note_unlisted_read();
-            shared.push((oid, definition.clone()));
+            shared.push((oid, definition_of(definition)));
         }
         private.push(state);
     }
@@ -202,6 +233,6 @@ fn overwrite_sequence(
     oid: Oid,
     stored: &Stored,
 ) -> SqlResult<()> {
-    let mut writes = stored.overwrite(services, oid).into_iter();
+    let mut writes = stored.overwrite(services.node.cluster_version(), oid).into_iter();
     writes.try_for_each(|write| transaction.write(write))
 }

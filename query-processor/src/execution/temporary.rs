@@ -20,7 +20,7 @@ use protocol::TableId;
 use session::{SessionState, TemporaryState};
 use types::{Oid, SqlResult};
 
-use crate::services::sequences::{self, Counter};
+use crate::services::sequences::{self, Counter, definition_of};
 use crate::services::{Services, temporary_rows};
 use crate::statistics::analyzed::{self, Analyzed};
 
@@ -66,7 +66,7 @@ impl Inner {
     fn counter(&self, oid: Oid, definition: &Sequence) -> Counter {
         let known = self.counters.range((oid, 0)..=(oid, definition.generation)).next_back();
         match known {
-            None => Counter::new(definition),
+            None => Counter::new(&definition_of(definition)),
             Some((_, (counter, increment))) => {
                 counter.with_increment(*increment, definition.increment)
             }
@@ -177,8 +177,8 @@ impl TemporaryObjects {
     pub fn next_value(&self, oid: Oid, name: &str, definition: &Sequence) -> SqlResult<i64> {
         let mut inner = self.inner.lock();
         let counter = inner.counter(oid, definition);
-        let (value, _, after) = sequences::reserve(counter, definition, 1)
-            .ok_or_else(|| sequences::limit_error(definition, name))?;
+        let (value, _, after) = sequences::reserve(counter, &definition_of(definition), 1)
+            .ok_or_else(|| sequences::limit_error(&definition_of(definition), name))?;
         inner.counters.insert((oid, definition.generation), (after, definition.increment));
         inner.changes += 1;
         Ok(value)
@@ -193,7 +193,7 @@ impl TemporaryObjects {
 
     /// The `last_value` and `is_called` of a temporary sequence.
     pub fn sequence_state(&self, oid: Oid, definition: &Sequence) -> (i64, bool) {
-        self.inner.lock().counter(oid, definition).shown(definition)
+        self.inner.lock().counter(oid, definition).shown(&definition_of(definition))
     }
 }
 

@@ -16,8 +16,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::job_record::{Job, State};
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
-use crate::services::sequences::reserve;
 use crate::services::sequences::rows::Stored;
+use crate::services::sequences::{definition_of, reserve};
 use crate::services::{Services, scram};
 
 /// The number of sequences that a restore advances in one transaction.
@@ -119,7 +119,8 @@ fn skip(
 ) -> SqlResult<Vec<Write>> {
     let mut writes = Vec::new();
     for &(oid, definition) in sequences {
-        let stored = Stored::read(services, oid, tau)?;
+        let definition = &definition_of(definition);
+        let stored = Stored::read(&*services.storage, oid, tau)?;
         if let Some((.., after)) = reserve(stored.counter(definition)?, definition, count.into()) {
             writes.extend(stored.advanced_to(after).update(oid));
         }

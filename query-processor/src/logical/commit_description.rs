@@ -50,7 +50,7 @@ use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::services::Services;
-use crate::services::sequences::counter::{self, Counter};
+use crate::services::sequences::{Counter, counter, definition_of};
 
 /// The description of a transaction with many changes is split into several JSON lines. Each has at
 /// most `PART_CHANGES` changes, and about `PART_BYTES` bytes of rows.
@@ -525,7 +525,8 @@ impl Commits {
             };
             let Some(sequence) = &relation.sequence else { continue };
             let printer = self.printer(&catalog)?;
-            let (name, (value, is_called)) = (printer.relation(&relation), counter.shown(sequence));
+            let (name, (value, is_called)) =
+                (printer.relation(&relation), counter.shown(&definition_of(sequence)));
             let mut text =
                 format!("SELECT pg_catalog.setval({}, {value}, {is_called})", literal(&name));
             if !changes.iter().any(|change| ddl::restarts(change, oid)) {

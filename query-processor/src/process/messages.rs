@@ -30,7 +30,7 @@ use crate::services::advisory::Quota;
 use crate::services::node::{LockIndex, ProcessorConfig};
 use crate::services::notifications::ListenAction;
 use crate::services::pressure::Pressure;
-use crate::services::sequences::{OrderedRequest, ValueRange};
+use crate::services::sequences::{Definition, OrderedRequest, ValueRange};
 use crate::session::handover::MAXIMUM_MOVED_CURSOR_BYTES;
 use crate::statistics::conflicts::Conflict;
 use crate::statistics::trace::Origin;
@@ -344,20 +344,20 @@ pub enum Request {
     NextValues {
         sequence: Oid,
         name: String,
-        definition: Sequence,
+        definition: Definition,
         left_over: Option<ValueRange>,
         wanted: i64,
     },
-    /// Reserves sequence values that are ordered across all nodes, for locking mode. Response:
+    /// Reserves sequence values that are ordered across all nodes. Response:
     /// `Result<ValueRange, WireError>`.
     OrderedValues(OrderedRequest),
-    /// Gives back unused sequence values. Response: `()`.
+    /// Gives back unused sequence values. Response: `Result<(), WireError>`.
     ReturnValues { sequence: Oid, values: ValueRange },
     /// Implements `setval`. Response: `Result<(), WireError>`.
-    SetValue { sequence: Oid, name: String, definition: Sequence, value: i64, is_called: bool },
+    SetValue { sequence: Oid, name: String, definition: Definition, value: i64, is_called: bool },
     /// Reads `last_value` and `is_called` of each sequence. Response: `Result<Vec<(i64, bool)>,
     /// WireError>`.
-    SequenceStates { sequences: Vec<(Oid, Sequence)> },
+    SequenceStates { sequences: Vec<(Oid, Definition)> },
     /// Discards the node's cached values of a sequence. Response: `()`.
     ForgetSequence { sequence: Oid },
     /// Reads the count of changed rows in `table`, which drives auto-analyze. Response: `u64`.

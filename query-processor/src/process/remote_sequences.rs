@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::Sequence;
 use protocol::Timestamp;
 use types::{Oid, SqlResult};
 
@@ -17,7 +16,9 @@ use crate::process::interrupts::InterruptibleRequests;
 use crate::process::messages::{Request, WireError};
 use crate::process::rpc::RpcClient;
 use crate::services::interruptible::WaitMutex;
-use crate::services::sequences::{BlockPosition, OrderedRequest, SequenceAllocator, ValueRange};
+use crate::services::sequences::{
+    Blocks, Definition, OrderedRequest, Sequence, SequenceAllocator, ValueRange,
+};
 use crate::services::{Services, interruptible};
 
 /// The most values that one request fetches.
@@ -53,30 +54,27 @@ impl RemoteSequences {
         }
     }
 
-    fn return_unused(&self, sequence: Oid) -> SqlResult<()> {
+    fn return_unused(&self, services: &Services, sequence: Oid) -> SqlResult<()> {
         let slot = self.runs.held().get(&sequence).map(|slot| Arc::clone(&slot));
         let Some(slot) = slot else { return Ok(()) };
         let run = interruptible::lock(&slot)?.take();
         match run.filter(|run| !run.unused.is_empty()) {
-            Some(run) => {
-                Ok(self.rpc.call(&Request::ReturnValues { sequence, values: run.unused })?)
-            }
+            Some(run) => self.give_back(services, sequence, run.unused),
             None => Ok(()),
         }
     }
 }
 
 impl SequenceAllocator for RemoteSequences {
-    fn next_value(
-        &self,
-        _: &Services,
-        sequence: Oid,
-        name: &str,
-        definition: &Sequence,
-    ) -> SqlResult<i64> {
-        let slot = Arc::clone(&self.runs.held().entry(sequence).or_default());
+    fn local(&self) -> Option<&Blocks> {
+        None
+    }
+
+    fn next_value(&self, services: &Services, sequence: Sequence<'_>) -> SqlResult<i64> {
+        let slot = Arc::clone(&self.runs.held().entry(sequence.oid).or_default());
         let mut held = interruptible::lock(&slot)?;
-        let (generation, changed_at) = (definition.generation, self.rpc.known.changed_at());
+        let (generation, changed_at) =
+            (sequence.definition.generation, self.rpc.known.changed_at());
         let mut size = 1;
         if let Some(run) = &mut *held
             && (run.generation, run.changed_at) == (generation, changed_at)
@@ -87,14 +85,8 @@ impl SequenceAllocator for RemoteSequences {
             }
             size = (run.size * 2).min(MAXIMUM_RUN);
         }
-        let request = Request::NextValues {
-            sequence,
-            name: name.to_owned(),
-            definition: definition.clone(),
-            left_over: held.take().map(|run| run.unused),
-            wanted: size,
-        };
-        let unused = self.requests.call(&self.rpc, &request)?;
+        let unused =
+            self.next_values(services, sequence, held.take().map(|run| run.unused), size)?;
         let run = Run { unused, size, generation, taken_at: Instant::now(), changed_at };
         Ok(held.insert(run).unused.take_one())
     }
@@ -102,23 +94,21 @@ impl SequenceAllocator for RemoteSequences {
     fn set_value(
         &self,
         _: &Services,
-        sequence: Oid,
-        name: &str,
-        definition: &Sequence,
+        Sequence { oid: sequence, name, definition }: Sequence<'_>,
         value: i64,
         is_called: bool,
     ) -> SqlResult<()> {
-        let (name, definition) = (name.to_owned(), definition.clone());
+        let name = name.to_owned();
         let request = Request::SetValue { sequence, name, definition, value, is_called };
         self.requests.call(&self.rpc, &request)
     }
 
     fn states(
         &self,
-        _: &Arc<Services>,
-        sequences: Vec<(Oid, Sequence)>,
+        services: &Arc<Services>,
+        sequences: Vec<(Oid, Definition)>,
     ) -> SqlResult<Vec<(i64, bool)>> {
-        sequences.iter().try_for_each(|(oid, _)| self.return_unused(*oid))?;
+        sequences.iter().try_for_each(|(oid, _)| self.return_unused(services, *oid))?;
         Ok(self.rpc.call::<Result<_, WireError>>(&Request::SequenceStates { sequences })??)
     }
 
@@ -132,13 +122,12 @@ impl SequenceAllocator for RemoteSequences {
     fn next_values(
         &self,
         _: &Services,
-        sequence: Oid,
-        name: &str,
-        definition: &Sequence,
+        Sequence { oid: sequence, name, definition }: Sequence<'_>,
+        left_over: Option<ValueRange>,
         wanted: i64,
     ) -> SqlResult<ValueRange> {
-        let (name, definition) = (name.to_owned(), definition.clone());
-        let request = Request::NextValues { sequence, name, definition, left_over: None, wanted };
+        let name = name.to_owned();
+        let request = Request::NextValues { sequence, name, definition, left_over, wanted };
         self.requests.call(&self.rpc, &request)
     }
 
@@ -150,17 +139,7 @@ impl SequenceAllocator for RemoteSequences {
         })
     }
 
-    fn serve_ordered(&self, services: &Services, request: OrderedRequest) -> SqlResult<ValueRange> {
-        self.ordered_values(services, request)
-    }
-
-    fn give_back(&self, sequence: Oid, values: ValueRange) {
-        // Ignore a failure: values that are not returned to the node only leave a gap in the
-        // sequence.
-        let _ = self.rpc.call::<()>(&Request::ReturnValues { sequence, values });
-    }
-
-    fn position(&self, _: Oid) -> Option<BlockPosition> {
-        None
+    fn give_back(&self, _: &Services, sequence: Oid, values: ValueRange) -> SqlResult<()> {
+        self.requests.call(&self.rpc, &Request::ReturnValues { sequence, values })
     }
 }

@@ -26,6 +26,7 @@ use crate::process::{interrupts, local_reads, metrics_buffer};
 use crate::services::advisory::Waiter;
 use crate::services::notifications::deliver_after_commit;
 use crate::services::peers::SessionSource;
+use crate::services::sequences::Sequence;
 use crate::services::{Services, diagnosis};
 use crate::statistics::trace::Origin;
 
@@ -203,21 +204,19 @@ fn answer_shared(
         }
         Request::Blockers { process_id } => respond(services, &locks.blockers_of(process_id)),
         Request::NextValues { sequence, name, definition, left_over, wanted } => {
-            if let Some(values) = left_over {
-                sequences.give_back(sequence, values);
-            }
-            let (name, wanted) = (&name, wanted.max(1));
-            let values = sequences.next_values(services, sequence, name, &definition, wanted);
+            let sequence = Sequence { oid: sequence, name: &name, definition };
+            let values = sequences.next_values(services, sequence, left_over, wanted);
             respond(services, &sql_to_wire(values))
         }
         Request::OrderedValues(request) => {
             respond(services, &sql_to_wire(sequences.ordered_values(services, request)))
         }
         Request::ReturnValues { sequence, values } => {
-            respond(services, &sequences.give_back(sequence, values))
+            respond(services, &sql_to_wire(sequences.give_back(services, sequence, values)))
         }
         Request::SetValue { sequence, name, definition, value, is_called } => {
-            let set = sequences.set_value(services, sequence, &name, &definition, value, is_called);
+            let sequence = Sequence { oid: sequence, name: &name, definition };
+            let set = sequences.set_value(services, sequence, value, is_called);
             respond(services, &sql_to_wire(set))
         }
         Request::SequenceStates { sequences: wanted } => {

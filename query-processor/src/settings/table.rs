@@ -273,6 +273,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("primary_conninfo", Kind::Text, Context::Sighup, Effect::ReadOnly, "", "", "Replication / Standby Servers"),
     setting("primary_slot_name", Kind::Text, Context::Sighup, Effect::ReadOnly, "", "", "Replication / Standby Servers"),
     setting("quorate.concurrency", Kind::Enum(&["optimistic", "locking"]), Context::User, Effect::Applied, "", "optimistic", "Client Connection Defaults / Statement Behavior"),
+    setting("quorate.default_sequence_order", Kind::Bool, Context::User, Effect::Applied, "", "off", "Client Connection Defaults / Statement Behavior"),
     setting("quorate.disabled_rules", Kind::Text, Context::User, Effect::Applied, "", "", "Query Tuning / Planner Method Configuration"),
     setting("quorate.max_active_statements", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::Superuser, Effect::Applied, "", "0", "Resource Usage / Role Limits"),
     setting("quorate.max_advisory_locks", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::Superuser, Effect::Applied, "", "0", "Resource Usage / Role Limits"),

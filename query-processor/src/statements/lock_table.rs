@@ -138,6 +138,7 @@ fn resolve(environment: &StatementEnvironment, lock: &LockTable) -> SqlResult<Ve
 }
 
 pub async fn lock_tables(session: &mut Session, lock: &LockTable) -> SqlResult<UtilityResult> {
+    session.cell.fetched_values.note_lock();
     if session.functions.role().is_none() {
         session.block.require_explicit("LOCK TABLE")?;
     }

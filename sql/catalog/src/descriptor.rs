@@ -492,6 +492,9 @@ pub struct View {
     pub updatable: Vec<AttributeNumber>,
 }
 
+/// The entry in [`Relation::options`] of a sequence with the option ORDER.
+const ORDERED: &str = "ordered";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
     pub type_oid: Oid,
@@ -728,7 +731,7 @@ impl Relation {
         self.index_statistics.clear();
         // Only these table options have an effect. Removing the others hides no change to a view,
         // because every view option that has an effect is also stored in `self.view`.
-        self.options.retain(|(name, _)| name == "home_region" || name == "placement");
+        self.options.retain(|(name, _)| ["home_region", "placement", ORDERED].contains(&&name[..]));
         for column in &mut self.columns {
             (column.comment, column.statistics_target) = (None, None);
             column.options.retain(|(name, _)| name == MERGE.0);
@@ -800,6 +803,16 @@ impl Relation {
     /// Whether the table is partitioned. Its rows are then stored in its partitions.
     pub fn is_partitioned(&self) -> bool {
         self.partitioning.is_some()
+    }
+
+    /// Whether the relation is a sequence with the option ORDER.
+    pub fn is_ordered(&self) -> bool {
+        self.options.iter().any(|(name, _)| name == ORDERED)
+    }
+
+    pub fn set_ordered(&mut self, is_ordered: bool) {
+        self.options.retain(|(name, _)| name != ORDERED);
+        self.options.extend(is_ordered.then(|| (ORDERED.to_owned(), "true".to_owned())));
     }
 
     /// Whether the relation belongs to one session.

@@ -1,5 +1,6 @@
 //! Recognizes DDL statements and routes each to the function that runs it.
 
+use catalog::pg_catalog::constraints::ORDER_LABEL;
 use syntax::ast::{ObjectType, SecurityLabel, Statement};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -166,6 +167,9 @@ pub(crate) fn run_statement(ddl: &mut DdlContext<'_>, statement: &Statement) -> 
         Statement::CreateCast(create) => cast::create_cast(ddl, create),
         Statement::CreatePublication(create) => publication::create_publication(ddl, create),
         Statement::AlterPublication(alter) => publication::alter_publication(ddl, alter),
+        Statement::SecurityLabel(label) if label.provider.as_deref() == Some(ORDER_LABEL.0) => {
+            crate::sequence::set_label(ddl, label)
+        }
         Statement::SecurityLabel(label) => Err(no_label_provider(label)),
         Statement::CreatePolicy(create) => policy::create_policy(ddl, create),
         Statement::AlterPolicy(alter) => policy::alter_policy(ddl, alter),

@@ -1,7 +1,11 @@
 //! CREATE and ALTER SEQUENCE, and the sequences behind serial and identity columns.
 
+use catalog::pg_catalog::constraints::ORDER_LABEL;
 use catalog::{AttributeNumber, Catalog, Column, Relation, RelationKind, Sequence};
-use syntax::ast::{AlterSequence, CreateSequence, ObjectName, SequenceOption};
+use protocol::Feature;
+use syntax::ast::{
+    AlterSequence, CreateSequence, ObjectName, ObjectType, SecurityLabel, SequenceOption,
+};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
 use crate::context::{DdlContext, Rows, Scope};
@@ -25,6 +29,7 @@ struct ParsedOptions {
     owned_by: Option<ObjectName>,
     name: Option<ObjectName>,
     logged: Option<bool>,
+    order: Option<bool>,
 }
 
 fn invalid<T>(message: impl Into<String>) -> SqlResult<T> {
@@ -90,9 +95,18 @@ fn parse_options(
             SequenceOption::OwnedBy(name) => set_once(&mut parsed.owned_by, name.clone())?,
             SequenceOption::SequenceName(name) => set_once(&mut parsed.name, name.clone())?,
             SequenceOption::Logged(logged) => set_once(&mut parsed.logged, *logged)?,
+            SequenceOption::Order(order) => set_once(&mut parsed.order, *order)?,
         }
     }
     Ok(parsed)
+}
+
+fn set_order(scope: &Scope<'_>, sequence: &mut Relation, is_ordered: bool) -> SqlResult<()> {
+    if is_ordered {
+        scope.environment().require_version(Feature::OrderedSequences, "an ordered sequence")?;
+    }
+    sequence.set_ordered(is_ordered);
+    Ok(())
 }
 
 /// A new sequence's descriptor, not yet in the catalog.
@@ -125,7 +139,7 @@ fn build_sequence(
         not_null: true,
         ..new_column(number, name, SqlType::new(type_oid))
     };
-    Ok(Relation {
+    let mut relation = Relation {
         columns: vec![
             column(1, "last_value", oid::INT8),
             column(2, "log_cnt", oid::INT8),
@@ -133,7 +147,10 @@ fn build_sequence(
         ],
         sequence: Some(sequence),
         ..new_relation(oid, schema, name, owner, RelationKind::Sequence)
-    })
+    };
+    let default = scope.environment().evaluation().setting("quorate.default_sequence_order")?;
+    set_order(scope, &mut relation, parsed.order.unwrap_or(default.as_deref() == Some("on")))?;
+    Ok(relation)
 }
 
 /// Creates the sequence of a serial or identity column.
@@ -292,6 +309,19 @@ pub(crate) fn alter_sequence(ddl: &mut DdlContext<'_>, alter: &AlterSequence) ->
     set_sequence_options(ddl, relation.oid, &alter.options)
 }
 
+/// `SECURITY LABEL FOR quorate`, which is how pg_dump restores the option ORDER.
+pub(crate) fn set_label(ddl: &mut DdlContext<'_>, label: &SecurityLabel) -> SqlResult<()> {
+    let text = label.label.as_deref();
+    if label.object_type != ObjectType::Sequence || text.is_some_and(|text| text != ORDER_LABEL.1) {
+        return invalid("the only label of provider \"quorate\" is 'ordered', on a sequence");
+    }
+    let name = lookup::referenced_name(&label.object)?;
+    let (location, options) = (name.location, vec![SequenceOption::Order(text.is_some())]);
+    alter_sequence(ddl, &AlterSequence { name, if_exists: false, options, location })?;
+    ddl.effects_mut().set_tag("SECURITY LABEL");
+    Ok(())
+}
+
 /// Applies `options`, as given in ALTER SEQUENCE, to an existing sequence.
 pub(crate) fn set_sequence_options(
     ddl: &mut DdlContext<'_>,
@@ -304,6 +334,9 @@ pub(crate) fn set_sequence_options(
         set_owned_by(ddl.scope(), &mut relation, owner)?;
     }
     relation.marks.unlogged = parsed.logged.map_or(relation.marks.unlogged, |logged| !logged);
+    if let Some(order) = parsed.order {
+        set_order(ddl.scope(), &mut relation, order)?;
+    }
     let Some(descriptor) = &mut relation.sequence else {
         return Ok(());
     };

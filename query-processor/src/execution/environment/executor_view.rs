@@ -42,7 +42,7 @@ impl Environment for StatementEnvironment {
     }
 
     fn draws_remotely(&self) -> bool {
-        self.transaction.is_locking() && self.services.node.others_commit()
+        self.services.node.others_commit()
     }
 
     fn expect_sequence_values(&self, sequence: Oid, count: usize) {

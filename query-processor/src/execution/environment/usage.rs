@@ -16,10 +16,8 @@ pub struct StatementUsage {
     /// A lower bound on the bytes of bulk-loaded rows that this statement has already committed
     /// ahead of the transaction's COMMIT.
     flushed_bytes: AtomicUsize,
-    /// For each sequence, how many values the statement has drawn. Values are counted only in
-    /// locking mode, and only while other nodes commit too. In that case a sequence hands out its
-    /// values in one cluster-wide order, through the session's `fetched_values`, which needs this
-    /// count.
+    /// For each sequence, how many values the statement has drawn. Only ordered values are counted,
+    /// because the session's `fetched_values` fetches those ahead.
     sequence_draws: Mutex<HashMap<Oid, Draws>>,
     /// The rows of the views that ask all nodes, by view and role. A subquery may scan one many times.
     cluster_views: Mutex<Vec<((Oid, Oid), Vec<Row>)>>,

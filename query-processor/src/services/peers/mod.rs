@@ -24,7 +24,7 @@ use crate::services::Services;
 use crate::services::commit::reservations::Reservation;
 use crate::services::diagnosis::{self, Question, Report};
 use crate::services::pressure::Pressure;
-use crate::services::sequences::{BlockPosition, OrderedRequest, ValueRange, ValuesRequest};
+use crate::services::sequences::{self, BlockPosition, ValueRange, ValuesRequest};
 
 pub use sessions::{SessionFilter, Signal};
 
@@ -168,8 +168,7 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             Response::CaughtUp
         }
         Request::SequenceBlocks(oids) => {
-            let blocks = &services.shared.sequences;
-            Response::SequenceBlocks(oids.iter().filter_map(|oid| blocks.position(*oid)).collect())
+            Response::SequenceBlocks(sequences::positions(&services, &oids).await)
         }
         Request::Reserve(reservation) => {
             services.reservations.reserve(reservation).await;
@@ -184,11 +183,10 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
             Response::Diagnosis(runtime::spawn_blocking(report).await.ok()?)
         }
         Request::OrderedValues(values) => {
-            let request = OrderedRequest { values, home: None };
-            let serve = move || services.shared.sequences.serve_ordered(&services, request);
+            let serve = move || sequences::serve_ordered(&services, values);
             // On an error, send no response. The requesting node then reserves a block of values
             // itself, and reports the error if it recurs there.
-            Response::OrderedValues(runtime::spawn_blocking(serve).await.ok()?.ok()?)
+            Response::OrderedValues(runtime::spawn_blocking(serve).await.ok()??)
         }
     })
 }

@@ -1,4 +1,4 @@
-//! `pg_constraint`, `pg_sequence`, `pg_description`.
+//! `pg_constraint`, `pg_sequence`, `pg_description`, `pg_seclabel`.
 
 use types::{Datum, Oid, Row, oid};
 
@@ -378,6 +378,24 @@ pub fn pg_description(scope: &Scope<'_>) -> Vec<Row> {
             vec![Datum::Oid(object), Datum::Oid(class), Datum::Int4(part), text(&comment)]
         })
         .collect()
+}
+
+/// The provider and the label that stand for a sequence's option ORDER. pg_dump knows no such option,
+/// but it dumps security labels.
+pub const ORDER_LABEL: (&str, &str) = ("quorate", "ordered");
+
+/// The rows of `pg_seclabel`, or of the view `pg_seclabels`, which adds the names.
+pub fn pg_seclabel(scope: &Scope<'_>) -> Vec<Row> {
+    let label = |sequence: &Relation| {
+        let mut row = vec![Datum::Oid(sequence.oid), Datum::Oid(CLASS_CATALOG), Datum::Int4(0)];
+        if scope.relation.name == "pg_seclabels" {
+            let name = crate::quote_identifier(&sequence.name);
+            row.extend([text("sequence"), Datum::Oid(sequence.schema), text(&name)]);
+        }
+        row.extend([text(ORDER_LABEL.0), text(ORDER_LABEL.1)]);
+        row
+    };
+    scope.user_relations().filter(|one| one.is_ordered()).map(|one| label(one)).collect()
 }
 
 pub fn pg_shdescription(scope: &Scope<'_>) -> Vec<Row> {

@@ -58,6 +58,7 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_constraint" => constraints::pg_constraint(scope),
         "pg_depend" => dependencies::pg_depend(scope),
         "pg_rewrite" => view_rules::pg_rewrite(scope),
+        "pg_seclabel" | "pg_seclabels" => constraints::pg_seclabel(scope),
         "pg_sequence" => constraints::pg_sequence(scope),
         "pg_description" => {
             let mut rows = constraints::pg_description(scope);
@@ -117,9 +118,8 @@ fn base_rows(scope: &Scope<'_>) -> SqlResult<Vec<Row>> {
         "pg_cursors" => activity::pg_cursors(scope),
         "pg_locks" => activity::pg_locks(scope),
         "pg_stat_statements" | "pg_stat_statements_info" => activity::statement_statistics(scope),
-        "pg_hba_file_rules" => scope.context.system_rows("pg_hba_file_rules").unwrap_or_default(),
-        "pg_ident_file_mappings" => {
-            scope.context.system_rows("pg_ident_file_mappings").unwrap_or_default()
+        name @ ("pg_hba_file_rules" | "pg_ident_file_mappings") => {
+            scope.context.system_rows(name).unwrap_or_default()
         }
         "pg_timezone_names" => activity::pg_timezone_names(scope),
         "pg_stat_all_tables" | "pg_statio_all_tables" | "pg_stat_xact_all_tables" => {

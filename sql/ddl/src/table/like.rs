@@ -182,12 +182,14 @@ fn copy_column(
             let like_sequence = old
                 .owned_sequence
                 .and_then(|sequence| ddl.catalog().relation(sequence))
-                .and_then(|relation| relation.sequence.clone());
-            if let (Some(oid), Some(source)) = (column.owned_sequence, like_sequence) {
+                .and_then(|relation| Some((relation.sequence.clone()?, relation.is_ordered())));
+            if let (Some(oid), Some((source, is_ordered))) = (column.owned_sequence, like_sequence)
+            {
                 ddl.update_relation(oid, |relation| {
                     let owned_by = Some((table.oid, number));
                     relation.sequence =
                         Some(catalog::Sequence { owned_by, generation: 0, ..source });
+                    relation.set_ordered(is_ordered);
                 })?;
             }
         }

@@ -302,6 +302,8 @@ pub enum SequenceOption {
     OwnedBy(ObjectName),
     SequenceName(ObjectName),
     Logged(bool),
+    /// `ORDER` or `NO ORDER`, which PostgreSQL does not have.
+    Order(bool),
 }
 
 #[derive(Debug, Clone, PartialEq)]

@@ -739,6 +739,7 @@ impl Parser<'_> {
             "maxvalue",
             "minvalue",
             "no",
+            "order",
             "start",
             "sequence",
         ]

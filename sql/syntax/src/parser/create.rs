@@ -211,6 +211,7 @@ impl Parser<'_> {
             "maxvalue",
             "minvalue",
             "no",
+            "order",
             "owned",
             "sequence",
             "start",
@@ -229,11 +230,13 @@ impl Parser<'_> {
             }
             Some("maxvalue") => SequenceOption::MaxValue(Some(self.number()?)),
             Some("minvalue") => SequenceOption::MinValue(Some(self.number()?)),
-            Some("no") => match self.expect_any(&["maxvalue", "minvalue", "cycle"])? {
+            Some("no") => match self.expect_any(&["maxvalue", "minvalue", "cycle", "order"])? {
                 "maxvalue" => SequenceOption::MaxValue(None),
                 "minvalue" => SequenceOption::MinValue(None),
+                "order" => SequenceOption::Order(false),
                 _ => SequenceOption::Cycle(false),
             },
+            Some("order") => SequenceOption::Order(true),
             Some("owned") => {
                 self.expect("by")?;
                 SequenceOption::OwnedBy(self.object_name()?)

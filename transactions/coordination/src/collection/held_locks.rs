@@ -87,14 +87,17 @@ pub struct Collection<M, S> {
     pub locks: Vec<Collected<M>>,
     /// The searches that rely on collected announcements, each with the timestamp at which it has read.
     pub searches: Vec<(S, Timestamp)>,
-    /// The first snapshot that a nested statement has taken after one of the locks.
+    /// The oldest snapshot on which a nested statement or a sequence value has relied after one of the locks.
     pub nested_snapshot: Option<Timestamp>,
+    /// Whether one of the locks is on an existing row, rather than on a new key.
+    locks_row: bool,
     bytes: usize,
 }
 
 impl<M, S> Default for Collection<M, S> {
     fn default() -> Collection<M, S> {
-        Collection { locks: Vec::new(), searches: Vec::new(), nested_snapshot: None, bytes: 0 }
+        let (locks, searches) = (Vec::new(), Vec::new());
+        Collection { locks, searches, nested_snapshot: None, locks_row: false, bytes: 0 }
     }
 }
 
@@ -238,6 +241,7 @@ impl<M, S> HeldLocks<M, S> {
         let lock = RowLock { key: key.clone(), mode, sequence, is_kept: true };
         collection.locks.push(Collected { lock, read_at, claims, before });
         collection.bytes += key.len();
+        collection.locks_row |= !matches!(mode, Mode::KeyWrite | Mode::Probe);
     }
 
     /// Keeps `search`, whose size is `bytes`, if its announcement may only have been collected.
@@ -254,6 +258,15 @@ impl<M, S> HeldLocks<M, S> {
         let mut collection = self.collection.lock();
         if !collection.locks.is_empty() {
             collection.nested_snapshot.get_or_insert(snapshot);
+        }
+    }
+
+    /// Reports a sequence value that follows those of the commits up to `follows`.
+    pub fn note_sequence_value(&self, follows: Timestamp) {
+        let mut collection = self.collection.lock();
+        if collection.locks_row {
+            let oldest = collection.nested_snapshot.map_or(follows, |known| known.min(follows));
+            collection.nested_snapshot = Some(oldest);
         }
     }
 

@@ -245,6 +245,11 @@ impl<'a> Planner<'a> {
                 let (of, options) = (self.new.type_name(new.type_oid, -1)?, sequence_options(new));
                 self.add(Step::Finish, format!("ALTER SEQUENCE {name} AS {of} {options}"));
             }
+            if before.is_ordered() != after.is_ordered() {
+                let order = if after.is_ordered() { "ORDER" } else { "NO ORDER" };
+                self.add(Step::Finish, format!("ALTER SEQUENCE {name} {order}"));
+                created.set_ordered(after.is_ordered());
+            }
             if old.owned_by != new.owned_by {
                 let column = new.owned_by.and_then(|(table, column)| {
                     let table = self.new.catalog.relation(table)?;

@@ -42,8 +42,8 @@ const ROW_STORED: &str = "notifications: stored as a row";
 const BUGS: &[Bug] = &[
     Bug {
         description: "LISTEN starts at the watermark",
-        plan: "notifications:regions",
-        seed: 2,
+        plan: "notifications:clocks",
+        seed: 1,
         fault: "Notification lost",
         inject: || Mutation::ListenFromWatermark.inject(),
     },

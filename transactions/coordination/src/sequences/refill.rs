@@ -2,15 +2,13 @@
 //! for a commit.
 
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver};
 
-use catalog::Sequence;
-use types::{Oid, SqlError, sqlstate};
+use tokio::sync::oneshot::{self, Receiver};
+use types::{SqlError, sqlstate};
 
-use crate::services::Services;
-use crate::services::sequences::counter::reserve;
-use crate::services::sequences::rows::Stored;
-use crate::shortcuts::Shortcut;
+use super::counter::reserve;
+use super::rows::Stored;
+use super::{Host, Sequence};
 
 /// A sequence is refilled only if it has room for this many blocks. Its last values are left to the
 /// nodes that need them.
@@ -27,20 +25,19 @@ pub struct Reserved {
 /// dropped since it had the state `known`, if it is near its limit, or if the commit fails. `nextval`
 /// then reserves values itself when it needs them, and reports any error.
 pub fn start(
-    services: &Services,
-    oid: Oid,
-    definition: Sequence,
+    host: &dyn Host,
+    Sequence { oid, definition, .. }: Sequence<'_>,
     known: Stored,
     size: i64,
 ) -> Receiver<Reserved> {
-    let (sender, receiver) = mpsc::sync_channel(1);
-    if !Shortcut::PrefetchedSequences.is_on() {
+    let (sender, receiver) = oneshot::channel();
+    if !host.refills() {
         return receiver;
     }
-    let (storage, committer) = (Arc::clone(&services.storage), Arc::clone(&services.committer));
-    services.spawn(async move {
+    let (storage, committer) = (Arc::clone(host.storage()), Arc::clone(host.committer()));
+    host.spawn(Box::pin(async move {
         let make = |tau| {
-            let stored = Stored::read_from(&*storage, oid, tau)?;
+            let stored = Stored::read(&*storage, oid, tau)?;
             let (from, spare) = (stored.counter(&definition)?, size.saturating_mul(SPARE_BLOCKS));
             let has_room = reserve(from, &definition, spare).is_some_and(|all| all.1 == spare);
             let Some((first, count, counter)) =
@@ -54,9 +51,9 @@ pub fn start(
         };
         match committer.run_internal_transaction(make).await {
             // The send fails only if the block was discarded in the meantime.
-            Ok(reserved) => drop(sender.try_send(reserved)),
+            Ok(reserved) => drop(sender.send(reserved)),
             Err(error) => tracing::debug!(%error, oid, "did not reserve sequence values ahead"),
         }
-    });
+    }));
     receiver
 }

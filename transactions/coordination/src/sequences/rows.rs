@@ -15,16 +15,16 @@
 //! only if it read the counter before the DDL committed and would itself commit afterwards.
 
 use bytes::Bytes;
+use commit::errors;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Write};
-use protocol::{Feature, Timestamp};
+use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
-use crate::errors;
-use crate::services::Services;
-use crate::services::sequences::counter::{Counter, decode, encode};
+use super::counter::{Counter, decode, encode};
+use super::{Definition, Mutation};
 
 /// Suffixes that are appended to the key of a sequence's counter to form two more keys. The `EPOCH`
 /// key holds a value that `setval` and RESTART replace. The `FENCE` key has no row; it makes DDL
@@ -52,15 +52,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub fn read(services: &Services, sequence: Oid, tau: Timestamp) -> SqlResult<Stored> {
-        Stored::read_from(&*services.storage, sequence, tau)
-    }
-
-    pub fn read_from(
-        storage: &dyn ReadStorage,
-        sequence: Oid,
-        tau: Timestamp,
-    ) -> SqlResult<Stored> {
+    pub fn read(storage: &dyn ReadStorage, sequence: Oid, tau: Timestamp) -> SqlResult<Stored> {
         let read = |key: Bytes| storage.get(&key, tau).map_err(errors::from_read);
         Ok(Stored { counter: read(key(sequence))?, epoch: read(suffixed(sequence, EPOCH))? })
     }
@@ -79,7 +71,7 @@ impl Stored {
         Stored { counter: Some(encode(counter)), ..self }
     }
 
-    pub fn counter(&self, definition: &catalog::Sequence) -> SqlResult<Counter> {
+    pub fn counter(&self, definition: &Definition) -> SqlResult<Counter> {
         self.counter.as_deref().map_or_else(|| Ok(Counter::new(definition)), decode)
     }
 
@@ -87,25 +79,26 @@ impl Stored {
     /// that every `setval` and RESTART replaces.
     pub fn has_current_epoch(
         &self,
-        services: &Services,
+        storage: &dyn ReadStorage,
         sequence: Oid,
         tau: Timestamp,
     ) -> SqlResult<bool> {
-        Ok(services.read_row(&suffixed(sequence, EPOCH), tau)? == self.epoch)
+        Ok(storage.get(&suffixed(sequence, EPOCH), tau).map_err(errors::from_read)? == self.epoch)
     }
 
     /// The writes that store this sequence state when a block of values is reserved or `setval` is
     /// called.
     pub fn update(&self, sequence: Oid) -> Vec<Write> {
-        self.writes(sequence, Some(ConflictClass::Exclusive), ConflictClass::Read)
+        let is_checked = !Mutation::ReserveWithoutConflict.is_active();
+        self.writes(sequence, is_checked.then_some(ConflictClass::Exclusive), ConflictClass::Read)
     }
 
     /// The writes with which DDL replaces the sequence's stored state.
-    pub fn overwrite(&self, services: &Services, sequence: Oid) -> Vec<Write> {
+    pub fn overwrite(&self, version: ClusterVersion, sequence: Oid) -> Vec<Write> {
         // DDL must conflict with concurrent reservations of sequence values. The `FENCE` key
         // normally causes that conflict, but nodes of cluster version 1 do not check it. At that
         // version, the write of the counter must therefore cause the conflict.
-        let counter = (!services.has(Feature::SequenceFences)).then_some(ConflictClass::Exclusive);
+        let counter = (!version.has(Feature::SequenceFences)).then_some(ConflictClass::Exclusive);
         self.writes(sequence, counter, ConflictClass::Exclusive)
     }
 

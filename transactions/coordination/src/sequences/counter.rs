@@ -1,8 +1,10 @@
 //! The counter of a sequence: its arithmetic and its stored form.
 
 use bytes::Bytes;
-use catalog::Sequence;
+
 use types::{SqlError, SqlResult, sqlstate};
+
+use super::Definition;
 
 /// The stored position of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +18,7 @@ pub struct Counter {
 
 impl Counter {
     /// The counter of an unused sequence.
-    pub fn new(definition: &Sequence) -> Counter {
+    pub fn new(definition: &Definition) -> Counter {
         Counter::restarted(definition.start)
     }
 
@@ -32,7 +34,7 @@ impl Counter {
 
     /// The counter after `setval`.
     pub fn set(
-        definition: &Sequence,
+        definition: &Definition,
         name: &str,
         value: i64,
         is_called: bool,
@@ -63,7 +65,7 @@ impl Counter {
     }
 
     /// The sequence's `last_value` and `is_called`, as SQL shows them.
-    pub fn shown(&self, definition: &Sequence) -> (i64, bool) {
+    pub fn shown(&self, definition: &Definition) -> (i64, bool) {
         let (first, last) = match definition.increment > 0 {
             true => (definition.minimum, definition.maximum),
             false => (definition.maximum, definition.minimum),
@@ -95,7 +97,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Counter> {
     Ok(Counter { next, exhausted: bytes[9] & 1 != 0, is_called: bytes[9] & 2 != 0 })
 }
 
-pub fn limit_error(definition: &Sequence, name: &str) -> SqlError {
+pub fn limit_error(definition: &Definition, name: &str) -> SqlError {
     let (word, bound) = if definition.increment > 0 {
         ("maximum", definition.maximum)
     } else {
@@ -111,7 +113,7 @@ pub fn limit_error(definition: &Sequence, name: &str) -> SqlError {
 /// if the sequence is exhausted.
 pub fn reserve(
     counter: Counter,
-    definition: &Sequence,
+    definition: &Definition,
     wanted: i64,
 ) -> Option<(i64, i64, Counter)> {
     let wrapped = if definition.increment > 0 { definition.minimum } else { definition.maximum };
@@ -150,8 +152,8 @@ pub fn reserve(
 mod tests {
     use super::*;
 
-    fn definition(increment: i64, minimum: i64, maximum: i64, cycle: bool) -> Sequence {
-        Sequence {
+    fn definition(increment: i64, minimum: i64, maximum: i64, cycle: bool) -> Definition {
+        Definition {
             type_oid: types::oid::INT8,
             start: minimum,
             increment,
