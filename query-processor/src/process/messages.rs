@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use catalog::{AdvisoryKey, Sequence, SessionActivity};
+use catalog::{AdvisoryKey, SessionActivity};
 use protocol::pushdown::{Columns, Pushdown, RangeReads};
 use protocol::storage::Direction;
 use protocol::transaction::{
@@ -77,7 +77,7 @@ pub fn protocol() -> String {
         schema: vec![SchemaUse::DefinitionAndRows(table)],
     };
     let outcome = Outcome::Refused(Refusal::Data { table, key, winner: None });
-    let sequence = Sequence {
+    let sequence = Definition {
         type_oid: 20,
         start: 1,
         increment: 1,
