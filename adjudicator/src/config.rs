@@ -6,6 +6,9 @@ use protocol::threshold::Threshold;
 /// The default of [`Config::min_run_keys`].
 const MIN_RUN_KEYS: Threshold = Threshold::new(1_024, 2..=16);
 
+/// The default of [`Config::max_entry_bytes`].
+const MAX_ENTRY_BYTES: Threshold = Threshold::new(8 << 20, 256..=4_096);
+
 /// How far back the conflict history reaches: 6 minutes. A transaction with an older snapshot is
 /// validated against storage instead.
 pub const HISTORY_AGE_NANOS: u64 = 6 * 60 * 1_000_000_000;
@@ -56,6 +59,8 @@ pub struct Config {
     /// If a transaction has at least this many keys on the shard, the conflict history and the
     /// fences keep them as one sorted run instead of one entry for each key.
     pub min_run_keys: usize,
+    /// The maximum size of the log of recently written index entries.
+    pub max_entry_bytes: usize,
     /// The maximum number of outcomes kept for repeated requests and status queries.
     pub max_outcomes: usize,
     /// The maximum number of tables in the schema history, which records when each table's
@@ -101,6 +106,7 @@ impl Default for Config {
             assumed_keep_nanos: ASSUMED_KEEP_NANOS,
             max_keys: 1 << 17,
             min_run_keys: MIN_RUN_KEYS.get(),
+            max_entry_bytes: MAX_ENTRY_BYTES.get(),
             max_outcomes: 1 << 17,
             max_tables: 1 << 16,
             max_prepared: 4_096,
@@ -173,4 +179,9 @@ pub enum Mutation {
     /// Injected bug: a new leader adopts the conflict history that the old leader handed over,
     /// although the old leader has appended to the journal since sending it.
     AdoptAtAnyPosition,
+    /// Injected bug: the check of an index range ignores the entries that have no conflict class.
+    IgnoreIndexEntries,
+    /// Injected bug: an index range is checked although the shard has forgotten some of the entries
+    /// that were written since the snapshot.
+    IgnoreEntryFloor,
 }

@@ -34,6 +34,7 @@
 //! | `handover` | the state that moves in a planned leader transfer |
 //! | `fences` | locks on the keys of undecided transactions |
 //! | `outcomes` | recent outcomes, for repeated requests |
+//! | `index_entries` | the recent writes to non-unique indexes, for the ranges that SERIALIZABLE has read |
 //! | `schema_history` | the last schema and row change of each table |
 //! | `conflict_history` | the last commits of each key |
 //! | `sorted_keys` | the keys of a large transaction, which the fences and the conflict history keep as a whole |
@@ -49,6 +50,7 @@ mod conflict_history;
 pub mod coordinator;
 mod fences;
 pub mod handover;
+mod index_entries;
 pub mod machine;
 mod metrics;
 mod outcomes;

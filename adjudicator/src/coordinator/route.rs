@@ -1,12 +1,15 @@
 //! Splits a transaction among its participating shards, and chooses the deciding shard.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use protocol::ShardId;
 use protocol::adjudication::{DecidingPart, Part, Prepare, ShardMessage};
 use protocol::key::{PRIMARY_INDEX, ShardMap, prefix};
 use protocol::run::CheckRunBuilder;
-use protocol::transaction::CommitRequest;
+use protocol::transaction::{CommitRequest, RangeCheck};
+
+use crate::index_entries::{self, ENTRY_CLASS, indexed_table, is_entry};
 
 /// The participants of a transaction, each with the keys that it validates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +34,7 @@ impl Route {
             );
         }
         for range in &request.ranges {
-            for shard in map.shards_of_range(&range.start, &range.end) {
+            for shard in shards_of_range(range, map) {
                 parts.entry(shard).or_default().ranges.push(range.clone());
             }
         }
@@ -55,7 +58,7 @@ impl Route {
         let deciding_shard = choose_deciding_shard(&parts, nearest)?;
         assert!(parts.contains_key(&deciding_shard), "the deciding shard is a participant");
         debug_assert_eq!(
-            parts.values().map(|part| part.keys.len()).sum::<usize>(),
+            parts.values().map(checked_keys).sum::<usize>(),
             request.checked_keys().count(),
             "one shard validates each key"
         );
@@ -100,16 +103,34 @@ fn only_shard(request: &CommitRequest, map: &ShardMap) -> Option<ShardId> {
     })
 }
 
-/// The keys that each shard validates. They are measured first, so that no buffer has to grow.
+/// The shards that may have seen a write in `range`. An index entry goes to the shard of a row.
+fn shards_of_range(range: &RangeCheck, map: &ShardMap) -> Vec<ShardId> {
+    match indexed_table(&range.start) {
+        Some(table) => {
+            map.shards_of_range(&prefix(table, PRIMARY_INDEX), &prefix(table, PRIMARY_INDEX + 1))
+        }
+        None => map.shards_of_range(&range.start, &range.end),
+    }
+}
+
+fn checked_keys(part: &Part) -> usize {
+    part.keys.iter().filter(|key| !is_entry(key)).count()
+}
+
+/// The keys and index entries that each shard validates. They are measured first, so that no buffer
+/// has to grow.
 fn keys_by_shard(request: &CommitRequest, map: &ShardMap) -> BTreeMap<ShardId, CheckRunBuilder> {
+    let checked = request.checked_keys().map(|(key, class)| (map.shard_of(key), key, class));
+    let entries = index_entries::of_request(request);
+    let all = checked.chain(entries.map(|(entry, row)| (map.shard_of(row), entry, ENTRY_CLASS)));
     let mut sizes: BTreeMap<ShardId, (usize, usize)> = BTreeMap::new();
-    for (key, _) in request.checked_keys() {
-        let (count, bytes) = sizes.entry(map.shard_of(key)).or_default();
+    for (shard, key, _) in all.clone() {
+        let (count, bytes) = sizes.entry(shard).or_default();
         (*count, *bytes) = (*count + 1, *bytes + key.len());
     }
     let mut keys = BTreeMap::new();
-    for (key, class) in request.checked_keys() {
-        let builder = keys.entry(map.shard_of(key)).or_insert_with_key(|shard| {
+    for (shard, key, class) in all {
+        let builder = keys.entry(shard).or_insert_with_key(|shard| {
             let (count, bytes) = sizes[shard];
             CheckRunBuilder::with_capacity(count, bytes)
         });
@@ -125,8 +146,7 @@ fn choose_deciding_shard(
     if let Some(nearest) = nearest.filter(|shard| parts.contains_key(shard)) {
         return Some(nearest);
     }
-    let most = parts.values().map(|part| part.keys.len()).max()?;
-    parts.iter().find(|(_, part)| part.keys.len() == most).map(|(shard, _)| *shard)
+    parts.iter().min_by_key(|(_, part)| Reverse(checked_keys(part))).map(|(shard, _)| *shard)
 }
 
 #[cfg(test)]
@@ -223,6 +243,32 @@ mod tests {
         let range = RangeCheck { start: Bytes::from_static(b"a"), end: Bytes::from_static(b"b") };
         serializable.ranges.push(range);
         assert_eq!(Route::new(&serializable, &map, None).expect("a route").parts.len(), 4);
+    }
+
+    /// Checks: I3
+    #[test]
+    fn index_entries_add_no_participant_and_reach_a_shard_that_checks_their_range() {
+        let map = ShardMap::new(4).with_homes(2);
+        let homed = protocol::key::homed_table(1, 2_001).expect("an id");
+        let in_index = |table, index, value: u8| -> Bytes {
+            [&prefix(table, index)[..], &[1; 9], &[value]].concat().into()
+        };
+        let mut writer = request(&[key(&map, 2, 0), in_index(homed, PRIMARY_INDEX, 0)]);
+        let plain = Route::new(&writer, &map, None).expect("a route");
+        for table in [TableId(2_000), TableId(2_002), homed] {
+            writer.writes.insert(&Write { key: in_index(table, 2, 5), value: None, class: None });
+        }
+        let route = Route::new(&writer, &map, None).expect("a route");
+        assert!(route.parts.keys().eq(plain.parts.keys()));
+        assert_eq!(route.deciding_shard, plain.deciding_shard);
+        for (table, shard, readers) in [(TableId(2_000), 2, 4), (homed, 5, 1)] {
+            let keys = &route.parts[&ShardId(shard)].keys;
+            let entries: Vec<_> = keys.iter().filter(is_entry).map(|(key, _)| key).collect();
+            assert_eq!(entries, [in_index(table, 2, 5)]);
+            let range = RangeCheck { start: in_index(table, 2, 5), end: in_index(table, 2, 6) };
+            let shards = shards_of_range(&range, &map);
+            assert!(shards.contains(&ShardId(shard)) && shards.len() == readers);
+        }
     }
 
     #[test]

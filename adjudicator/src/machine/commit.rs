@@ -28,6 +28,7 @@ use super::events::{Output, reply, unknown_outcome};
 use super::validation::{Footprint, Scope, Validation};
 use super::{Adjudicator, PendingCommit, WaitFor, Waiter};
 use crate::config::Mutation;
+use crate::index_entries;
 use crate::outcomes::Record;
 
 impl Adjudicator {
@@ -101,7 +102,9 @@ impl Adjudicator {
             schema: &request.schema,
             scope: Scope::SingleShard,
         };
-        match self.validate(&footprint, request.checked_keys()) {
+        let entries = index_entries::of_request(&request).map(|(entry, _)| entry);
+        let validation = self.validate(&footprint, request.checked_keys(), entries);
+        match validation {
             Validation::Refuse(refusal) => {
                 if self.must_raise_ceiling_to_abort(request.tau_start, &refusal) {
                     let needed = now.latest.max(request.tau_start.next());
@@ -132,6 +135,11 @@ impl Adjudicator {
                         request.id,
                     );
                 }
+                self.entries.record(
+                    index_entries::of_request(&request).map(|(entry, _)| entry),
+                    (tau_commit, request.id),
+                    self.history_cutoff(now),
+                );
                 self.record_schema(&request.schema, tau_commit);
                 let decided = DecidedTransaction {
                     id: request.id,
@@ -219,7 +227,7 @@ impl Adjudicator {
         self.floor = self.floor.max(floor.unwrap_or_default());
     }
 
-    fn record_each<'a>(
+    pub(super) fn record_each<'a>(
         &mut self,
         now: ClockReading,
         keys: impl Iterator<Item = (&'a [u8], ConflictClass)>,
@@ -233,7 +241,7 @@ impl Adjudicator {
         }
     }
 
-    fn history_cutoff(&self, now: ClockReading) -> Timestamp {
+    pub(super) fn history_cutoff(&self, now: ClockReading) -> Timestamp {
         now.earliest.minus_nanos(self.config.history_age_nanos)
     }
 

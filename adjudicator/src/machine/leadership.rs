@@ -107,6 +107,7 @@ impl Adjudicator {
         self.fail_close_requests(&reason.to_string(), outputs);
         self.early_votes.clear();
         self.history.clear();
+        self.entries.reset(Timestamp::ZERO);
         self.schema.clear();
     }
 }

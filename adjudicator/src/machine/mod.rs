@@ -44,6 +44,7 @@ use crate::config::Config;
 use crate::conflict_history::ConflictHistory;
 use crate::fences::Fences;
 use crate::handover::Transfer;
+use crate::index_entries::EntryLog;
 use crate::outcomes::Outcomes;
 use crate::schema_history::SchemaHistory;
 
@@ -116,6 +117,7 @@ pub struct Adjudicator {
     ceiling: Timestamp,
     last_position: Position,
     history: ConflictHistory,
+    entries: EntryLog,
     schema: SchemaHistory,
     outcomes: Outcomes,
     fences: Fences,
@@ -158,6 +160,7 @@ impl Adjudicator {
     pub fn new(shard: ShardId, config: Arc<Config>) -> Adjudicator {
         Adjudicator {
             history: ConflictHistory::new(config.max_keys, config.hash_seed),
+            entries: EntryLog::new(config.max_entry_bytes),
             schema: SchemaHistory::new(config.max_tables),
             outcomes: Outcomes::new(config.max_outcomes),
             lead_nanos: config.lead_nanos,
@@ -299,7 +302,7 @@ impl Adjudicator {
         (self.ceiling, self.last_position, self.is_raising_ceiling, &self.close_requests)
             .hash(hasher);
         self.history.fingerprint(hasher);
-        self.schema.hash(hasher);
+        (&self.entries, &self.schema).hash(hasher);
         self.outcomes.fingerprint(hasher);
         (&self.fences, &self.early_votes, &self.waiting).hash(hasher);
         (&self.batch, &self.in_flight, &self.orphaned_appends).hash(hasher);

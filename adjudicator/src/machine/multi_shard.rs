@@ -61,6 +61,7 @@ use super::validation::{Footprint, Scope, Validation};
 use super::{Adjudicator, WaitFor, Waiter};
 use crate::config::Mutation;
 use crate::fences::{FenceMode, Phase, Prepared, VoteTally};
+use crate::index_entries::is_entry;
 use crate::outcomes::Record;
 
 impl Adjudicator {
@@ -154,7 +155,10 @@ impl Adjudicator {
             schema: &prepare.part.schema,
             scope: Scope::MultiShard,
         };
-        match self.validate(&footprint, prepare.part.keys.iter()) {
+        let keys = prepare.part.keys.iter().filter(|key| !is_entry(key));
+        let entries = prepare.part.keys.iter().filter(is_entry).map(|(key, _)| key);
+        let validation = self.validate(&footprint, keys, entries);
+        match validation {
             Validation::Refuse(refusal) => {
                 if prepare.deciding_part.is_some()
                     && self.must_raise_ceiling_to_abort(prepare.tau_start, &refusal)
@@ -446,7 +450,17 @@ impl Adjudicator {
     }
 
     fn record_part(&mut self, now: ClockReading, prepared: &Prepared, tau_commit: Timestamp) {
-        self.record_keys(now, &prepared.part.keys, tau_commit, prepared.id);
+        let (keys, cutoff) = (&prepared.part.keys, self.history_cutoff(now));
+        let entries = keys.iter().filter(is_entry).map(|(key, _)| key);
+        self.entries.record(entries, (tau_commit, prepared.id), cutoff);
+        let checked = keys.iter().filter(|key| !is_entry(key));
+        match checked.clone().count() {
+            all if all == keys.len() => self.record_keys(now, keys, tau_commit, prepared.id),
+            few if few < self.config.min_run_keys => {
+                self.record_each(now, checked, tau_commit, prepared.id);
+            }
+            _ => self.record_keys(now, &checked.collect(), tau_commit, prepared.id),
+        }
         self.record_schema(&prepared.part.schema, tau_commit);
     }
 

@@ -117,6 +117,7 @@ impl Adjudicator {
             self.record_outcome(id, record, floor);
         }
         self.highest_used = highest_used.max(self.floor);
+        self.entries.reset(highest_used);
         self.transfer.has_adopted = true;
         true
     }

@@ -2,7 +2,7 @@
 //!
 //! | order | check | result |
 //! | --- | --- | --- |
-//! | 1 | `tau_start` is below the floor | refuse as *too old* |
+//! | 1 | `tau_start` is below the floor, or for an index range below that of the entry log | refuse as *too old* |
 //! | 2 | a key, table or range has a conflicting commit since `tau_start` | refuse |
 //! | 3 | a key, table or range is fenced by an undecided transaction | wait if this transaction is the older one, else refuse |
 //!
@@ -17,6 +17,7 @@ use super::Adjudicator;
 use crate::classes::Relation;
 use crate::config::Mutation;
 use crate::fences::{Blocker, Phase};
+use crate::index_entries::ENTRY_CLASS;
 
 /// The result of validating a transaction.
 pub(super) enum Validation {
@@ -44,13 +45,19 @@ pub(super) struct Footprint<'a> {
 
 impl Adjudicator {
     /// Checks a transaction against the floor, the commits since its snapshot, and the fences.
+    /// `entries` are the index entries that it writes without a conflict class.
     pub(super) fn validate<'a>(
         &mut self,
         footprint: &Footprint<'_>,
         keys: impl Iterator<Item = (&'a [u8], ConflictClass)> + Clone,
+        entries: impl Iterator<Item = &'a [u8]>,
     ) -> Validation {
-        if footprint.tau_start < self.floor {
-            return Validation::Refuse(Refusal::TooOld { floor: self.floor });
+        let floor = match self.config.is_mutated(Mutation::IgnoreEntryFloor) {
+            true => self.floor,
+            false => self.floor.max(self.entries.floor_for(footprint.ranges)),
+        };
+        if footprint.tau_start < floor {
+            return Validation::Refuse(Refusal::TooOld { floor });
         }
         let skip = self.config.is_mutated(Mutation::SkipWriteCheck);
         let checked = keys.clone().filter(move |(_, class)| !skip || *class == ConflictClass::Read);
@@ -72,10 +79,16 @@ impl Adjudicator {
                 return Validation::Refuse(data_conflict(key.into(), Some(found.writer)));
             }
         }
+        if let Some((key, writer)) =
+            self.entries.first_conflict(footprint.ranges, footprint.tau_start)
+            && !self.config.is_mutated(Mutation::IgnoreIndexEntries)
+        {
+            return Validation::Refuse(data_conflict(Bytes::copy_from_slice(key), Some(writer)));
+        }
         if self.fences.is_empty() {
             return Validation::Pass;
         }
-        self.check_fences(footprint, keys)
+        self.check_fences(footprint, keys.chain(entries.map(|key| (key, ENTRY_CLASS))))
     }
 
     fn check_fences<'a>(

@@ -22,6 +22,7 @@ pub enum Mutation {
     UncheckedStep,
     ForgetFailedStep,
     PublishBeforeSteps,
+    IgnoreStagedEntries,
     // The rules of revalidation.
     IgnoreChangedKeys,
     IgnoreDeletedKeys,

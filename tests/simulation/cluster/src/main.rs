@@ -32,7 +32,7 @@ struct Arguments {
     first: u64,
     /// The mix of faults to inject: a name from tests/simulation/plans, or a file. By default,
     /// consecutive seeds cycle through all mixes. `large`, or `large:NAME` for one mix, adds large and
-    /// long transactions.
+    /// long transactions. `indexed` and `indexed:NAME` add transactions that read index ranges.
     #[arg(long)]
     plan: Option<String>,
     #[arg(long, default_value_t = 2)]

@@ -58,6 +58,8 @@ impl Mutant {
             Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
+            Mutant::Adjudicator(Mutation::IgnoreIndexEntries | Mutation::IgnoreEntryFloor)
+            | Mutant::Commit(Rule::IgnoreStagedEntries) => Some("indexed:calm"),
             Mutant::Commit(_) => Some("large:calm"),
             Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
             Mutant::Reads(_) => Some("clocks"),
@@ -272,4 +274,7 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         "a scan waits only for pending writes of its first key",
         Mutant::Pending(Rule::IgnorePendingWritesInRange),
     ),
+    ("index ranges ignore unchecked entries", Mutant::Adjudicator(Mutation::IgnoreIndexEntries)),
+    ("index ranges ignore forgotten entries", Mutant::Adjudicator(Mutation::IgnoreEntryFloor)),
+    ("index ranges ignore staged entries", Mutant::Commit(Rule::IgnoreStagedEntries)),
 ];

@@ -281,6 +281,8 @@ pub struct Plan {
     pub has_standbys: bool,
     /// Whether the nodes run the [large workload](crate::large).
     pub has_large: bool,
+    /// Whether that workload consists of transactions that read and write a secondary index.
+    pub has_index: bool,
     /// The [coordination workloads](crate::coordination) that the nodes run.
     pub subjects: Vec<&'static str>,
     pub changes_placement: bool,
@@ -317,6 +319,11 @@ impl Plan {
                 });
                 return Plan::new(seed, base, mutant).map(|plan| plan.with_subjects(subjects));
             }
+        }
+        if let Some(rest) = mix.and_then(|name| name.strip_prefix("indexed"))
+            && (rest.is_empty() || rest.starts_with(':'))
+        {
+            return Plan::new(seed, Some(&format!("large{rest}")), mutant).map(Plan::with_index);
         }
         let base = match mix {
             Some("large") => large_mixes().nth(seed as usize % large_mixes().count()),
@@ -429,6 +436,7 @@ impl Plan {
             clocks_beyond: random.per_mille(mix.clocks_beyond),
             has_standbys: mix.standbys,
             has_large: false,
+            has_index: false,
             subjects: Vec::new(),
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
@@ -447,6 +455,12 @@ impl Plan {
         self.config.history_age_nanos = Random::new(!self.seed).pick(&[300, 1_000, 20_000]) * MILLI;
         let storm = if self.script.is_empty() { 20 * SECOND } else { self.storm };
         Plan { has_large: true, clients: 1, storm, tick: 10 * MILLI, ..self }
+    }
+
+    /// Lets some transactions outlast the adjudicators' log of index entries.
+    fn with_index(mut self) -> Plan {
+        self.config.max_entry_bytes = Random::new(self.seed.rotate_left(4)).pick(&[100, 1 << 20]);
+        Plan { has_index: true, ..self }
     }
 
     /// Makes time for the coordination workloads, whose leases last seconds.

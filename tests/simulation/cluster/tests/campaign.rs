@@ -193,6 +193,19 @@ fn large_and_long_transactions_are_atomic_and_isolated_and_leave_nothing_behind(
     }
 }
 
+/// Checks: I3
+#[test]
+fn index_ranges_see_every_writer_and_an_ignored_entry_is_detected() {
+    let (plan, seeds) = if is_long() { ("indexed", 30) } else { ("indexed:storm", 2) };
+    let done = assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(seeds) });
+    assert!(done.marks.contains_key("large: published"), "{:?}", done.marks);
+    for name in ["index ranges ignore unchecked entries", "index ranges ignore forgotten entries"] {
+        let broken = CampaignOptions { mutant: mutant(name), threads: 1, ..options(20) };
+        let failed = campaign(&broken, |_| {}).failed;
+        assert!(failed.iter().any(|run| run.faults[0].starts_with("Conflicts")), "{name}");
+    }
+}
+
 #[test]
 fn simulator_detects_the_first_third_of_the_omitted_rules_of_the_commit_crate() {
     assert_commit_mutants_are_detected(0);

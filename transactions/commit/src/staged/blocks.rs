@@ -461,13 +461,15 @@ impl BlockReader {
     }
 
     /// Returns the first of the large transaction's staged writes and locks that conflicts with a
-    /// read of `start..end`.
+    /// read of `start..end`. That includes the index entries that have no conflict class.
     pub fn conflict_in(&self, start: &Bytes, end: &Bytes) -> Result<Option<Claim>, ReadError> {
         let read = Claim::lock(start.clone(), ConflictClass::Read);
         let mut claims = self.range((start.clone(), end.clone()), Direction::Ascending, None);
-        claims
-            .find(|claim| claim.as_ref().map_or(true, |claim| claim.conflicts_with(&read)))
-            .transpose()
+        let conflicts = |claim: &Claim| {
+            claim.conflicts_with(&read)
+                || claim.write.is_some() && !Mutation::IgnoreStagedEntries.is_active()
+        };
+        claims.find(|claim| claim.as_ref().map_or(true, conflicts)).transpose()
     }
 }
 

@@ -24,7 +24,7 @@ use protocol::transaction::{
 use protocol::{TableId, Timestamp, TransactionId};
 use simulation_core::random::Random;
 
-use super::work::{self, CATALOG, EXCLUSION, FIRST_NEW_TABLE, ROWS, SHARED};
+use super::work::{self, CATALOG, EXCLUSION, FIRST_NEW_TABLE, INDEXED_VALUES, ROWS, SHARED};
 use super::{Intent, Read, Record, SharedRecord, Stage, Told, Transaction};
 use crate::fibers::block_on;
 use crate::node::Node;
@@ -54,6 +54,7 @@ impl Session {
             let _ = match (stage, self.random.below(100)) {
                 (Stage::Forming, _) => None,
                 (Stage::Ending | Stage::Auditing, _) => return,
+                (Stage::Running, draw) if self.node.plan.has_index => self.write_indexed(draw < 25),
                 (Stage::Running, 0..24) => self.write_rows(true),
                 (Stage::Running, 24..58) => self.write_rows(false),
                 (Stage::Running, 58..66) => self.write_index(),
@@ -209,6 +210,20 @@ impl Session {
         let mut open = self.begin()?;
         let seen = self.read(work::all_rows(EXCLUSION), open.snapshot)?;
         work::change_index(&mut open.intent, &mut self.random, open.number, &seen);
+        self.commit(open)
+    }
+
+    /// Reads the entries with one value of a non-unique index, and writes rows with any value.
+    fn write_indexed(&mut self, is_large: bool) -> Option<()> {
+        let mut open = self.begin()?;
+        let seen = self.read(work::entries(0, INDEXED_VALUES), open.snapshot)?;
+        let (_, first, end) = self.draw_rows(if is_large { 4 } else { 2 });
+        open.intent.is_large = is_large;
+        work::change_indexed(&mut open.intent, &mut self.random, open.number, (first, end), &seen);
+        if self.random.per_mille(700) {
+            let value = self.random.below(INDEXED_VALUES.into()) as u32;
+            open.intent.ranges.push(work::entries(value, value + 1));
+        }
         self.commit(open)
     }
 

@@ -20,6 +20,9 @@ pub const ROWS: u32 = 24;
 pub const EXCLUSION: TableId = TableId(3_002);
 /// Has a row for each new table whose transaction has committed.
 pub const CATALOG: TableId = TableId(3_003);
+/// Has a non-unique index, in which a row has one of [`INDEXED_VALUES`] values.
+pub const INDEXED: TableId = TableId(3_004);
+pub const INDEXED_VALUES: u32 = 6;
 pub const FIRST_NEW_TABLE: u32 = 4_000;
 
 pub fn key(table: TableId, row: u32) -> Bytes {
@@ -118,4 +121,39 @@ pub fn change_index(intent: &mut Intent, random: &mut Random, number: u32, seen:
 /// The key of an index entry, without the number of its row.
 pub fn indexed_part(entry: &Bytes) -> Bytes {
     entry.slice(..entry.len() - size_of::<u32>())
+}
+
+/// The entries of [`INDEXED`] with the values from `first` up to, but not including, `end`.
+pub fn entries(first: u32, end: u32) -> RangeCheck {
+    let key = |value: u32| [&prefix(INDEXED, 2)[..], &value.to_be_bytes()].concat().into();
+    RangeCheck { start: key(first), end: key(end) }
+}
+
+/// Inserts, moves or deletes the rows `first..end` of [`INDEXED`], whose entries are `seen`. As in SQL,
+/// the entries have no conflict class.
+pub fn change_indexed(
+    intent: &mut Intent,
+    random: &mut Random,
+    number: u32,
+    (first, end): (u32, u32),
+    seen: &[StoredRow],
+) {
+    let entry = |key, value| Claim { key, class: None, write: Some(value) };
+    for row in first..end {
+        let (row_key, suffix) = (key(INDEXED, row), row.to_be_bytes());
+        let old = seen.iter().map(|one| &one.key).find(|key| key.ends_with(&suffix));
+        let indexed = random.below(INDEXED_VALUES.into()) as u32;
+        let new: Bytes = [&entries(indexed, indexed).start[..], &suffix].concat().into();
+        let is_deleted = old.is_some() && random.per_mille(300);
+        if is_deleted {
+            intent.claims.push(deletion(row_key));
+        } else {
+            intent.claims.push(put(row_key, value(number, row), old.is_none()));
+            intent.claims.push(entry(new.clone(), Some(value(number, 1))));
+        }
+        let removed = old.filter(|old| is_deleted || **old != new);
+        intent.claims.extend(removed.map(|old| entry(old.clone(), None)));
+    }
+    intent.claims.sort_by(|left, right| left.key.cmp(&right.key));
+    intent.schema.push(SchemaUse::Rows(INDEXED));
 }
