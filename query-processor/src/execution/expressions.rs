@@ -89,7 +89,7 @@ pub fn describe_key(
     key: &[u8],
     formats: &Formats,
 ) -> Option<String> {
-    let index = index_of_key(relation, key)?;
+    let index = index_of_key(relation, key).filter(|index| index.is_ordered())?;
     let mut names = Vec::new();
     let mut columns = Vec::new();
     for part in &index.columns {
@@ -102,7 +102,13 @@ pub fn describe_key(
             nulls_first: part.nulls_first,
         });
     }
-    let values = encoding::decode_key(&key[PREFIX_BYTES..], &columns).ok()?;
+    // The primary key follows the values of an entry that is not unique.
+    let mut rest = &key[PREFIX_BYTES..];
+    let decode = |column| encoding::key::decode_column(&mut rest, column).ok();
+    let values: Vec<Datum> = columns.iter().map(decode).collect::<Option<_>>()?;
+    if index.primary && !rest.is_empty() {
+        return None;
+    }
     let mut shown = String::new();
     for (position, (value, column)) in values.iter().zip(&columns).enumerate() {
         if position > 0 {

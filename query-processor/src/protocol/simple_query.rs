@@ -115,6 +115,10 @@ async fn report_statement_end(
 /// Commits an implicit block, then sends the command tag of the last statement.
 async fn end_query_string(session: &mut Session) -> SqlResult<()> {
     let completion = session.simple_query.take_deferred_tag();
+    // The commit may wait, and the last statement's notices must not wait with it.
+    if session.client.has_due() {
+        Box::pin(send_due(session)).await;
+    }
     finish_implicit(session).await?;
     if let Some(tag) = completion {
         complete_statement(session, &tag);

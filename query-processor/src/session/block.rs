@@ -18,6 +18,7 @@ use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::{isolation_set_too_late, read_write_set_too_late};
 use crate::services::Services;
 use crate::services::notifications::ListenAction;
+use crate::settings::MODES;
 use crate::transaction::Transaction;
 use crate::transaction::state::TransactionState;
 
@@ -28,6 +29,9 @@ pub enum BlockKind {
     /// Opened by BEGIN.
     Explicit,
 }
+
+/// The name and the value of each setting in [`MODES`].
+pub type ModeValues = [(&'static str, Option<String>); MODES.len()];
 
 struct Savepoint {
     name: String,
@@ -40,6 +44,8 @@ pub struct Block {
     /// Whether a statement has failed. The block then accepts only ROLLBACK TO and the statements
     /// that end it.
     failed: bool,
+    /// The modes that AND CHAIN has passed on from the previous block.
+    chained_modes: Option<Box<ModeValues>>,
     age: Age,
     state: Arc<TransactionState>,
     transaction: Option<Arc<Transaction>>,
@@ -71,6 +77,7 @@ impl Block {
         Block {
             kind,
             failed: false,
+            chained_modes: None,
             age: Age::Now,
             state: cell.begin_transaction(started_at, modes),
             transaction: None,
@@ -85,6 +92,15 @@ impl Block {
             temporary_bytes: 0,
             charge: None,
         }
+    }
+
+    pub fn chained(self, modes: ModeValues) -> Block {
+        Block { chained_modes: Some(Box::new(modes)), ..self }
+    }
+
+    /// The modes with which the block began, unless they were the session's defaults.
+    pub fn chained_modes(&self) -> Option<&ModeValues> {
+        self.chained_modes.as_deref()
     }
 
     pub fn is_explicit(&self) -> bool {
@@ -174,6 +190,14 @@ impl Block {
     }
 
     pub fn start_transaction(&mut self, transaction: Arc<Transaction>, catalog: Arc<Catalog>) {
+        // Under SERIALIZABLE, a rollback to an earlier savepoint must keep the snapshot and its reads,
+        // because the client has seen them. Upholds: I3
+        if self.state.is_serializable() {
+            for Savepoint { mark, .. } in &mut self.savepoints {
+                mark.writes = Some(transaction.mark());
+                mark.session.catalog = Some(Arc::clone(&catalog));
+            }
+        }
         (self.transaction, self.catalog) = (Some(transaction), Some(catalog));
     }
 

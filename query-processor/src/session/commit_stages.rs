@@ -143,6 +143,7 @@ async fn finish_statements(
 /// Runs the deferred checks and triggers.
 async fn finish_deferred(session: &mut Session, transaction: &Arc<Transaction>) -> SqlResult<()> {
     transaction.finish_statement();
+    transaction.take_passed_checks(|_| true)?;
     // Checks and triggers may queue further ones. Those that lock the group of an exclusion
     // constraint run last, because other commits wait for these locks.
     while transaction.deferred_count() > 0 {

@@ -6,7 +6,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::errors::{unsupported, warning};
 use crate::execution::transaction_modes::note_requested_isolation;
 use crate::session::Session;
-use crate::session::block::{Block, BlockKind};
+use crate::session::block::{Block, BlockKind, ModeValues};
 use crate::session::block_state::BlockState;
 use crate::session::commit::{commit, roll_back};
 use crate::session::execute::run_blocking;
@@ -81,15 +81,20 @@ fn roll_back_to_savepoint(session: &mut Session, name: &str) -> SqlResult<Utilit
 }
 
 /// Undoes the settings of a failed block or savepoint without waiting for its ROLLBACK, so that the
-/// client hears of that with the error. The transaction's modes stay, for AND CHAIN.
+/// client hears of that with the error. The modes that the block has inherited stay, for AND CHAIN.
 pub fn undo_failed_settings(session: &Session) {
     let Some(block) = session.block.get().filter(|block| block.is_failed()) else { return };
-    let modes = current_modes(session);
     session.cell.undo_settings(block.setting_mark());
-    modes.into_iter().for_each(|(mode, value)| session.cell.set(mode, value, true));
+    if let Some(modes) = block.chained_modes().filter(|_| block.savepoint_depth() == 0) {
+        set_modes(session, modes);
+    }
 }
 
-fn current_modes(session: &Session) -> [(&'static str, Option<String>); MODES.len()] {
+fn set_modes(session: &Session, modes: &ModeValues) {
+    modes.iter().for_each(|(mode, value)| session.cell.set(mode, value.clone(), true));
+}
+
+fn current_modes(session: &Session) -> ModeValues {
     let shown = |mode| session.cell.with_settings(|all| all.get(mode).map(str::to_owned));
     MODES.map(|mode| (mode, shown(mode)))
 }
@@ -222,7 +227,15 @@ pub(super) async fn end_transaction(
     commits: bool,
     chain: Option<BlockKind>,
 ) -> SqlResult<()> {
-    let modes = session.block.modes();
+    undo_failed_settings(session);
+    let modes = match session.block.is_failed() {
+        true => session.cell.with_settings(|settings| {
+            let is_serializable = settings.get("transaction_isolation") == Some("serializable");
+            let is_read_only = settings.get("transaction_read_only") == Some("on");
+            (is_serializable, is_read_only || settings.reads_only())
+        }),
+        false => session.block.modes(),
+    };
     let chained = chain.map(|kind| (kind, current_modes(session)));
     if commits {
         commit(session).await?;
@@ -230,9 +243,9 @@ pub(super) async fn end_transaction(
         roll_back(session);
     }
     if let Some((kind, chained)) = chained {
-        chained.into_iter().for_each(|(mode, value)| session.cell.set(mode, value, true));
+        set_modes(session, &chained);
         let now = session.services.now();
-        session.block.begin(Block::new(kind, modes, now, &session.cell));
+        session.block.begin(Block::new(kind, modes, now, &session.cell).chained(chained));
     }
     Ok(())
 }
@@ -290,9 +303,10 @@ pub async fn set_constraints(
     environment.transaction.state.set_constraint_timing(&chosen);
     if !set.deferred {
         let all = chosen.iter().any(|(oid, _)| *oid == 0);
-        let due = environment.transaction.take_immediate(|check| {
-            check.group.is_none() && (all || chosen.iter().any(|(oid, _)| *oid == check.constraint))
-        });
+        let is_chosen = |constraint| all || chosen.iter().any(|(oid, _)| *oid == constraint);
+        environment.transaction.take_passed_checks(is_chosen)?;
+        let due = (environment.transaction)
+            .take_immediate(|check| check.group.is_none() && is_chosen(check.constraint));
         run_blocking(session, move || executor::run_all_deferred(&*environment, &due)).await?;
     }
     tag("SET CONSTRAINTS")

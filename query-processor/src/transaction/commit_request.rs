@@ -15,6 +15,7 @@ use types::SqlResult;
 
 use crate::services::Services;
 use crate::services::temporary_tables::local_keys;
+use crate::transaction::serializable_reads::{IndexReads, SerializableReads};
 use crate::transaction::{Inner, Transaction};
 use crate::write_set::{Spilled, Step, is_system_key};
 
@@ -117,6 +118,20 @@ impl Transaction {
         }
     }
 
+    /// Index entries show the writers only if those maintain the index, and their nodes report entries.
+    fn index_reads(&self, reads: &SerializableReads) -> IndexReads {
+        // An imported snapshot can be older than the cluster version.
+        let are_reported =
+            self.first_cluster_version.has(Feature::IndexRangeReads) && !self.is_past();
+        // The removal of an index is checked only from the last snapshot on.
+        let has_passed_ddl = self.tau_start() > self.first_snapshot
+            && self.storage.catalog_changed_at() > self.first_snapshot;
+        match are_reported && !has_passed_ddl && !reads.follows_own_ddl {
+            true => IndexReads::Entries,
+            false => IndexReads::WholeTable,
+        }
+    }
+
     /// Moves the transaction's writes and conflict checks into a commit request. Those that were
     /// already staged for a large transaction are left out. The caller must ensure that no
     /// statement is running.
@@ -153,21 +168,14 @@ impl Transaction {
                 request.writes.insert(&commit::export_markers::written(table));
             }
         }
-        let read = |key| Check { key, class: ConflictClass::Read };
         // Make the commit fail if a garbage collector has deleted the rows that this transaction
         // committed ahead. The collector deletes them if it wrongly concludes that the
         // transaction's session has died.
         request.checks.extend(inner.fresh.commit_checks());
         if self.state.is_serializable() && has_written {
-            let mut reads = std::mem::take(&mut inner.serializable_reads);
-            // A FOR SHARE lock (conflict class `Delta`) already detects changes to its key. Remove
-            // the key's SERIALIZABLE read check, which would conflict with the FOR SHARE locks of
-            // other transactions.
-            for shared in request.checks.iter().filter(|lock| lock.class == ConflictClass::Delta) {
-                reads.keys.remove(&shared.key);
-            }
-            request.checks.extend(reads.keys.into_iter().map(read));
-            request.ranges = reads.ranges;
+            let reads = std::mem::take(&mut inner.serializable_reads);
+            let index_reads = self.index_reads(&reads);
+            reads.add_checks(&mut request, index_reads);
         }
         request.ranges.extend(inner.guards.ranges());
         request.schema = std::mem::take(&mut inner.schema);

@@ -29,7 +29,7 @@ pub(crate) mod read_set;
 pub(crate) mod read_timestamps;
 pub(crate) mod read_view;
 mod reads;
-mod serializable_reads;
+pub(crate) mod serializable_reads;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod table_locks;
@@ -108,6 +108,8 @@ struct Inner {
     schema: Vec<SchemaUse>,
     deferred: Vec<DeferredCheck>,
     statement_deferred: Vec<DeferredCheck>,
+    /// The deferred foreign keys that have lost a referenced row. Often nothing is left to check.
+    passed_checks: Vec<types::Oid>,
     fresh: Fresh,
     overlaps: Overlaps,
     /// The size of all rows of fresh tables that have entered the write set.
@@ -185,6 +187,7 @@ enum Undo {
     Schema,
     Fresh(Vec<u8>),
     Deferred,
+    PassedCheck(types::Oid),
     /// Deferred constraint checks that were run before COMMIT, each with its former position in the
     /// list of deferred checks.
     Immediate(Vec<(usize, DeferredCheck)>),
@@ -208,6 +211,8 @@ pub struct Transaction {
     /// Generated on first use: most transactions only read and need no id.
     id: OnceLock<TransactionId>,
     tau_start: AtomicU64,
+    /// The value of `tau_start` before the snapshot has moved.
+    first_snapshot: Timestamp,
     pub state: Arc<TransactionState>,
     /// The cluster version, read just before the transaction took its first snapshot. Every commit
     /// after that snapshot comes from a node that supports at least this version.
@@ -244,6 +249,7 @@ impl Transaction {
             id: OnceLock::new(),
             state,
             tau_start: AtomicU64::new(tau_start.0),
+            first_snapshot: tau_start,
             first_cluster_version: ClusterVersion::OLDEST,
             lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
@@ -269,6 +275,7 @@ impl Transaction {
                 schema: Vec::new(),
                 deferred: Vec::new(),
                 statement_deferred: Vec::new(),
+                passed_checks: Vec::new(),
                 fresh: Fresh::default(),
                 overlaps: Overlaps::default(),
                 fresh_bytes: 0,
@@ -526,6 +533,7 @@ impl Transaction {
 
     pub fn schema_use(&self, schema: SchemaUse) {
         let mut inner = self.inner.lock();
+        inner.serializable_reads.follows_own_ddl |= schema.concerns_all_shards();
         if !inner.schema.contains(&schema) {
             self.timestamps()
                 .into_iter()
@@ -537,6 +545,25 @@ impl Transaction {
 
     pub fn defer(&self, check: DeferredCheck) {
         self.inner.lock().statement_deferred.push(check);
+    }
+
+    pub fn note_passed_check(&self, constraint: types::Oid) {
+        let mut inner = self.inner.lock();
+        if !inner.passed_checks.contains(&constraint) {
+            inner.passed_checks.push(constraint);
+            inner.undo.push(Undo::PassedCheck(constraint));
+        }
+    }
+
+    /// Forgets the passed checks that are due. PostgreSQL runs them now, and they lock rows, so they fail
+    /// if the transaction has become read-only.
+    pub fn take_passed_checks(&self, is_due: impl Fn(types::Oid) -> bool) -> SqlResult<()> {
+        let passed = &mut self.inner.lock().passed_checks;
+        if self.state.is_read_only() && passed.iter().any(|constraint| is_due(*constraint)) {
+            return Err(executor::modify::foreign_keys::read_only_check());
+        }
+        passed.retain(|constraint| !is_due(*constraint));
+        Ok(())
     }
 
     /// Removes and returns the deferred constraint checks for which `wanted` returns true.
@@ -641,6 +668,9 @@ impl Transaction {
                 }
                 Undo::Fresh(prefix) => {
                     inner.fresh.remove(&prefix);
+                }
+                Undo::PassedCheck(constraint) => {
+                    inner.passed_checks.retain(|passed| *passed != constraint);
                 }
                 Undo::Deferred => {
                     inner.deferred.pop();

@@ -9,14 +9,16 @@ use commit::pending_reads::last_commit_in;
 use commit::uncertain_reads::UncertainReads;
 use executor::environment::ReadRequest;
 use executor::large_values::{ReadPoint, RecordSource};
-use protocol::Timestamp;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::pushdown::{Columns, RangeReads};
 use protocol::storage::{ScanCursor, ScanRequest, StoredRow};
+use protocol::transaction::RangeCheck;
+use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use crate::errors;
 use crate::shortcuts::Shortcut;
+use crate::transaction::concurrency::rows_of;
 use crate::transaction::prefetch::{self, CheckedKeys, ExpectedLocks, PREFETCHED_BYTES};
 use crate::transaction::read_view::{ReadView, View};
 use crate::transaction::{Inner, Transaction, checked_reads};
@@ -401,10 +403,38 @@ impl Transaction {
         if request.start >= request.end {
             return Ok(Box::new(Empty));
         }
-        let mut inner = self.inner.lock();
-        if self.state.is_serializable() {
-            inner.serializable_reads.add_scan(&request.start, &request.end, self.limits.ranges);
+        if !self.state.is_serializable() {
+            return self.open_scan(view, request, latest);
         }
+        let range = RangeCheck { start: request.start.clone(), end: request.end.clone() };
+        let (order, most) = ((request.direction, request.limit), self.limits.ranges);
+        let mut record = self.inner.lock().serializable_reads.begin_scan(range, order, most);
+        let cursor = self.open_scan(view, request, latest).inspect_err(|_| record.add_all())?;
+        Ok(record.cursor(cursor))
+    }
+
+    /// Under SERIALIZABLE, makes the commit conflict with changes of the rows that have these keys.
+    pub fn depend_on_rows(&self, keys: impl Iterator<Item = Bytes>) {
+        if self.state.is_serializable() {
+            let reads = &mut self.inner.lock().serializable_reads;
+            keys.for_each(|key| reads.add_key(&key, self.limits.ranges));
+        }
+    }
+
+    /// Under SERIALIZABLE, makes the commit conflict with every write to `table`.
+    pub fn depend_on_table(&self, table: TableId) {
+        if self.state.is_serializable() {
+            self.inner.lock().serializable_reads.add_range(rows_of(table), self.limits.ranges);
+        }
+    }
+
+    fn open_scan(
+        &self,
+        view: View<'_>,
+        request: ReadRequest,
+        latest: bool,
+    ) -> SqlResult<Box<dyn ScanCursor>> {
+        let mut inner = self.inner.lock();
         inner.reads.add_range(&request.start, &request.end);
         self.tables.note_key(&request.start);
         if let Some(reads) = self.uncertain_reads() {

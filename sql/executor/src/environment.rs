@@ -94,6 +94,13 @@ pub trait Environment: EvalContext {
 
     fn scan_stored(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>>;
 
+    /// Counts the rows with these keys as read under SERIALIZABLE. A look-up of single entries in a
+    /// non-unique index must call it, because only scans detect the writes to such an index.
+    fn depend_on_rows(&self, _keys: &mut dyn Iterator<Item = Bytes>) {}
+
+    /// Counts all rows of a table as read under SERIALIZABLE.
+    fn depend_on_table(&self, _table: protocol::TableId) {}
+
     /// The loader for the rows that a read begun now returns.
     fn large_values(&self, latest: bool) -> LargeValues;
 
@@ -206,6 +213,15 @@ pub trait Environment: EvalContext {
 
     /// Queues a check for the end of the transaction, or for SET CONSTRAINTS IMMEDIATE.
     fn defer(&self, check: DeferredCheck) -> SqlResult<()>;
+
+    /// Notes that a referenced row of a deferred foreign key is gone. [`Environment::defer`] is called
+    /// only if that row has left children.
+    fn note_passed_check(&self, _constraint: types::Oid) {}
+
+    /// Whether the transaction may neither write nor lock permanent rows.
+    fn is_read_only(&self) -> bool {
+        false
+    }
 
     /// Whether a deferrable constraint is deferred now.
     fn is_deferred(&self, constraint: types::Oid, initially: bool) -> bool;

@@ -29,6 +29,7 @@ use crate::execution::sequences::{delete_sequence, restart_sequence};
 use crate::execution::start::{Author, start};
 use crate::execution::vector_indexes;
 use crate::transaction::index_ids;
+use crate::transaction::serializable_reads::index_removal;
 
 /// The number of rows that DDL reads or writes at a time.
 const BATCH_ROWS: Threshold = Threshold::new(1_000, 1..=16);
@@ -66,6 +67,14 @@ pub fn write_descriptors_as(
             // Conflict with a concurrent DROP DATABASE.
             let (key, class) = (catalog::descriptor_key(database), ConflictClass::KeyShare);
             environment.transaction.check(Check { key, class });
+        }
+        if let (Some(Descriptor::Relation(old)), Some(Descriptor::Relation(new))) = (&before, after)
+            && old.table_id == new.table_id
+        {
+            let is_kept = |number: &u16| new.indexes.iter().any(|index| index.number == *number);
+            for number in old.indexes.iter().map(|index| index.number).filter(|one| !is_kept(one)) {
+                environment.transaction.check(index_removal(old.table_id, number));
+            }
         }
         let keys = |one: &Descriptor| one.keys_in(database);
         let (key_before, names_before) = before.as_ref().map(keys).unzip();

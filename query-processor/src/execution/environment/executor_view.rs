@@ -85,6 +85,14 @@ impl Environment for StatementEnvironment {
         })
     }
 
+    fn depend_on_rows(&self, keys: &mut dyn Iterator<Item = Bytes>) {
+        self.transaction.depend_on_rows(keys);
+    }
+
+    fn depend_on_table(&self, table: TableId) {
+        self.transaction.depend_on_table(table);
+    }
+
     fn large_values(&self, latest: bool) -> LargeValues {
         let at = match latest {
             true => self.transaction.latest_read_point(),
@@ -251,6 +259,14 @@ impl Environment for StatementEnvironment {
     fn defer(&self, check: DeferredCheck) -> SqlResult<()> {
         self.transaction.defer(check);
         Ok(())
+    }
+
+    fn note_passed_check(&self, constraint: Oid) {
+        self.transaction.note_passed_check(constraint);
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.modes.is_read_only()
     }
 
     fn is_deferred(&self, constraint: Oid, initially: bool) -> bool {

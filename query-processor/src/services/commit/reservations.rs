@@ -60,6 +60,8 @@ impl Reservation {
     fn is_touched_by(&self, request: &CommitRequest) -> bool {
         let is_reserved = |key: &[u8]| self.prefixes.iter().any(|prefix| key.starts_with(prefix));
         request.checked_keys().any(|(key, class)| class != ConflictClass::Read && is_reserved(key))
+            // An index entry without a conflict class aborts the readers of its range.
+            || request.writes.iter().any(|write| is_reserved(write.key))
     }
 }
 

@@ -365,6 +365,9 @@ fn require_no_children(env: &dyn Environment, change: &ParentChange) -> SqlResul
 }
 
 fn run_no_action(env: &dyn Environment, change: &ParentChange) -> SqlResult<()> {
+    if is_deferred(env, &change.key.constraint) && !change.parent.is_temporary() {
+        env.note_passed_check(change.key.constraint.oid);
+    }
     // The check passes if another parent row now has the same key.
     let key = foreign_key(&change.key.constraint.kind)?;
     let place = change.parent.indexes.iter().position(|index| index.oid == key.parent_index);
@@ -425,8 +428,9 @@ pub fn run_all_deferred(env: &dyn Environment, checks: &[DeferredCheck]) -> SqlR
             prefetch::deferred_parents(env, checks)?;
             deferred_exclusions(env, checks)?;
         }
+        let run_one = if env.is_read_only() { run_deferred_read_only } else { run_deferred };
         let run =
-            |checks: &[DeferredCheck]| checks.iter().try_for_each(|check| run_deferred(env, check));
+            |checks: &[DeferredCheck]| checks.iter().try_for_each(|check| run_one(env, check));
         if checks.len() > 1 && checks.iter().all(|check| check.trigger.is_none()) {
             locking::lock_together(env, || run(checks))?;
         } else {
@@ -461,6 +465,25 @@ pub fn run_deferred(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<(
         return Ok(());
     }
     require_parent(env, &target.relation, key, &check.values, rows)
+}
+
+/// Like [`run_deferred`], but a foreign key check that is still needed fails, because it locks a row.
+fn run_deferred_read_only(env: &dyn Environment, check: &DeferredCheck) -> SqlResult<()> {
+    let target = env.target(check.child)?;
+    let key = target.outgoing.iter().find(|outgoing| outgoing.constraint.oid == check.constraint);
+    let Some(key) = key.filter(|key| !key.parent.is_temporary()) else {
+        return run_deferred(env, check);
+    };
+    let rows = (check.rows, &check.row_key);
+    let is_needed = check.rows == CheckedRows::All
+        || has_children(env, &target.relation, &key.columns, &check.values, rows)?;
+    if is_needed { Err(read_only_check()) } else { Ok(()) }
+}
+
+/// The error of a deferred check in a transaction that was made read-only after its writes.
+pub fn read_only_check() -> SqlError {
+    let message = "cannot execute SELECT FOR KEY SHARE in a read-only transaction";
+    SqlError::new(sqlstate::READ_ONLY_SQL_TRANSACTION, message)
 }
 
 /// Fails if no parent row has the key `values` and one of the child `rows` still references that

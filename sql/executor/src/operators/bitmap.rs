@@ -296,6 +296,8 @@ impl Reader<'_> {
         }
         let mut pool = BytePool::default();
         let keys: Vec<Bytes> = rows.iter().map(|suffix| pool.concat(&[start, suffix])).collect();
+        let mut probed = rows.iter().map(|suffix| self.codec.row_key_from_suffix(suffix));
+        self.context.env().depend_on_rows(&mut probed);
         let values = self.context.multi_get(&keys)?;
         Ok(rows.iter().zip(values).filter_map(|(row, value)| value.and(Some(row))).collect())
     }

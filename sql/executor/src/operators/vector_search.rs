@@ -91,6 +91,8 @@ impl Search {
         expected: usize,
         context: &Context,
     ) -> SqlResult<Search> {
+        // A background job moves entries between the lists, so their ranges do not show the writers.
+        context.env().depend_on_table(scan.relation.table_id);
         let mut distance = nearest.distance.clone();
         let Expr::Call(call) = &mut distance else { return Err(internal("a distance is no call")) };
         let query = &mut call.arguments[nearest.query];

@@ -117,6 +117,23 @@ async fn changes_of_built_in_functions_are_refused_until_version_4() {
     }
 }
 
+/// Checks: I3
+#[tokio::test(flavor = "multi_thread")]
+async fn index_scan_conflicts_with_its_whole_table_if_it_began_before_version_6() {
+    let node = start_at(5);
+    let (reader, writer) = (connect(&node).await, connect(&node).await);
+    rows(&reader, "CREATE TABLE t (k int); CREATE INDEX ON t (k); SET enable_seqscan = off").await;
+    let read =
+        "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO t SELECT count(*) FROM t WHERE k = 7";
+    rows(&reader, read).await;
+    assert!(cluster(&node, "finalize").status.success());
+    rows(&writer, "INSERT INTO t VALUES (9)").await;
+    assert_eq!(failure(&reader, "COMMIT").await, "40001");
+    rows(&reader, read).await;
+    rows(&writer, "INSERT INTO t VALUES (9)").await;
+    rows(&reader, "COMMIT").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn newer_sql_is_not_stored_until_version_4() {
     let node = start_at(3);

@@ -291,8 +291,34 @@ async fn max_transaction_size_rejects_larger_transactions() {
     assert_eq!(rows(&client, "select * from t").await, ["1|small"]);
 }
 
-/// Index entries are not checked for conflicts, so under SERIALIZABLE an index scan must count as a
-/// read of the whole table. Checks: I3.
+#[tokio::test]
+async fn deferred_foreign_key_check_fails_once_the_transaction_is_read_only() {
+    let (_server, client) = start().await;
+    run(&client, "create table u (a int references t initially deferred)").await;
+    run(&client, "insert into t values (1, 'a'), (2, 'b'); insert into u values (1)").await;
+    for (writes, fails) in [
+        ("insert into u values (2)", true),
+        ("insert into u values (3)", true),
+        ("delete from t where a = 1", true),
+        ("delete from t where a = 2", true),
+        ("update t set b = 'c'", false),
+        ("insert into u values (2); delete from u where a = 2", false),
+        ("savepoint s; delete from t where a = 2; rollback to s", false),
+        (
+            "insert into t values (5); delete from t where a = 5; set constraints all immediate",
+            false,
+        ),
+    ] {
+        for end in ["set constraints all immediate", "commit"] {
+            run(&client, &format!("begin; {writes}; set transaction read only")).await;
+            let ended = client.batch_execute(end).await.map_err(|error| sqlstate(&error));
+            assert_eq!(ended.err().as_deref(), fails.then_some("25006"), "{writes}; {end}");
+            run(&client, "rollback").await;
+        }
+    }
+}
+
+/// Checks: I3
 #[tokio::test]
 async fn serializable_index_scan_conflicts_with_phantom_inserts() {
     let (server, one) = start().await;

@@ -6,6 +6,7 @@ mod contention;
 mod ddl;
 mod deltas;
 mod hermitage;
+mod index_ranges;
 mod locks;
 mod online_ddl;
 mod past_reads;

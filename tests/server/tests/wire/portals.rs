@@ -130,8 +130,32 @@ fn failed_block_describes_no_result_and_reports_its_undone_settings() {
     for message in [describe('S', "s"), describe('P', "p")] {
         assert_eq!(errors(&wire.exchange(&[message, sync()])), "25P02");
     }
-    let chained = wire.run("rollback and chain; show transaction_isolation");
-    assert_eq!(values(&chained), ["serializable"]);
+}
+
+#[test]
+fn chain_after_an_error_keeps_only_the_modes_that_the_failed_part_did_not_set() {
+    let (_server, mut wire) = start();
+    wire.run("create table chained (a int)");
+    let begin = "begin isolation level serializable, read only";
+    let (set, unset) = (["serializable", "on"], ["repeatable read", "off"]);
+    for (opening, expected) in [
+        (begin.to_owned(), unset),
+        (format!("{begin}; savepoint s"), set),
+        (format!("{begin}; commit and chain"), set),
+        ("begin; savepoint s; set transaction read only".to_owned(), unset),
+        ("begin; commit and chain; set transaction read only".to_owned(), unset),
+    ] {
+        for end in ["rollback", "commit"] {
+            wire.run(&opening);
+            assert_eq!(errors(&wire.query("select 1 / 0")), "22012");
+            let show = "show transaction_isolation; show transaction_read_only";
+            let shown = wire.run(&format!("{end} and chain; {show}"));
+            assert_eq!(values(&shown), expected, "{opening}; {end}");
+            let refusal = errors(&wire.query("insert into chained values (1)"));
+            assert_eq!(refusal == "25006", expected == set, "{opening}; {end}");
+            wire.run("rollback");
+        }
+    }
 }
 
 #[test]

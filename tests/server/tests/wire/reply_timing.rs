@@ -72,6 +72,28 @@ fn finished_statements_are_answered_while_the_next_one_waits() {
 }
 
 #[test]
+fn notice_of_the_last_statement_leaves_while_the_implicit_commit_waits() {
+    let server = Server::start(Options::default());
+    let (mut holder, mut wire) = (Wire::start(&server), Wire::start(&server));
+    holder.run(
+        "create table parent (id int primary key); insert into parent values (1);
+         create table child (id int references parent initially deferred)",
+    );
+    for session in [&mut holder, &mut wire] {
+        session.run("set quorate.concurrency = locking");
+    }
+    holder.run("begin; select from parent for update");
+    // The session's lock rules out a retry, so the notice is due at once.
+    wire.send(&frontend::query(
+        "insert into child values (1);
+         do $$begin perform pg_advisory_lock(1); raise notice 'last'; end$$",
+    ));
+    assert_eq!(notices(&wire.until('N')), ["last"]);
+    holder.run("commit");
+    assert_eq!(shape(&wire.until('Z')), "CZ");
+}
+
+#[test]
 fn cancel_request_ends_only_the_running_statement_of_a_pipeline() {
     for server in servers(&[]) {
         let (_holder, mut wire) = (holder(&server), Wire::start(&server));

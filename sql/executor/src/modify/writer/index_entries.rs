@@ -118,7 +118,7 @@ impl TableWriter<'_> {
     /// Returns the conflict class for writing an index entry. The class determines which concurrent
     /// transactions the write conflicts with at COMMIT. A unique entry is `Exclusive`. So is an
     /// entry of an exclusion constraint, so that concurrent transactions detect the entry when they
-    /// check their key ranges. Other entries are not checked.
+    /// check their key ranges. Other entries conflict only with the ranges that others have read.
     fn class_of(&self, position: usize, entry: &IndexEntry) -> Option<ConflictClass> {
         let is_watched = self.target.exclusions.iter().any(|known| known.index == position);
         (entry.exclusive || is_watched).then_some(ConflictClass::Exclusive)
@@ -387,8 +387,7 @@ impl TableWriter<'_> {
                 continue;
             }
             self.write_removal(position, entry)?;
-            let class = entry.exclusive.then_some(ConflictClass::Exclusive);
-            self.overwrite_entry(entry.key.clone(), None, class)?;
+            self.overwrite_entry(entry.key.clone(), None, self.class_of(position, entry))?;
         }
         for entry in after {
             if !find(&before, &entry.key) {
