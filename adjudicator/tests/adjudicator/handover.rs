@@ -9,7 +9,9 @@ use adjudicator::{Adjudicator, Config, Input, Output};
 use bytes::Bytes;
 use protocol::adjudication::{ShardMessage, StatusQuery};
 use protocol::journal::{Leadership, Position};
-use protocol::transaction::{CommitRequest, ConflictClass, Outcome, Refusal, SchemaUse, Write};
+use protocol::transaction::{
+    CommitRequest, ConflictClass, Outcome, RangeCheck, Refusal, SchemaUse, Write,
+};
 use protocol::{ClockReading, ShardId, TableId, Timestamp, TransactionId};
 
 const START: u64 = 900;
@@ -198,4 +200,27 @@ fn commit_out_of_order_panics_before_its_append_and_the_shard_does_nothing_more(
     assert_eq!(next.machine.close_if_idle(now, Timestamp(START)), None);
     assert!(catch_unwind(AssertUnwindSafe(|| next.step(Input::Flush))).is_err());
     assert_eq!(next.position, Position(0), "nothing was appended");
+}
+
+/// Checks: I3
+#[test]
+fn index_range_from_before_a_handover_is_too_old_but_a_write_is_not() {
+    let in_table = |index, value: u8| {
+        Bytes::from([&protocol::key::prefix(TableId(2_000), index)[..], &[value]].concat())
+    };
+    let reading = |number, value| CommitRequest {
+        ranges: vec![RangeCheck { start: in_table(2, value), end: in_table(2, value + 1) }],
+        ..write(number, number, START)
+    };
+    let row = Write { key: in_table(1, 1), value: None, class: Some(ConflictClass::Exclusive) };
+    let entry = Write { key: in_table(2, 7), value: None, class: None };
+    let (config, writes) = (Config::default(), vec![row, entry].into());
+    let mut leader = Leader::first(&config);
+    let is_committed = |outcome| matches!(outcome, Outcome::Committed { .. });
+    assert!(is_committed(leader.commit(CommitRequest { writes, ..write(1, 1, START) })));
+    assert!(is_committed(leader.commit(reading(2, 8))));
+    assert!(matches!(leader.commit(reading(3, 7)), Outcome::Refused(Refusal::Data { .. })));
+    let mut leader = leader.successor(&config, 2);
+    assert!(matches!(leader.commit(reading(4, 7)), Outcome::Refused(Refusal::TooOld { .. })));
+    assert!(is_committed(leader.commit(write(5, 5, START))));
 }
