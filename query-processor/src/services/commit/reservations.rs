@@ -61,7 +61,7 @@ impl Reservation {
         let is_reserved = |key: &[u8]| self.prefixes.iter().any(|prefix| key.starts_with(prefix));
         request.checked_keys().any(|(key, class)| class != ConflictClass::Read && is_reserved(key))
             // An index entry without a conflict class aborts the readers of its range.
-            || request.writes.iter().any(|write| is_reserved(write.key))
+            || request.writes.iter().any(|write| write.class.is_none() && is_reserved(write.key))
     }
 }
 
@@ -201,6 +201,9 @@ mod tests {
         assert_eq!(waits, [true, false, true]);
         assert!(!state.must_wait(3, &request(b"table row", ConflictClass::Read), now));
         assert!(!state.must_wait(3, &request(b"other row", ConflictClass::Exclusive), now));
+        let entry = Write { key: Bytes::from_static(b"table entry"), value: None, class: None };
+        let entry = request_at(new_commit_id(Timestamp(1)), Timestamp(1), vec![entry]);
+        assert!(state.must_wait(3, &entry, now));
         assert!(!state.must_wait(3, &write, now + LEASE) && state.held.is_empty());
     }
 
