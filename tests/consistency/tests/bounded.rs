@@ -156,6 +156,9 @@ fn applications_keep_their_rules_between_regions_in_both_modes() {
         let plan = Plan { concurrency, ..plan(nemesis, 1, &Workload::APPLICATIONS) };
         cluster = run_valid(&plan, cluster).1;
     }
+    // Few listeners start during a commit, so this workload needs more of them.
+    let length = Length::Counts { faults: 0, commits: 300 };
+    run_valid(&Plan { length, ..plan(Nemesis::None, 0, &[Workload::Listen]) }, cluster);
 }
 
 /// Runs one failure scenario, in which the leader is the node that suffers the fault. The nodes are

@@ -31,8 +31,8 @@ const ATTEMPTS_PER_KIND: u64 = 16;
 /// a cluster that lacks the option, keep an ordinary sequence.
 fn order_sequence(table: &str) -> String {
     format!(
-        "do $$ begin execute 'alter sequence {table}_id_seq ordered';
-         exception when syntax_error or feature_not_supported then null; end $$"
+        "do $$ begin execute 'alter sequence {table}_id_seq order';
+         exception when syntax_error or object_not_in_prerequisite_state then null; end $$"
     )
 }
 
