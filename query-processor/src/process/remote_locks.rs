@@ -1,7 +1,7 @@
 //! Advisory, row and table locks by RPC.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -42,16 +42,14 @@ pub struct RemoteLocks {
     rpc: Arc<RpcClient>,
     requests: InterruptibleRequests,
     runtime: Handle,
-    /// The sessions that have taken a session-level lock in this process.
-    holders: Mutex<HashSet<i32>>,
     /// The commits that this process may still submit again, each with its session.
     undecided: Mutex<HashMap<i32, Vec<TransactionId>>>,
 }
 
 impl RemoteLocks {
     pub fn new(rpc: Arc<RpcClient>) -> RemoteLocks {
-        let (requests, holders, undecided) = Default::default();
-        RemoteLocks { rpc, requests, runtime: Handle::current(), holders, undecided }
+        let (requests, undecided) = Default::default();
+        RemoteLocks { rpc, requests, runtime: Handle::current(), undecided }
     }
 
     /// Precedes each release. The node aborts only the attempts that it has received by then.
@@ -88,9 +86,6 @@ impl RemoteLocks {
 /// exited and its locks are gone.
 impl LockService for RemoteLocks {
     fn obtain(&self, wanted: &LockRequest, scope: Scope, waiter: Waiter<'_>) -> SqlResult<bool> {
-        if scope == Scope::Session {
-            self.holders.lock().insert(wanted.process_id);
-        }
         let lock = WireLock::new(wanted, scope);
         let request = |waits_since| Request::Lock { lock: lock.clone(), waits_since };
         // The lock is nearly always free, so first try without waiting. That request can use a pooled
@@ -122,13 +117,10 @@ impl LockService for RemoteLocks {
         let _ = self.rpc.call::<()>(&Request::UnlockSession { process_id });
     }
 
-    /// The node also releases the locks, but only after others can see that the session is gone.
+    /// Releases nothing. Only the node knows whether the session has ended or has merely moved to
+    /// another process, so the node releases the locks.
     fn end_session(&self, process_id: i32) {
         self.abandon_commits(process_id);
-        let was_holder = self.holders.lock().remove(&process_id);
-        if was_holder {
-            self.release_session(process_id);
-        }
     }
 
     fn sessions(&self) -> Vec<i32> {

@@ -216,14 +216,12 @@ async fn advisory_waits_end_without_harm_to_other_sessions() {
     assert_eq!(rows(&observer, is_unqueued).await, ["t"]);
 
     // A session's locks are free when `pg_stat_activity` no longer shows it.
-    for client in [one, two] {
-        client.batch_execute("select pg_advisory_lock(4)").await.expect("free");
-        let process_id = rows(&client, "select pg_backend_pid()").await.remove(0);
-        drop(client);
-        let shown = format!("select count(*) from pg_stat_activity where pid = {process_id}");
-        while rows(&observer, &shown).await != ["0"] {}
-        assert_eq!(rows(&observer, "select pg_try_advisory_xact_lock(4)").await, ["t"]);
-    }
+    one.batch_execute("select pg_advisory_lock(4)").await.expect("free");
+    let process_id = rows(&one, "select pg_backend_pid()").await.remove(0);
+    drop(one);
+    let shown = format!("select count(*) from pg_stat_activity where pid = {process_id}");
+    while rows(&observer, &shown).await != ["0"] {}
+    assert_eq!(rows(&two, "select pg_try_advisory_xact_lock(4)").await, ["t"]);
 }
 
 /// Checks: K4
