@@ -10,11 +10,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const RELEASED: [&str; 4] = [
+const RELEASED: [&str; 5] = [
     include_str!("messages-2.txt"),
     include_str!("messages-3.txt"),
     include_str!("messages-4.txt"),
     include_str!("messages-5.txt"),
+    include_str!("messages-6.txt"),
 ];
 
 pub type Checked = Result<(), Box<dyn Error>>;

@@ -41,7 +41,7 @@ pub fn start(member: &Member, rpc: &transport::Services, lease: Duration) -> Arc
         shards: member.shards(),
         failed: Arc::default(),
     };
-    let router = Arc::new(NodeRouter::new(server, Box::new(cluster)));
+    let router = NodeRouter::new(server, Box::new(cluster));
     let service = Arc::new(LockService {
         router: router.clone(),
         membership: member.membership().clone(),
@@ -111,6 +111,10 @@ impl Network for Cluster {
     fn is_distant(&self, node: u32) -> bool {
         let region = |node| self.membership.get(node).map(|one| one.locality.region);
         node != self.own_node() && region(node) != region(self.own_node())
+    }
+
+    fn wakes_waiters(&self) -> bool {
+        self.membership.version().has(Feature::WokenWaiters)
     }
 
     fn send(&self, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {

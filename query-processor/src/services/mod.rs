@@ -8,6 +8,7 @@
 pub(crate) mod advisory;
 pub(crate) mod catalogs;
 pub mod commit;
+mod deadlocks;
 mod demotion;
 pub mod diagnosis;
 pub mod directory;
@@ -91,6 +92,7 @@ pub struct Services {
     /// Row and table locks.
     pub(crate) locks: Arc<locks::Client>,
     pub(crate) lease_waiters: Arc<LeaseWaiters>,
+    pub(crate) deadlocks: Arc<coordination::waits::Detector>,
     pub(crate) jobs: Arc<JobSignals>,
     pub(crate) usage: Arc<Usage>,
     identifiers: ObjectIdentifiers,
@@ -176,8 +178,11 @@ impl Services {
                 Box::new(commit::Threads { runtime, monitor }),
                 config.staged_commit_lease,
             );
+            let locks = locks::Client::start(node.lock_router());
+            let host = Arc::new(deadlocks::SearchHost(services.clone()));
             Services {
-                locks: locks::Client::start(node.lock_router()),
+                deadlocks: coordination::waits::Detector::new(Arc::clone(&locks), host),
+                locks,
                 admission: Admission::new(config.statement_threads, config.kept_memory),
                 storage,
                 committer,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -17,7 +17,9 @@ use protocol::journal::BoxFuture;
 use protocol::{Timestamp, TransactionId};
 use smallvec::SmallVec;
 
-use crate::message::{Acquire, Choice, Chosen, Entry, Grant, Owner, Request, Response, RowLock};
+use crate::message::{
+    Acquire, Choice, Chosen, Entry, Grant, Owner, Queue, Request, Response, RowLock,
+};
 use crate::router::{Routed, Router, Target};
 use crate::server::TICK;
 
@@ -68,6 +70,7 @@ impl Client {
         }
     }
 
+    /// `owner` must be new: lock tables refuse the sequence numbers that it has released before.
     pub fn handle(self: &Arc<Self>, owner: Owner) -> Arc<Handle> {
         let handle = Arc::new(Handle {
             client: Arc::clone(self),
@@ -75,6 +78,7 @@ impl Client {
             sequence: AtomicU64::new(0),
             targets: Mutex::default(),
             background: Mutex::default(),
+            is_commit_unconfirmed: AtomicBool::new(false),
         });
         self.handles.lock().push(Arc::downgrade(&handle));
         handle
@@ -88,6 +92,13 @@ impl Client {
         let Response::Entries(entries) = routed.response else { return Vec::new() };
         entries
     }
+
+    /// Lists the locks that have waiters, on all nodes that answer.
+    pub async fn queues(&self) -> Vec<Queue> {
+        let routed = Arc::clone(&self.router).call(Target::Cluster, Request::ListQueues).await;
+        let Response::Queues(queues) = routed.response else { return Vec::new() };
+        queues
+    }
 }
 
 /// One session's access to the lock tables.
@@ -100,6 +111,9 @@ pub struct Handle {
     targets: Mutex<Vec<(Target, u64)>>,
     /// The requests that were started in the background, oldest first.
     background: Mutex<Vec<Background>>,
+    /// Whether a lock table may have missed [`Handle::release_with_commit`]. The next reply then waits
+    /// for the release in any region.
+    is_commit_unconfirmed: AtomicBool,
 }
 
 /// Whether the session's next reply to its client waits for a background request.
@@ -113,7 +127,8 @@ pub enum Awaited {
 #[derive(Clone)]
 struct Background {
     done: Shared<BoxFuture<()>>,
-    takes_locks: bool,
+    /// The keys that the request locks.
+    keys: Arc<[Bytes]>,
     /// `None` once a reply has been sent after the request.
     awaited: Option<Awaited>,
     destination: Destination,
@@ -167,9 +182,17 @@ impl Handle {
     }
 
     /// Sends a lock request, and does not retry it. The response may grant only the first few of
-    /// the requested keys.
+    /// the requested keys. If the request [is waiting](Grant::is_waiting), call [`Handle::woken`].
     pub async fn acquire(&self, request: Acquire) -> Grant {
         grant_of(self.request(request.sequence, Request::Acquire(request)).await)
+    }
+
+    /// Waits until the session's queued request has a new answer. Returns `None` if the session must
+    /// repeat the request to learn it.
+    pub async fn woken(&self) -> Option<Grant> {
+        let routed = self.call(Target::Cluster, Request::AwaitWake(self.owner)).await;
+        let Response::Grant(grant) = routed.response else { return None };
+        Some(grant)
     }
 
     /// Sends [`Request::AcquireAll`]. The sequence numbers of `locks` must ascend. Unless the locks
@@ -215,9 +238,9 @@ impl Handle {
     /// Sends a lock request in the background and ignores its response.
     pub fn acquire_in_background(self: &Arc<Self>, request: Acquire, awaited: Awaited) {
         let key = request.keys.first().filter(|_| awaited == Awaited::IfNear).cloned();
-        let handle = Arc::clone(self);
+        let (handle, keys) = (Arc::clone(self), request.keys.clone());
         let work = Box::pin(async move { handle.acquire(request).await });
-        self.run_in_background(work, true, awaited, (Target::Cluster, key));
+        self.run_in_background(work, keys, awaited, (Target::Cluster, key));
     }
 
     /// Releases, in the background, the locks that were requested with the sequence numbers in
@@ -226,13 +249,11 @@ impl Handle {
     pub fn release(self: &Arc<Self>, sequences: Range<u64>, horizon: Timestamp, awaited: Awaited) {
         // List the running requests first. One that ends in between has noted its targets by the
         // time they are read.
-        let is_acquiring = |one: &&Background| one.takes_locks && one.is_running();
-        let acquiring: Vec<_> =
-            self.background.lock().iter().filter(is_acquiring).cloned().collect();
+        let acquiring = self.acquiring();
         for (target, call) in self.release_calls(&sequences, horizon) {
             // A commit does not release the table locks on other nodes.
             let awaited = if matches!(target, Target::Node(_)) { Awaited::Always } else { awaited };
-            self.run_in_background(call, false, awaited, (target, None));
+            self.run_in_background(call, Vec::new(), awaited, (target, None));
         }
         let Some(destination) = acquiring.last().map(|last| last.destination.clone()) else {
             return;
@@ -247,7 +268,13 @@ impl Handle {
                 handle.release_calls(&sequences, horizon).into_iter().unzip();
             join_all(calls).await;
         });
-        self.run_in_background(again, false, awaited, destination);
+        self.run_in_background(again, Vec::new(), awaited, destination);
+    }
+
+    /// The background requests that take locks, and have not been answered.
+    fn acquiring(&self) -> Vec<Background> {
+        let is_acquiring = |one: &&Background| !one.keys.is_empty() && one.is_running();
+        self.background.lock().iter().filter(is_acquiring).cloned().collect()
     }
 
     /// One release request for each target that may have locks in `sequences`.
@@ -270,22 +297,36 @@ impl Handle {
 
     /// Asks the leaders of the session's row locks, in the background, to release its locks when the
     /// transaction `id` commits. The caller must still release them after the commit has ended.
-    pub fn release_with_commit(&self, id: TransactionId) {
-        let (owner, before) = (self.owner, self.next_sequence());
-        let targets = self.targets.lock().clone();
-        for (target, _) in targets {
-            if matches!(target, Target::Leader { .. }) {
-                let call = self.call(target, Request::ReleaseWithCommit { owner, before, id });
-                self.run_in_background(call, false, Awaited::Always, (target, None));
+    ///
+    /// Upholds: K2
+    pub fn release_with_commit(self: &Arc<Self>, id: TransactionId) {
+        let request =
+            Request::ReleaseWithCommit { owner: self.owner, before: self.next_sequence(), id };
+        // As in `release`, the running requests come first.
+        let keys = Vec::from_iter(self.acquiring().iter().flat_map(|one| one.keys.to_vec()));
+        let known = Vec::from_iter(self.targets.lock().iter().map(|(target, _)| *target));
+        let handle = Arc::clone(self);
+        let announcing = Box::pin(async move {
+            let mut targets = match keys.is_empty() {
+                true => Vec::new(),
+                false => handle.call(Target::Cluster, Request::FindLeaders(keys)).await.targets,
+            };
+            let leaders =
+                known.into_iter().filter(|target| matches!(target, Target::Leader { .. }));
+            leaders.for_each(|target| target.add_to(&mut targets));
+            let calls = Vec::from_iter(targets.iter().map(|to| handle.call(*to, request.clone())));
+            if !join_all(calls).await.iter().all(|one| matches!(one.response, Response::Done)) {
+                handle.is_commit_unconfirmed.store(true, Ordering::Relaxed);
             }
-        }
+        });
+        self.run_in_background(announcing, Vec::new(), Awaited::Always, (Target::Cluster, None));
     }
 
     /// Work that needs no RPC and no wait completes before this function returns.
     fn run_in_background<T: 'static>(
         &self,
         mut work: BoxFuture<T>,
-        takes_locks: bool,
+        keys: Vec<Bytes>,
         awaited: Awaited,
         destination: Destination,
     ) {
@@ -305,7 +346,12 @@ impl Handle {
         });
         let done = done.shared();
         self.client.runtime.spawn(done.clone());
-        background.push(Background { done, takes_locks, awaited: Some(awaited), destination });
+        background.push(Background {
+            done,
+            keys: keys.into(),
+            awaited: Some(awaited),
+            destination,
+        });
     }
 
     /// Whether [`Handle::settled`] has nothing to wait for.
@@ -325,12 +371,14 @@ impl Handle {
         }
         for (done, destination) in due {
             if let Some((target, key)) = destination
+                && !self.is_commit_unconfirmed.load(Ordering::Relaxed)
                 && let Response::Distant = self.call(target, Request::Locate(key)).await.response
             {
                 continue;
             }
             done.await;
         }
+        self.is_commit_unconfirmed.store(false, Ordering::Relaxed);
     }
 }
 

@@ -1,21 +1,118 @@
 //! Deadlock detection over the waits of all nodes.
 //!
-//! Each waiter runs its own check. All members of a cycle compute what PostgreSQL would do:
+//! [`search`] computes what PostgreSQL would do if each waiter checked at its `deadlock_timeout`. The
+//! result depends only on the waits, so all nodes agree on it, and each acts for its own sessions.
 //!
 //! | cycle | resolution |
 //! | --- | --- |
 //! | two holders of a table lock ask for a stronger mode | the second to ask fails, whatever its `deadlock_timeout` |
 //! | every member of the cycle waits for a lock holder | the victim is the first member whose `deadlock_timeout` expires after the cycle has formed |
 //! | some members wait only because they are queued behind other waiters | no victim: one of these members, chosen by `last_in_a_queue`, moves ahead in its queue |
+//!
+//! A victim's wait is removed before the search goes on, so one victim can end several cycles.
+//!
+//! Upholds: K4
+
+mod graph;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::message::{Entry, Waiting};
+use bytes::Bytes;
+
+use self::graph::{Edges, Graph};
+use crate::listing;
+use crate::message::{Entry, Owner, Queue, Queued};
+use crate::mutation::Mutation;
+
+/// What one waiter must do to end a deadlock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resolution {
+    /// The waiter, and the start of its wait.
+    pub owner: Owner,
+    pub since: i64,
+    /// When the waiter is to act, in the unit of `since`.
+    pub due_at: i64,
+    pub action: Action,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The waiter is the victim of this cycle. It comes first, and each member waits for the next.
+    Fail(Vec<Member>),
+    /// The waiter moves ahead of the earlier waiters in its queue.
+    Overtake,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub process_id: i32,
+    /// The key that the session waits for, and its request. `None` if it waits for an advisory lock.
+    pub wait: Option<(Bytes, Queued)>,
+}
+
+/// Resolves all deadlocks among the waiters of `queues`. `other_blockers` returns the sessions that
+/// keep a process from getting an advisory lock. Without a cycle, the time is linear in the waiters.
+pub fn search(queues: &[Queue], other_blockers: impl Fn(i32) -> Vec<i32>) -> Vec<Resolution> {
+    let mut graph = Graph::new(queues, other_blockers);
+    // Every cycle has a member that holds a lock.
+    let mut suspects = graph.suspected_holders();
+    suspects.sort_by_key(|node| graph.request(*node).map(|one| (one.check_at, one.owner)));
+    let mut resolutions = Vec::new();
+    let mut fail = |graph: &mut Graph<'_>, cycle: Vec<usize>, wait: Queued, due_at| {
+        let action = Action::Fail(cycle.iter().map(|node| graph.member(*node)).collect());
+        resolutions.push(Resolution { owner: wait.owner, since: wait.since, due_at, action });
+        if !Mutation::KeepVictims.is_active() {
+            graph.remove(cycle[0]);
+        }
+    };
+    for &node in &suspects {
+        if let Some((wait, first)) = graph.request(node).zip(graph.earlier_upgrader(node)) {
+            fail(&mut graph, vec![node, first], wait, i64::MIN);
+        }
+    }
+    // A cycle can also form after all its members have checked, when an advisory wait closes it or
+    // a request arrives late. The second pass finds those.
+    for is_late in [false, true] {
+        for &node in &suspects {
+            let Some(wait) = graph.request(node) else { continue };
+            let begun_by = if is_late { i64::MAX } else { wait.check_at };
+            if let Some(cycle) = graph.cycle(node, Edges::Holders { begun_by }) {
+                fail(&mut graph, cycle, wait, wait.check_at);
+            }
+        }
+    }
+    for node in suspects {
+        while let Some(cycle) = graph.cycle(node, Edges::All)
+            && let Some((overtaker, resolution)) = last_in_a_queue(&graph, cycle)
+        {
+            graph.let_pass(overtaker);
+            resolutions.push(resolution);
+        }
+    }
+    resolutions
+}
+
+/// Chooses the waiter that moves ahead in its queue to break `cycle`. A member is a candidate if it
+/// waits for the next one only because of the queue order. Going around the cycle from the member whose
+/// check is the first one due after the cycle formed, the last candidate is chosen.
+fn last_in_a_queue(graph: &Graph<'_>, mut cycle: Vec<usize>) -> Option<(usize, Resolution)> {
+    let waits =
+        || cycle.iter().enumerate().filter_map(|(at, one)| Some((at, graph.request(*one)?)));
+    let closed_at = waits().map(|(_, wait)| wait.since).max()?;
+    let due_at = waits().map(|(_, wait)| wait.check_at).min()?;
+    let (first, _) =
+        waits().min_by_key(|(_, wait)| (wait.check_at < closed_at, wait.check_at, wait.owner))?;
+    cycle.rotate_left(first);
+    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    let (&overtaker, _) =
+        edges.filter(|(one, next)| !graph.is_held_against(**one, **next)).last()?;
+    let Queued { owner, since, .. } = graph.request(overtaker)?;
+    Some((overtaker, Resolution { owner, since, due_at, action: Action::Overtake }))
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is no cycle, or the `deadlock_timeout` of the waiter that would detect it has not
-    /// expired yet.
+    /// There is no cycle, or it is not time to act yet.
     NoCycle,
     /// A cycle exists only because of the order of wait queues. The cycle is broken if `process_id`
     /// moves ahead of the earlier waiters in its queue.
@@ -25,75 +122,28 @@ pub enum Verdict {
     Deadlock { cycle: Vec<i32>, victim: i32 },
 }
 
-type Waits<'a> = BTreeMap<i32, (&'a Entry, &'a Waiting)>;
-
-/// Checks whether the wait of `process_id` is part of a deadlock. `now` is in the unit of
-/// [`Waiting::since`]. `other_blockers` returns the holders of the advisory lock that a process
-/// waits for.
+/// What [`search`] finds for `process_id` among `entries` at the time `now`.
 pub fn check(
     process_id: i32,
     entries: &[Entry],
     now: i64,
     other_blockers: impl Fn(i32) -> Vec<i32>,
 ) -> Verdict {
-    let waits =
-        entries.iter().filter_map(|one| Some((one.owner.process_id, (one, one.waiting.as_ref()?))));
-    let waits: Waits<'_> = waits.filter(|(_, (_, wait))| !wait.is_optional).collect();
-    let Some((_, own)) = waits.get(&process_id) else { return Verdict::NoCycle };
-    let blockers = |process_id, with_queues: bool| match waits.get(&process_id) {
-        Some((_, wait)) if with_queues => [&wait.holders[..], &wait.ahead].concat(),
-        Some((_, wait)) => wait.holders.clone(),
-        None => other_blockers(process_id),
-    };
-    if let Some(cycle) = shortest_cycle(process_id, |one| blockers(one, false)) {
-        let first = first_to_check(&cycle, &waits).filter(|_| own.check_at <= now);
-        let victim = second_to_upgrade(&cycle, &waits).or(first.map(|(member, _)| member));
-        return victim.map_or(Verdict::NoCycle, |victim| Verdict::Deadlock { cycle, victim });
-    }
-    if own.ahead.is_empty() {
-        return Verdict::NoCycle;
-    }
-    let cycle = shortest_cycle(process_id, |one| blockers(one, true));
-    let overtaker = cycle.and_then(|cycle| last_in_a_queue(cycle, &waits, now));
-    overtaker.map_or(Verdict::NoCycle, |process_id| Verdict::Overtake { process_id })
-}
-
-/// Each member of a wait cycle runs a deadlock check when its `deadlock_timeout` expires. Returns
-/// the member whose check is the first one due after the cycle formed, and the time of that check.
-/// If all checks were due before the cycle formed, returns the member with the earliest check.
-fn first_to_check(cycle: &[i32], waits: &Waits<'_>) -> Option<(i32, i64)> {
-    let members = || cycle.iter().filter_map(|member| Some((*member, waits.get(member)?.1)));
-    let closed_at = members().map(|(_, wait)| wait.since).max()?;
-    let checks = members().map(|(member, wait)| (member, wait.check_at));
-    checks.min_by_key(|(member, check_at)| (*check_at < closed_at, *check_at, *member))
-}
-
-/// If the cycle consists of two sessions that are upgrading their locks on the same table, returns
-/// the one that asked later.
-fn second_to_upgrade(cycle: &[i32], waits: &Waits<'_>) -> Option<i32> {
-    let [one, other] = *cycle else { return None };
-    let ((entry, wait), (other_entry, other_wait)) = (waits.get(&one)?, waits.get(&other)?);
-    let (_, second) = (wait.since, one).max((other_wait.since, other));
-    (entry.mode.is_for_table() && entry.key == other_entry.key).then_some(second)
-}
-
-/// Chooses the process that moves ahead in its lock queue to break the deadlock `cycle`. A process
-/// is a candidate if it waits for the next process in the cycle only because of the queue order.
-/// Going around the cycle from the process that `first_to_check` returns, the last candidate is
-/// chosen.
-fn last_in_a_queue(mut cycle: Vec<i32>, waits: &Waits<'_>, now: i64) -> Option<i32> {
-    let is_due = |member| waits.get(member).is_some_and(|(_, wait)| wait.check_at <= now);
-    if !cycle.iter().any(is_due) {
-        return None;
-    }
-    let (first, _) = first_to_check(&cycle, waits)?;
-    let start = cycle.iter().position(|member| *member == first)?;
-    cycle.rotate_left(start);
-    let edges = cycle.iter().zip(cycle.iter().cycle().skip(1));
-    let queued = edges.filter(|(waiter, next)| {
-        waits.get(*waiter).is_some_and(|(_, wait)| !wait.holders.contains(next))
+    let mut queues = Vec::new();
+    listing::add_entries(&mut queues, entries);
+    let due = search(&queues, other_blockers).into_iter().filter(|one| one.due_at <= now);
+    let mut verdicts = due.filter_map(|Resolution { owner, action, .. }| match action {
+        Action::Overtake => {
+            (owner.process_id == process_id).then_some(Verdict::Overtake { process_id })
+        }
+        Action::Fail(members) => {
+            let mut cycle = Vec::from_iter(members.iter().map(|member| member.process_id));
+            let own = cycle.iter().position(|member| *member == process_id)?;
+            cycle.rotate_left(own);
+            Some(Verdict::Deadlock { cycle, victim: owner.process_id })
+        }
     });
-    queued.last().map(|(waiter, _)| *waiter)
+    verdicts.next().unwrap_or(Verdict::NoCycle)
 }
 
 /// The shortest cycle of waits through `start`, in the order in which its members wait for each
@@ -136,7 +186,7 @@ pub(crate) fn shortest_path<O: Copy + Ord, B: IntoIterator<Item = O>>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Mode, Owner};
+    use crate::{Mode, Waiting};
 
     /// A time by which the `deadlock_timeout` of every waiter has passed.
     const LATE: i64 = 1_000;
@@ -218,9 +268,18 @@ mod tests {
             waits(3, 15, &[], &[2]),
             waits(4, 30, &[], &[1]),
         ];
-        for member in [3, 4] {
-            assert_eq!(check(member, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
-        }
+        assert_eq!(check(3, &entries, LATE, none), Verdict::Overtake { process_id: 3 });
+        assert_eq!(check(4, &entries, LATE, none), Verdict::NoCycle);
+    }
+
+    /// Session 2 is in both cycles. It checks first, so its failure ends both.
+    #[test]
+    fn overlapping_deadlocks_share_a_victim() {
+        let entries = [waits(1, 0, &[2], &[]), waits(2, 20, &[1, 3], &[]), waits(3, 25, &[2], &[])];
+        let mut queues = Vec::new();
+        listing::add_entries(&mut queues, &entries);
+        let victims = Vec::from_iter(search(&queues, none).iter().map(|one| one.owner.process_id));
+        assert_eq!(victims, [2]);
     }
 
     #[test]

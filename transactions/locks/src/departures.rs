@@ -54,6 +54,11 @@ impl Departures {
         self.0.iter().any(|(shard, one)| keys.iter().any(|key| one.map.shard_of(key) == *shard))
     }
 
+    /// Whether a next leader may have a copy of locks of `owner`.
+    pub fn include_owner(&self, owner: Owner) -> bool {
+        self.0.values().any(|departure| departure.owners.contains_key(&owner))
+    }
+
     /// Called when `owner` releases the locks of its requests numbered `sequences`. Returns each
     /// shard whose next leader may have a copy of those locks, paired with that leader. The caller
     /// must forward the release to these leaders.

@@ -3,7 +3,7 @@
 //!
 //! | part | job | used by |
 //! | --- | --- | --- |
-//! | `lock` | the holders and the queue of one lock; the rule for granting it | [`LockTable`], [`advisory`] |
+//! | `lock` | the stored holders and queue of one lock | [`advisory`] |
 //! | [`lease`] | leases by owner, and their expiry | [`LockTable`]; the stored leases of advisory locks and of DDL |
 //! | [`deadlock`] | the search for a cycle of waits | row, table and advisory locks; hot-key queues |
 //!
@@ -21,6 +21,7 @@
 //! still validated at COMMIT, so a lost lock costs at most a serialization failure. See
 //! `docs/using/locking.md`.
 //!
+//! A waiter is woken by a message, and a released request is refused however late it arrives.
 //! In a planned leader transfer, the shard's row locks and their queues move to the successor.
 
 pub mod advisory;
@@ -29,19 +30,23 @@ mod client;
 pub mod deadlock;
 mod departures;
 pub mod lease;
+mod listing;
 mod lock;
 mod message;
 mod mode;
+mod mutation;
+mod released;
 mod router;
 mod server;
 mod table;
 
 pub use client::{Awaited, Client, Handle};
 pub use message::{
-    Acquire, Choice, Chosen, Entry, Grant, Owner, Request, Response, RowLock, Status, Verdict,
-    Wait, Waiting,
+    Acquire, Choice, Chosen, Entry, Grant, Owner, Queue, Queued, Request, Response, RowLock,
+    Status, Ticket, Verdict, Wait, Waiting,
 };
 pub use mode::{Mode, ModeSet};
+pub use mutation::Mutation;
 pub use router::{CopiedLocks, Departing, Network, NodeRouter, Routed, Router, Target};
-pub use server::{POLL, Server, TICK};
+pub use server::{Server, TICK};
 pub use table::{LEASE_TICKS, LockTable, RowLocks};

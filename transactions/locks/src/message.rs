@@ -31,8 +31,18 @@ pub enum Wait {
     /// by the order of a queue.
     Overtake,
     /// Wait like `Queue`, unless waiting would create a deadlock in this lock table. In that case
-    /// fail like `No`.
+    /// fail like `No`. The session is woken, still queued, if one holder has blocked it for as long as
+    /// [`Acquire::check_at`] is after [`Acquire::since`].
     Optional,
+}
+
+impl Wait {
+    pub fn may_queue(self) -> bool {
+        match self {
+            Wait::No | Wait::Skip => false,
+            Wait::Queue | Wait::Overtake | Wait::Optional => true,
+        }
+    }
 }
 
 /// A request to lock `keys`, in order. Repeating the request is harmless and keeps the session's
@@ -41,7 +51,7 @@ pub enum Wait {
 pub struct Acquire {
     pub owner: Owner,
     /// Numbers the lock requests of one session, in increasing order. A release selects locks by a
-    /// range of these numbers.
+    /// range of these numbers. A request whose number was released is refused.
     pub sequence: u64,
     pub mode: Mode,
     pub keys: Vec<Bytes>,
@@ -71,13 +81,18 @@ pub enum Status {
     Busy,
     /// The lock table has reached its memory limit.
     Full,
-    /// The shard has no leader, or the leader did not respond.
+    /// The shard has no leader, or the leader did not respond. Also the answer to a released request.
     Unavailable,
 }
 
 impl Grant {
     pub const UNAVAILABLE: Grant =
         Grant { granted: 0, horizon: Timestamp::ZERO, status: Status::Unavailable };
+
+    /// Whether the request waits for its first key.
+    pub fn is_waiting(&self) -> bool {
+        self.granted == 0 && matches!(self.status, Status::Queued(..))
+    }
 }
 
 /// One row lock of a request that never waits.
@@ -99,8 +114,8 @@ pub struct Choice {
     pub candidates: Vec<RowLock>,
     pub count: usize,
     pub since: Timestamp,
-    /// Whether the reply may be delayed if all candidates are busy and one of their holders is
-    /// committing. That holder's client may already have been told that its commit has succeeded.
+    /// Whether a node before cluster version 6 may delay the reply if all candidates are busy and one
+    /// of their holders is committing. Later nodes always wait for commits that may be acknowledged.
     pub awaits_commits: bool,
 }
 
@@ -122,8 +137,16 @@ pub struct Chosen {
     pub horizon: Timestamp,
 }
 
+/// Names one wait on the node of the waiting session.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Ticket {
+    pub node: u32,
+    pub number: u64,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
+    /// Between nodes, the reply to a queued request is delayed for a short time.
     Acquire(Acquire),
     /// Releases the locks that session `owner` took with the requests numbered in `sequences`, and
     /// cancels a waiting request in that range. No commit made under these locks has a timestamp
@@ -172,6 +195,34 @@ pub enum Request {
     /// Asks the session's own node whether the leader of this key, or else the request's target, is
     /// in another region. It is never sent to another node.
     Locate(Option<Bytes>),
+    /// Like `Acquire`, but the reply is never delayed by a queue. If the request
+    /// [is waiting](Grant::is_waiting), a `Wake` follows. This variant and the next four need
+    /// `Feature::WokenWaiters`.
+    Enqueue {
+        request: Acquire,
+        ticket: Ticket,
+    },
+    /// Ends a wait. Without a grant, the session must repeat its request.
+    Wake {
+        owner: Owner,
+        ticket: u64,
+        grant: Option<Grant>,
+    },
+    /// Asks which of these sessions will not get a `Wake`.
+    Verify(Vec<Owner>),
+    /// Releases a table lock that the same request will ask for again.
+    GiveBack {
+        owner: Owner,
+        sequence: u64,
+    },
+    /// Lists the locks that have waiters.
+    ListQueues,
+    /// Waits on the session's own node for the `Wake` of its queued request. The answer is the grant,
+    /// or [`Response::Done`] if the request must be repeated. It is never sent to another node.
+    AwaitWake(Owner),
+    /// Asks the session's own node for the targets of row locks on these keys. It is never sent to
+    /// another node.
+    FindLeaders(Vec<Bytes>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -181,13 +232,37 @@ pub enum Response {
     Entries(Vec<Entry>),
     /// Nothing was done, because a requested key belongs to a shard whose locks this node has
     /// handed to the shard's next leader. This response occurs only after such a handover, which
-    /// uses an `Import` request.
+    /// uses an `Import` request. To a release, it means that not every lock table has confirmed it.
     Moved,
     /// The grant of announcements, and the nearest announcements of other sessions in their groups.
     Announced(Grant, Vec<Bytes>),
     Chosen(Chosen),
     /// The answer to [`Request::Locate`] for another region.
     Distant,
+    Owners(Vec<Owner>),
+    Queues(Vec<Queue>),
+}
+
+/// A lock that has waiters, in one lock table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queue {
+    pub key: Bytes,
+    /// The holders that conflict with a waiter.
+    pub holders: Vec<(Owner, Mode)>,
+    /// In order of arrival.
+    pub waiters: Vec<Queued>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queued {
+    pub owner: Owner,
+    pub mode: Mode,
+    /// Whether the request waits only for holders, and not also for conflicting earlier waiters.
+    pub passes: bool,
+    /// The remaining fields are as in [`Waiting`].
+    pub is_optional: bool,
+    pub since: i64,
+    pub check_at: i64,
 }
 
 /// A lock that is held or waited for.

@@ -70,6 +70,11 @@ impl Mode {
         matches!(self, Probe | KeyShare | AccessShare | RowShare | RowExclusive)
     }
 
+    /// Whether a lock in this mode is taken on every node that serves SQL.
+    pub fn is_on_all_nodes(self) -> bool {
+        self.is_for_table() && !self.is_weak()
+    }
+
     /// The name of this mode in `pg_locks`. A row lock mode is shown under the name of the table
     /// lock mode that has the same conflicts.
     pub fn name(self) -> &'static str {

@@ -6,12 +6,14 @@
 //! answer are skipped.
 
 mod handover;
+mod service;
 mod statements;
 #[cfg(test)]
 mod tests;
+mod wakes;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,16 +24,26 @@ use protocol::key::ShardMap;
 use protocol::{ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 pub use self::handover::{CopiedLocks, Departing};
+use self::wakes::Waiters;
+use crate::listing;
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
 
-/// A request for the locks of a shard that is between leaders is retried at this interval, up to
-/// [`LEADER_POLLS`] times.
-const LEADER_POLL: Duration = Duration::from_millis(10);
-const LEADER_POLLS: u32 = 100;
+/// A release that a node has not answered is sent again after this pause, which doubles for each of
+/// the [`RELEASE_RETRIES`]. By then the lease has usually expired.
+const RELEASE_PAUSE: Duration = Duration::from_millis(125);
+const RELEASE_RETRIES: u32 = 5;
+/// The most releases that are being sent again. Further ones are left to their leases.
+const MAXIMUM_RETRIED_RELEASES: usize = 4_096;
+
+/// The pauses between the requests for the locks of a shard that is between leaders. They add up to a
+/// second. A planned transfer ends during the short ones.
+fn leader_pauses() -> impl Iterator<Item = Duration> {
+    [10, 10, 10, 20, 20, 30, 50, 50, 100, 100, 200, 200, 200].into_iter().map(Duration::from_millis)
+}
 
 /// What the lock router needs to know about the cluster. While this node cannot reach the lock
 /// tables of other nodes, the methods report that this node is the only one.
@@ -48,6 +60,9 @@ pub trait Network: Send + Sync {
 
     /// Whether `node` is in another region than this one.
     fn is_distant(&self, node: u32) -> bool;
+
+    /// Whether the cluster has `Feature::WokenWaiters`.
+    fn wakes_waiters(&self) -> bool;
 
     /// Runs [`NodeRouter::serve`] on another node. Resolves within a bounded time.
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>>;
@@ -86,6 +101,12 @@ impl Target {
             (this, other) => *this == other,
         }
     }
+
+    pub(crate) fn add_to(self, targets: &mut Vec<Target>) {
+        if !targets.iter_mut().any(|known| known.absorb(self)) {
+            targets.push(self);
+        }
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -106,21 +127,42 @@ pub struct NodeRouter {
     /// The shards whose row locks this node is sending, or has sent, to their next leader. Each
     /// value is a channel that closes when the locks have been sent.
     copies: Mutex<BTreeMap<ShardId, watch::Receiver<()>>>,
+    waiters: Mutex<Waiters>,
+    retried_releases: Arc<Semaphore>,
+    this: Weak<NodeRouter>,
+    runtime: tokio::runtime::Handle,
 }
 
 impl Router for NodeRouter {
     fn call(self: Arc<Self>, target: Target, request: Request) -> BoxFuture<Routed> {
         Box::pin(async move {
             let mut targets = Vec::new();
+            if let Request::Release { owner, sequences, .. } = &request {
+                self.waiters.lock().cancel(*owner, sequences);
+            }
             let response = match (target, request) {
                 (target, Request::Locate(key)) => self.locate(target, key.as_ref()),
-                (Target::Node(node), request) => {
-                    self.send(node, request).await.unwrap_or(Response::Done)
-                }
-                (Target::Leader { node, shards }, request) => {
-                    self.send_to_leaders(node, shards, request).await;
+                (_, Request::FindLeaders(keys)) => {
+                    self.find_leaders(&keys, &mut targets);
                     Response::Done
                 }
+                (_, Request::AwaitWake(owner)) => {
+                    let receiver = self.waiters.lock().receiver(owner);
+                    match receiver {
+                        Some(woken) => woken.await.map_or(Response::Done, Response::Grant),
+                        None => Response::Done,
+                    }
+                }
+                (Target::Node(node), request) => {
+                    self.send(node, request).await.unwrap_or(Response::Moved)
+                }
+                (Target::Leader { node, shards }, request) => {
+                    confirmation(self.send_to_leaders(node, shards, request).await)
+                }
+                (Target::Cluster, request @ Request::Release { .. }) => confirmation(
+                    Box::pin(self.send_to_all(&self.network.nodes(false), &request)).await,
+                ),
+                (Target::Cluster, Request::ListQueues) => Box::pin(self.list_queues()).await,
                 (Target::Cluster, Request::Acquire(request)) => {
                     Response::Grant(self.acquire(request, &mut targets).await)
                 }
@@ -141,21 +183,67 @@ impl Router for NodeRouter {
 }
 
 impl NodeRouter {
-    pub fn new(server: Arc<Server>, network: Box<dyn Network>) -> NodeRouter {
-        NodeRouter { server, network, copies: Mutex::default() }
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn new(server: Arc<Server>, network: Box<dyn Network>) -> Arc<NodeRouter> {
+        Arc::new_cyclic(|this| NodeRouter {
+            server,
+            network,
+            copies: Mutex::default(),
+            waiters: Mutex::default(),
+            retried_releases: Arc::new(Semaphore::new(MAXIMUM_RETRIED_RELEASES)),
+            this: this.clone(),
+            runtime: tokio::runtime::Handle::current(),
+        })
+    }
+
+    fn spawn(&self, task: impl FnOnce(Arc<NodeRouter>) -> BoxFuture<()>) {
+        if let Some(router) = self.this.upgrade() {
+            self.runtime.spawn(task(router));
+        }
+    }
+
+    /// Whether `node` knows the requests of `Feature::WokenWaiters`.
+    fn wakes_waiters(&self, node: u32) -> bool {
+        node == self.network.own_node() || self.network.wakes_waiters()
     }
 
     async fn send(&self, node: u32, request: Request) -> Option<Response> {
-        match node == self.network.own_node() {
-            true => Some(self.serve(request).await),
-            false => self.network.send(node, request).await,
+        match request {
+            request if node == self.network.own_node() => Some(self.serve(request).await),
+            request @ Request::Release { .. } => Box::pin(self.send_release(node, request)).await,
+            request => self.network.send(node, request).await,
         }
+    }
+
+    /// Sends a release to another node, and again in the background if it gets no answer. Otherwise
+    /// the session's next transaction could keep the locks alive, by renewing its lease.
+    ///
+    /// Upholds: K2
+    async fn send_release(&self, node: u32, request: Request) -> Option<Response> {
+        let response = self.network.send(node, request.clone()).await;
+        if response.is_none()
+            && let Ok(permit) = Arc::clone(&self.retried_releases).try_acquire_owned()
+        {
+            self.spawn(|router| {
+                Box::pin(async move {
+                    for retry in 0..RELEASE_RETRIES {
+                        tokio::time::sleep(RELEASE_PAUSE * (1 << retry)).await;
+                        if router.network.send(node, request.clone()).await.is_some() {
+                            break;
+                        }
+                    }
+                    drop(permit);
+                })
+            });
+        }
+        response
     }
 
     /// Sends `request` to `node`, which granted row locks, and to the current leaders of `shards`.
     /// The leaders need it too, because row locks move with their shard's leadership, and `node`
-    /// may have stopped in the meantime.
-    async fn send_to_leaders(&self, node: u32, shards: u64, request: Request) {
+    /// may have stopped in the meantime. Returns whether all of them have confirmed it.
+    async fn send_to_leaders(&self, node: u32, shards: u64, request: Request) -> bool {
         let mut nodes = self.leaders(shards);
         if !nodes.contains(&node) {
             nodes.push(node);
@@ -163,11 +251,13 @@ impl NodeRouter {
         if nodes.len() > 1 {
             return Box::pin(self.send_to_all(&nodes, &request)).await;
         }
-        if self.send(node, request.clone()).await.is_none() {
+        let response = self.send(node, request.clone()).await;
+        if response.is_none() {
             let mut successors = self.leaders(shards);
             successors.retain(|other| *other != node);
             Box::pin(self.send_to_all(&successors, &request)).await;
         }
+        matches!(response, Some(Response::Done))
     }
 
     /// The leaders of the shards in the bit set `shards`; all nodes if one of these shards has no
@@ -184,9 +274,9 @@ impl NodeRouter {
         nodes
     }
 
-    async fn send_to_all(&self, nodes: &[u32], request: &Request) {
+    async fn send_to_all(&self, nodes: &[u32], request: &Request) -> bool {
         let calls: Vec<_> = nodes.iter().map(|node| self.send(*node, request.clone())).collect();
-        join_all(calls).await;
+        join_all(calls).await.iter().all(|response| matches!(response, Some(Response::Done)))
     }
 
     async fn broadcast(&self, request: Request) -> Response {
@@ -203,15 +293,36 @@ impl NodeRouter {
         Response::Entries(entries)
     }
 
+    /// The wait queues of all nodes that answer.
+    async fn list_queues(&self) -> Response {
+        let calls =
+            self.network.nodes(false).into_iter().map(|node| match self.wakes_waiters(node) {
+                true => self.send(node, Request::ListQueues),
+                false => self.send(node, Request::List { with_tables: false }),
+            });
+        let (mut queues, mut entries) = (Vec::new(), Vec::new());
+        for response in join_all(calls).await {
+            match response {
+                Some(Response::Queues(of_node)) => queues.extend(of_node),
+                Some(Response::Entries(of_node)) => entries.extend(of_node),
+                _ => {}
+            }
+        }
+        listing::add_entries(&mut queues, &entries);
+        Response::Queues(queues)
+    }
+
     /// Sends a lock request to `node`. Returns `None` if the locks have moved to another leader.
     async fn ask(&self, node: u32, request: Acquire) -> Option<Grant> {
-        match self.send(node, Request::Acquire(request)).await {
+        let differs = request.wait.may_queue() || request.mode.is_on_all_nodes();
+        let response = match differs && self.wakes_waiters(node) {
+            true => Box::pin(self.enqueue(node, request)).await,
+            false => self.send(node, Request::Acquire(request)).await,
+        };
+        match response {
             Some(Response::Grant(grant)) => Some(grant),
             Some(Response::Moved) => None,
-            Some(Response::Chosen(_) | Response::Distant) => Some(Grant::UNAVAILABLE),
-            Some(Response::Done | Response::Entries(_) | Response::Announced(..)) | None => {
-                Some(Grant::UNAVAILABLE)
-            }
+            _ => Some(Grant::UNAVAILABLE),
         }
     }
 
@@ -219,7 +330,7 @@ impl NodeRouter {
         if request.keys.is_empty() {
             return Grant::UNAVAILABLE;
         }
-        if request.mode.is_for_table() && !request.mode.is_weak() {
+        if request.mode.is_on_all_nodes() {
             return self.acquire_everywhere(request, targets).await;
         }
         if request.mode.is_for_table() {
@@ -229,10 +340,10 @@ impl NodeRouter {
         }
         // Retry here while a shard changes its leader, because some callers never repeat a failed
         // lock request.
-        for _ in 0..LEADER_POLLS {
+        for pause in leader_pauses() {
             match self.acquire_rows(&request, targets).await {
                 Some(grant) => return grant,
-                None => tokio::time::sleep(LEADER_POLL).await,
+                None => tokio::time::sleep(pause).await,
             }
         }
         Grant::UNAVAILABLE
@@ -242,7 +353,7 @@ impl NodeRouter {
     async fn announce(&self, request: Acquire, targets: &mut Vec<Target>) -> Response {
         let Some(key) = request.keys.first() else { return Response::Done };
         let shard = self.network.shards().shard_of(key);
-        for _ in 0..LEADER_POLLS {
+        for pause in leader_pauses() {
             if let Some(node) = self.network.leader(shard) {
                 targets.push(Target::Leader { node, shards: bit(shard) });
                 match self.send(node, Request::Announce(request.clone())).await {
@@ -250,7 +361,7 @@ impl NodeRouter {
                     response => return response.unwrap_or(Response::Done),
                 }
             }
-            tokio::time::sleep(LEADER_POLL).await;
+            tokio::time::sleep(pause).await;
         }
         Response::Done
     }
@@ -260,7 +371,7 @@ impl NodeRouter {
     async fn acquire_rows(&self, request: &Acquire, targets: &mut Vec<Target>) -> Option<Grant> {
         let map = self.network.shards();
         let mut parts: BTreeMap<u32, (u64, Vec<Bytes>)> = BTreeMap::new();
-        let keeps_order = !matches!(request.wait, Wait::No | Wait::Skip);
+        let keeps_order = request.wait.may_queue();
         for key in &request.keys {
             let shard = map.shard_of(key);
             let leader = self.network.leader(shard)?;
@@ -335,19 +446,31 @@ impl NodeRouter {
     }
 
     /// Asks all `nodes` in parallel for a table lock, without waiting. Returns the grants of the nodes
-    /// before the first that refuses, and releases the lock on the nodes after it.
+    /// before the first that refuses, and gives the lock back to the nodes after it.
     async fn try_everywhere(&self, nodes: &[u32], request: &Acquire) -> Vec<Grant> {
         let calls: Vec<_> = nodes.iter().map(|node| self.ask(*node, request.clone())).collect();
         let answers = join_all(calls).await.into_iter();
         let mut grants: Vec<_> = answers.map(|grant| grant.unwrap_or(Grant::UNAVAILABLE)).collect();
         if let Some(refused) = grants.iter().position(is_refusal) {
             grants.truncate(refused);
-            let (owner, sequences) = (request.owner, request.sequence..request.sequence + 1);
-            let release = Request::Release { owner, sequences, horizon: Timestamp::ZERO };
-            self.send_to_all(&nodes[refused + 1..], &release).await;
+            let Acquire { owner, sequence, .. } = *request;
+            // Such a release is not sent again, because it could then undo the repeated request.
+            let give_back = async |node: u32| match self.wakes_waiters(node) {
+                true => self.send(node, Request::GiveBack { owner, sequence }).await,
+                false => {
+                    let (sequences, horizon) = (sequence..sequence + 1, Timestamp::ZERO);
+                    self.network.send(node, Request::Release { owner, sequences, horizon }).await
+                }
+            };
+            let calls: Vec<_> = nodes[refused + 1..].iter().map(|node| give_back(*node)).collect();
+            join_all(calls).await;
         }
         grants
     }
+}
+
+fn confirmation(is_confirmed: bool) -> Response {
+    if is_confirmed { Response::Done } else { Response::Moved }
 }
 
 /// Whether a node has answered a request for a table lock, and has not granted it.

@@ -1,7 +1,7 @@
-//! Serves one node's lock table. It delays the reply to a request while that request waits for a
-//! lock, and it expires leases.
+//! Serves one node's lock table. It refuses requests that were already released, reports the end of
+//! each wait, and expires leases.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,35 +11,54 @@ use parking_lot::Mutex;
 use protocol::key::ShardMap;
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::departures::Departures;
-use crate::message::{Acquire, Choice, Chosen, Entry, Grant, Owner, RowLock, Status, Verdict};
-use crate::table::{LockTable, RowLocks};
+use crate::message::{
+    Acquire, Choice, Chosen, Entry, Grant, Owner, Queue, Request, RowLock, Status, Verdict, Wait,
+};
+use crate::mode::Mode;
+use crate::mutation::Mutation;
+use crate::released::Released;
+use crate::table::{Arrival, LockTable, RowLocks};
 
 /// How often leases are renewed and checked.
 pub const TICK: Duration = Duration::from_secs(1);
-/// The longest time that the server holds a queued lock request. It then replies, and the requester
-/// must repeat the request.
-pub const POLL: Duration = Duration::from_millis(250);
-/// A [`Choice`] that awaits a commit is examined again at this interval, up to [`COMMIT_POLLS`] times.
-const COMMIT_POLL: Duration = Duration::from_millis(5);
-const COMMIT_POLLS: u32 = 100;
+/// How long the server holds a queued request of a node that cannot be woken, before cluster version 6.
+/// That node then repeats the request.
+const POLL: Duration = Duration::from_millis(250);
+/// The longest time that a request which does not queue waits for the commit of a lock's holder.
+const COMMIT_WAIT: Duration = Duration::from_millis(500);
 const MAXIMUM_BYTES: usize = 256 << 20;
 /// The maximum memory size of the row locks that a leader transfer copies to a shard's next leader.
 /// The size is counted as for the lock table's own limit, [`MAXIMUM_BYTES`]. This maximum is large
 /// enough for all the locks that one transaction may hold.
 const MAXIMUM_HANDOVER_BYTES: usize = 32 << 20;
 
-pub struct Server(Mutex<State>);
+/// A method that returns `None` has found a key in a shard whose locks this node has handed to the
+/// shard's next leader.
+pub struct Server {
+    state: Mutex<State>,
+    clock: Arc<dyn Clock>,
+}
 
 struct State {
     table: LockTable,
     departures: Departures,
-    /// For each session that waits for a lock, the sequence number of its request and a sender that
-    /// wakes the request. If the sender is dropped, the server stops waiting for the lock and
-    /// replies to the request.
-    wakers: HashMap<Owner, (u64, oneshot::Sender<()>)>,
+    released: Released,
+    /// The request of each waiting session, and a sender for its answer when the wait ends.
+    wakers: HashMap<Owner, (Acquire, oneshot::Sender<Option<Grant>>)>,
+    /// The holders whose commits delay other requests. Dropping the sender wakes those requests.
+    awaited_commits: BTreeMap<Owner, watch::Sender<()>>,
+}
+
+/// A request that waits in the queue of its first key.
+pub(crate) struct PendingRequest {
+    owner: Owner,
+    queued: Grant,
+    /// For [`Wait::Optional`], how long the request waits for one holder.
+    patience: Option<Duration>,
+    answer: oneshot::Receiver<Option<Grant>>,
 }
 
 impl State {
@@ -47,24 +66,46 @@ impl State {
         if !request.mode.is_for_table() && self.departures.include_any(&request.keys) {
             return None;
         }
-        let grant = self.table.acquire(request);
-        self.wake();
-        Some(grant)
+        Some(self.table.acquire(request))
     }
 
     fn has_departed(&self, locks: &[RowLock]) -> bool {
         locks.iter().any(|one| self.departures.include_any(std::slice::from_ref(&one.key)))
     }
 
+    fn was_released(&self, owner: Owner, locks: &[RowLock]) -> bool {
+        let kept = locks.iter().filter(|lock| lock.is_kept);
+        self.released.includes_any(owner, kept.map(|lock| lock.sequence))
+    }
+
+    /// Answers the requests whose waits have ended. That happens under the same mutex as the grant, so
+    /// no release can come between the two.
     fn wake(&mut self) {
-        for owner in self.table.take_woken() {
-            if let Some((_, waker)) = self.wakers.remove(&owner) {
-                // The send fails if the waiting request was abandoned. A lock that was granted to
-                // such a request stays held until the session releases the lock or the session's
-                // lease expires.
-                let _ = waker.send(());
+        loop {
+            let woken = self.table.take_woken();
+            if woken.is_empty() {
+                break;
+            }
+            for owner in woken {
+                let Some((request, waker)) = self.wakers.remove(&owner) else { continue };
+                let answer = self.acquire(&request);
+                if answer.is_some_and(|grant| grant.is_waiting()) {
+                    // A probe has found the next holder.
+                    self.wakers.insert(owner, (request, waker));
+                } else {
+                    // If nobody listens, the session gets the lock when it repeats its request.
+                    let _ = waker.send(answer);
+                }
             }
         }
+        self.awaited_commits.retain(|holder, _| self.table.is_undecided(*holder));
+    }
+
+    fn release(&mut self, owner: Owner, sequences: Range<u64>, horizon: Timestamp) {
+        if self.wakers.get(&owner).is_some_and(|(waits, _)| sequences.contains(&waits.sequence)) {
+            self.wakers.remove(&owner);
+        }
+        self.table.release(owner, sequences, horizon);
     }
 }
 
@@ -75,125 +116,235 @@ impl Server {
     /// Outside of a tokio runtime.
     pub fn start(clock: Arc<dyn Clock>, lease: Duration) -> Arc<Server> {
         let ticks = u64::try_from(lease.as_nanos().div_ceil(TICK.as_nanos())).unwrap_or(u64::MAX);
-        let table = LockTable::new(MAXIMUM_BYTES).with_lease_ticks(ticks);
-        let state = State { table, departures: Departures::default(), wakers: HashMap::new() };
-        let server = Arc::new(Server(Mutex::new(state)));
+        let state = State {
+            table: LockTable::new(MAXIMUM_BYTES).with_lease_ticks(ticks),
+            departures: Departures::default(),
+            released: Released::default(),
+            wakers: HashMap::new(),
+            awaited_commits: BTreeMap::new(),
+        };
+        let server = Arc::new(Server { state: Mutex::new(state), clock });
         let weak = Arc::downgrade(&server);
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(TICK).await;
                 let Some(server) = weak.upgrade() else { return };
-                server.tick(clock.now().latest);
+                server.tick();
             }
         });
         server
     }
 
-    fn tick(&self, now: Timestamp) {
-        let mut state = self.0.lock();
+    fn tick(&self) {
+        let now = self.clock.now().latest;
+        let mut state = self.state.lock();
         let expired = state.table.tick(now);
         expired.iter().for_each(|owner| drop(state.wakers.remove(owner)));
         state.wake();
+        state.released.tick();
         metrics::counter!("quorate_lock_leases_expired_total").increment(expired.len() as u64);
         metrics::gauge!("quorate_lock_table_bytes").set(state.table.held_bytes() as f64);
     }
 
-    pub(crate) fn list(&self, with_tables: bool) -> Vec<Entry> {
-        self.0.lock().table.list(with_tables)
+    /// Copies the wait queues and, if `with_tables` is set, the granted table locks.
+    pub(crate) fn list(&self, with_tables: bool) -> (Vec<Queue>, Vec<Entry>) {
+        let table = &self.state.lock().table;
+        (table.queues(), if with_tables { table.table_locks() } else { Vec::new() })
     }
 
     pub(crate) fn renew(&self, owners: Vec<Owner>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         owners.into_iter().for_each(|owner| state.table.renew(owner));
     }
 
-    /// Releases the locks that session `owner` took with the requests numbered in `sequences`. Some
-    /// of these locks may belong to a shard whose locks this node has handed to the shard's next
-    /// leader. Returns each such shard with its next leader, so that the caller can forward the
-    /// release there.
+    /// Those of `owners` that will not be woken.
+    pub(crate) fn not_waiting(&self, mut owners: Vec<Owner>) -> Vec<Owner> {
+        let state = self.state.lock();
+        owners.retain(|owner| !state.wakers.contains_key(owner));
+        owners
+    }
+
+    /// Releases the locks that session `owner` took with the requests numbered in `sequences`, and
+    /// refuses those requests from now on. Some of these locks may belong to a shard whose locks this
+    /// node has handed to the shard's next leader. Returns each such shard with its next leader, so
+    /// that the caller can forward the release there.
     pub(crate) fn release(
         &self,
         owner: Owner,
         sequences: Range<u64>,
         horizon: Timestamp,
     ) -> Vec<(ShardId, u32)> {
-        let mut state = self.0.lock();
-        if state.wakers.get(&owner).is_some_and(|(waits, _)| sequences.contains(waits)) {
-            state.wakers.remove(&owner);
-        }
+        let mut state = self.state.lock();
         let successors = state.departures.forward(owner, &sequences);
-        state.table.release(owner, sequences, horizon);
+        state.released.add(owner, sequences.clone(), horizon);
+        state.release(owner, sequences, horizon);
         state.wake();
         successors
     }
 
-    /// Acquires the requested locks. One call waits for at most one key, so that the requester
-    /// learns of each key as it is granted. Returns `None` if a requested key belongs to a shard
-    /// whose locks this node has handed to the shard's next leader.
-    pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
-        let (first, woken) = {
-            let mut state = self.0.lock();
-            let grant = state.acquire(request)?;
-            if !matches!(grant.status, Status::Queued(..)) {
-                return Some(grant);
-            }
-            let (waker, woken) = oneshot::channel();
-            state.wakers.insert(request.owner, (request.sequence, waker));
-            (grant, woken)
-        };
-        // If some keys were granted, reply without waiting for the next key, because `lock_timeout`
-        // applies to each key separately.
-        if first.granted > 0 || !matches!(tokio::time::timeout(POLL, woken).await, Ok(Ok(()))) {
-            return Some(first);
-        }
-        self.0.lock().acquire(request)
+    /// Serves [`Request::GiveBack`].
+    pub(crate) fn give_back(&self, owner: Owner, sequence: u64) {
+        let mut state = self.state.lock();
+        state.release(owner, sequence..sequence.saturating_add(1), Timestamp::ZERO);
+        state.wake();
     }
 
-    /// Like [`Server::acquire`], for an announcement, which never waits.
+    /// Returns when none of the `wanted` locks is held only by transactions whose clients may already
+    /// have been told that they committed. If the request `queues`, it does not wait here.
+    ///
+    /// Upholds: K2
+    async fn pass_commits<'a, I: Iterator<Item = (&'a Bytes, Mode)>>(
+        &self,
+        owner: Owner,
+        queues: bool,
+        wanted: impl Fn(&LockTable) -> I,
+    ) {
+        let (mut arrived, mut timeout) = (None, None);
+        loop {
+            let mut decision = {
+                let state = &mut *self.state.lock();
+                if !state.table.awaits_commits() || Mutation::IgnoreCommits.is_active() {
+                    return;
+                }
+                let arrival = *arrived.get_or_insert_with(|| Arrival {
+                    latest: if queues { Timestamp::MAX } else { self.clock.now().latest },
+                    commits_announced: state.table.commits_announced(),
+                });
+                let locks = wanted(&state.table);
+                let undecided =
+                    locks.filter_map(|one| state.table.pass_commits(owner, one, arrival));
+                let undecided = undecided.min().filter(|_| !queues);
+                let awaited =
+                    undecided.map(|holder| state.awaited_commits.entry(holder).or_default());
+                let decision = awaited.map(|sender| sender.subscribe());
+                state.wake();
+                let Some(decision) = decision else { return };
+                decision
+            };
+            let timeout = timeout.get_or_insert_with(|| Box::pin(tokio::time::sleep(COMMIT_WAIT)));
+            tokio::select! {
+                biased;
+                () = timeout => return,
+                _ = decision.changed() => {}
+            }
+        }
+    }
+
+    /// Acquires the requested locks. If the first is busy and the request queues, also returns the
+    /// wait. One request waits for at most one key, because `lock_timeout` applies to each separately.
+    pub(crate) async fn enqueue(
+        &self,
+        request: &Acquire,
+    ) -> Option<(Grant, Option<PendingRequest>)> {
+        self.begin(request, true).await
+    }
+
+    async fn begin(
+        &self,
+        request: &Acquire,
+        refuses_released: bool,
+    ) -> Option<(Grant, Option<PendingRequest>)> {
+        let Acquire { owner, sequence, mode, wait, since, check_at, .. } = *request;
+        if !mode.is_for_table() {
+            let wanted = |_: &LockTable| request.keys.iter().map(move |key| (key, mode));
+            self.pass_commits(owner, wait.may_queue(), wanted).await;
+        }
+        let mut state = self.state.lock();
+        if refuses_released && state.released.includes_any(owner, [sequence]) {
+            return Some((Grant::UNAVAILABLE, None));
+        }
+        let queued = state.acquire(request)?;
+        let mut pending = None;
+        if queued.is_waiting() {
+            let (waker, answer) = oneshot::channel();
+            state.wakers.insert(owner, (request.clone(), waker));
+            let micros = u64::try_from(check_at.saturating_sub(since)).unwrap_or(0);
+            let patience = Some(Duration::from_micros(micros).max(POLL));
+            let patience = patience.filter(|_| wait == Wait::Optional);
+            pending = Some(PendingRequest { owner, queued, patience, answer });
+        }
+        state.wake();
+        Some((queued, pending))
+    }
+
+    /// The answer to a queued request when its wait ends; `None` if it was released or replaced. An
+    /// optional wait also ends, still queued, if one holder has blocked it for its whole patience.
+    pub(crate) async fn until_woken(&self, pending: PendingRequest) -> Option<Option<Grant>> {
+        let PendingRequest { owner, mut queued, patience, mut answer } = pending;
+        while let Some(patience) = patience {
+            if let Ok(answer) = tokio::time::timeout(patience, &mut answer).await {
+                return answer.ok();
+            }
+            match self.state.lock().table.status_of_wait(owner) {
+                Some(status) if status != queued.status => queued.status = status,
+                Some(_) => return Some(Some(queued)),
+                None => break,
+            }
+        }
+        answer.await.ok()
+    }
+
+    /// Like [`Server::enqueue`], for a node that cannot be woken. It waits here for a short time.
+    pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
+        // Such a node releases a strong table lock where it would give it back, and then asks again.
+        let (first, pending) = self.begin(request, !request.mode.is_on_all_nodes()).await?;
+        let Some(PendingRequest { answer, .. }) = pending else { return Some(first) };
+        match tokio::time::timeout(POLL, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) | Err(_) => Some(first),
+        }
+    }
+
+    /// Locks the key of an announcement, which never waits.
     pub(crate) fn announce(&self, request: &Acquire) -> Option<(Grant, Vec<Bytes>)> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
+        if state.released.includes_any(request.owner, [request.sequence]) {
+            return Some((Grant::UNAVAILABLE, Vec::new()));
+        }
         (!state.departures.include_any(&request.keys)).then(|| state.table.announce(request))
     }
 
-    /// Like [`Server::acquire`], for [`LockTable::announce_all`].
-    pub(crate) fn acquire_all(
+    /// See [`LockTable::announce_all`].
+    pub(crate) async fn acquire_all(
         &self,
         owner: Owner,
         locks: &[RowLock],
     ) -> Option<(Grant, Vec<Bytes>)> {
-        let mut state = self.0.lock();
+        let wanted = |_: &LockTable| locks.iter().map(|lock| (&lock.key, lock.mode));
+        self.pass_commits(owner, false, wanted).await;
+        let mut state = self.state.lock();
+        if state.was_released(owner, locks) {
+            return Some((Grant { status: Status::Busy, ..Grant::UNAVAILABLE }, Vec::new()));
+        }
         (!state.has_departed(locks)).then(|| state.table.announce_all(owner, locks))
     }
 
-    /// Like [`Server::acquire`], for [`LockTable::choose`].
+    /// See [`LockTable::choose`].
     pub(crate) async fn choose(&self, choice: &Choice) -> Option<Chosen> {
-        let mut polls_left = if choice.awaits_commits { COMMIT_POLLS } else { 0 };
-        loop {
-            {
-                let mut state = self.0.lock();
-                if state.has_departed(&choice.candidates) {
-                    return None;
-                }
-                let chosen = state.table.choose(choice);
-                if polls_left == 0
-                    || chosen.verdicts.iter().any(|verdict| *verdict != Verdict::Busy)
-                    || !state.table.is_blocked_by_commit(choice)
-                {
-                    return Some(chosen);
-                }
-            }
-            polls_left -= 1;
-            tokio::time::sleep(COMMIT_POLL).await;
+        let Choice { owner, candidates, .. } = choice;
+        let wanted = |table: &LockTable| {
+            candidates[..table.reach(choice)].iter().map(|lock| (&lock.key, lock.mode))
+        };
+        self.pass_commits(*owner, false, wanted).await;
+        let mut state = self.state.lock();
+        if state.was_released(*owner, candidates) {
+            let verdicts = vec![Verdict::NotExamined; candidates.len()];
+            return Some(Chosen { verdicts, horizon: Timestamp::ZERO });
         }
+        (!state.has_departed(candidates)).then(|| state.table.choose(choice))
     }
 
-    pub(crate) fn release_with_commit(&self, owner: Owner, before: u64, id: TransactionId) {
-        self.0.lock().table.release_with_commit(owner, before, id);
+    /// Returns `false` if some of the locks may have moved to a leader that does not know the commit.
+    pub(crate) fn release_with_commit(&self, owner: Owner, before: u64, id: TransactionId) -> bool {
+        let mut state = self.state.lock();
+        state.released.add(owner, 0..before, Timestamp::ZERO);
+        state.table.release_with_commit(owner, before, id);
+        !state.departures.include_owner(owner)
     }
 
     /// See [`LockTable::decided`].
     pub fn decided(&self, commits: impl Iterator<Item = (TransactionId, Timestamp)>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.table.awaits_commits() {
             commits.for_each(|(id, tau_commit)| state.table.decided(id, tau_commit));
             state.wake();
@@ -202,22 +353,31 @@ impl Server {
 
     /// Releases the locks that were to end with these commits, which are durable.
     pub fn committed(&self, commits: impl Iterator<Item = (TransactionId, Timestamp)>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if state.table.awaits_commits() {
             commits.for_each(|(id, tau_commit)| state.table.committed(id, tau_commit));
             state.wake();
         }
     }
 
-    pub(crate) fn begin_departure(&self, map: ShardMap, shard: ShardId, to: u32) -> RowLocks {
-        let mut state = self.0.lock();
+    /// Returns the shard's locks, and the requests that announce the commits of their holders.
+    pub(crate) fn begin_departure(
+        &self,
+        map: ShardMap,
+        shard: ShardId,
+        to: u32,
+    ) -> (RowLocks, Vec<Request>) {
+        let mut state = self.state.lock();
         let rows = state.table.export(|key| map.shard_of(key) == shard, MAXIMUM_HANDOVER_BYTES);
-        state.departures.begin(map, shard, to, rows.owners());
-        rows
+        let owners = rows.owners();
+        let commits = owners.keys().filter_map(|owner| state.table.announcement_of_commit(*owner));
+        let commits = commits.collect();
+        state.departures.begin(map, shard, to, owners);
+        (rows, commits)
     }
 
     pub(crate) fn end_departure(&self, map: ShardMap, shard: ShardId, stays: bool) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if stays {
             state.departures.cancel(shard);
         } else if state.departures.complete(shard) {
@@ -227,13 +387,21 @@ impl Server {
     }
 
     pub(crate) fn reopen(&self, leads: impl Fn(ShardId) -> bool) {
-        self.0.lock().departures.reopen(leads);
+        self.state.lock().departures.reopen(leads);
     }
 
     pub(crate) fn import(&self, map: ShardMap, shard: ShardId, rows: RowLocks) {
-        let mut state = self.0.lock();
+        let state = &mut *self.state.lock();
         state.departures.cancel(shard);
+        let owners = rows.owners();
         state.table.import(|key| map.shard_of(key) == shard, rows);
+        // A release can reach this node before the copy of its locks.
+        for owner in owners.into_keys() {
+            let Some(releases) = state.released.of(owner) else { continue };
+            for sequences in &releases.ranges {
+                state.table.release(owner, sequences.clone(), releases.horizon);
+            }
+        }
         state.wake();
     }
 }

@@ -173,7 +173,7 @@ fn new_lock(handle: &Handle, key: &Bytes, mode: Mode) -> RowLock {
 }
 
 /// Locks a row for NOWAIT in a cluster with several regions, where a lock can outlast the reply to its
-/// holder's COMMIT. Returns whether the lock was free, or `None` if the caller must request it.
+/// holder's COMMIT. Before cluster version 6, only a choice waits for that commit. Returns whether the lock was free, or `None` if the caller must request it.
 pub(super) fn lock_unless_busy(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -182,6 +182,7 @@ pub(super) fn lock_unless_busy(
     let (services, held) = (&environment.services, &environment.transaction.locks);
     let [key] = keys else { return Ok(None) };
     if !has_regions(services)
+        || services.has(Feature::WokenWaiters)
         || !services.has(Feature::StatementLocks)
         || !held.has_room()
         || held.holds(key, mode)

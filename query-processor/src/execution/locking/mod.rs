@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | [`waits`] | one request: waiting, `lock_timeout`, deadlock detection |
+//! | [`waits`] | one request, with the statement's settings, interrupts and snapshot |
 //! | [`rows`] | row locks, and the check that a locked row is the one that was read |
 //! | [`collection`] | one request for all row locks of a statement |
 //! | [`announcements`] | the rows of exclusion constraints in that request |

@@ -2,7 +2,8 @@
 
 use catalog::system::{ROW_PART, TABLE_PART};
 use catalog::{AdvisoryKey, AdvisoryLock, Catalog};
-use locks::{Entry, Mode};
+use locks::deadlock::Member;
+use locks::{Entry, Mode, Queued};
 use protocol::key::table_of;
 use types::{Oid, SqlError, sqlstate};
 
@@ -10,10 +11,10 @@ use crate::services::Services;
 
 /// The OID of the relation that a lock belongs to, for `pg_locks`. For a row lock in another
 /// database, `catalog` does not know the table, so the result is the table's storage id instead.
-fn relation_of_lock(catalog: &Catalog, entry: &Entry) -> Oid {
-    let key = locks::announcement::parts(&entry.key).map_or(&entry.key[..], |(group, _)| group);
+fn relation_of_lock(catalog: &Catalog, key: &[u8], mode: Mode) -> Oid {
+    let key = locks::announcement::parts(key).map_or(key, |(group, _)| group);
     let Some(table) = table_of(key) else { return 0 };
-    let stored = catalog.relation_of_table(table).filter(|_| !entry.mode.is_for_table());
+    let stored = catalog.relation_of_table(table).filter(|_| !mode.is_for_table());
     stored.map_or(table.0, |relation| relation.oid)
 }
 
@@ -34,7 +35,7 @@ pub fn listed_locks(services: &Services, catalog: &Catalog) -> Vec<AdvisoryLock>
         process_id: entry.owner.process_id,
         database: entry.owner.database,
         key: AdvisoryKey {
-            class: relation_of_lock(catalog, entry),
+            class: relation_of_lock(catalog, &entry.key, entry.mode),
             object: 0,
             part: if entry.mode.is_for_table() { TABLE_PART } else { ROW_PART },
         },
@@ -66,18 +67,19 @@ pub fn lock_blockers(services: &Services, process_id: i32) -> Vec<i32> {
     blockers
 }
 
-pub(super) fn deadlock_error(catalog: &Catalog, cycle: &[i32], entries: &[Entry]) -> SqlError {
-    let line = |(waiter, blocker): (&i32, &i32)| {
-        let object = match entries.iter().find(|entry| entry.owner.process_id == *waiter) {
-            Some(entry) => format!(
+pub(super) fn deadlock_error(catalog: &Catalog, cycle: &[Member]) -> SqlError {
+    let line = |(waiter, blocker): (&Member, &Member)| {
+        let object = match &waiter.wait {
+            Some((key, Queued { owner, mode, .. })) => format!(
                 "{} on {}relation {} of database {}",
-                entry.mode.name(),
-                if entry.mode.is_for_table() { "" } else { "a row of " },
-                relation_of_lock(catalog, entry),
-                entry.owner.database
+                mode.name(),
+                if mode.is_for_table() { "" } else { "a row of " },
+                relation_of_lock(catalog, key, *mode),
+                owner.database
             ),
             None => "an advisory lock".to_owned(),
         };
+        let (waiter, blocker) = (waiter.process_id, blocker.process_id);
         format!("Process {waiter} waits for {object}; blocked by process {blocker}.")
     };
     let lines: Vec<String> = cycle.iter().zip(cycle.iter().cycle().skip(1)).map(line).collect();

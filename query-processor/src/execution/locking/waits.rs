@@ -1,4 +1,5 @@
-//! Sends one lock request and waits for it.
+//! Runs a statement's [lock requests](coordination::waits) with its settings and interrupts, and moves
+//! its snapshot past the earlier holders.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,12 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use commit::snapshots::SNAPSHOT_TIMEOUT;
+pub use coordination::waits::Outcome;
+use coordination::waits::{Failure, LockRequest, Timeouts};
 use futures::FutureExt;
-use locks::deadlock::{self, Verdict};
-use locks::{Acquire, Awaited, Entry, Grant, Handle, Mode, Status, Wait};
-use protocol::Timestamp;
-use types::SqlResult;
+use locks::{Handle, Mode, Wait};
+use types::{SqlError, SqlResult};
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
@@ -24,24 +24,8 @@ use crate::statistics::activity::LiveSession;
 use crate::transaction::Transaction;
 use crate::transaction::held_locks::BATCH_KEYS;
 
-/// The writers of a frequently written (hot) key queue for the key's row lock, which is called a
-/// permit. A writer stops waiting once a single holder has kept the permit for this long.
-const STALLED_HOLDER: Duration = Duration::from_secs(1);
-/// A holder in another region keeps a permit for up to two round trips, so a writer also waits for at
-/// least this many.
-const STALLED_HOLDER_ROUND_TRIPS: u32 = 4;
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between requests while a shard has no leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Sessions in overlapping deadlock cycles may each expect a different session to abort, so that
-/// none does. A session therefore breaks a cycle itself once it has found one in this many
-/// consecutive checks. It must also have waited for `STALLED_HOLDER` multiplied by this number. To
-/// break the cycle, the session aborts or moves ahead in the lock's queue.
-const MAXIMUM_DETECTIONS: u32 = 3;
-/// A session that waits for a table lock checks for deadlocks at least this often, even if its own
-/// `deadlock_timeout` is longer. A session decides to move ahead in a lock's queue only during its
-/// own check. That move may be the only way to end a deadlock that another session has detected.
-const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A statement that has waited this long lets another one run in its place.
+const LONG_WAIT: Duration = Duration::from_millis(250);
 /// Once this many threads per core are blocked waiting for a lock, statements that can be restarted
 /// wait without a thread.
 const WAITING_THREADS_PER_CORE: usize = 96;
@@ -71,27 +55,21 @@ impl Drop for WaitingThread {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Granted,
-    Busy,
-    /// A limit on the number of locks is reached. The transaction may continue without these locks.
-    NoRoom,
+/// `pg_stat_activity` shows a lock wait until this value is dropped.
+struct ShownWait(Option<Arc<LiveSession>>);
+
+impl ShownWait {
+    fn begin(environment: &StatementEnvironment, mode: Mode) -> ShownWait {
+        let session = environment.services.activity.get(environment.interrupts.process_id());
+        let kind = if mode.is_for_table() { "relation" } else { "transactionid" };
+        session.iter().for_each(|session| session.set_awaited_lock(Some(kind)));
+        ShownWait(session)
+    }
 }
 
-/// The state of a wait for one lock. `pg_stat_activity` shows the wait until this value is dropped.
-struct Waiting {
-    began: Instant,
-    next_check: Instant,
-    check_interval: Duration,
-    detections: u32,
-    session: Option<Arc<LiveSession>>,
-}
-
-impl Drop for Waiting {
+impl Drop for ShownWait {
     fn drop(&mut self) {
-        metrics::histogram!("quorate_lock_wait_seconds").record(self.began.elapsed());
-        self.session.iter().for_each(|session| session.set_awaited_lock(None));
+        self.0.iter().for_each(|session| session.set_awaited_lock(None));
     }
 }
 
@@ -189,17 +167,6 @@ pub(super) async fn catch_up_with_holders(
     Ok(())
 }
 
-fn new_request(
-    environment: &StatementEnvironment,
-    keys: Vec<Bytes>,
-    mode: Mode,
-    wait: Wait,
-) -> Acquire {
-    let handle = lock_handle(environment);
-    let (owner, sequence) = (handle.owner(), handle.new_sequence());
-    Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 }
-}
-
 async fn request_locks(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -209,76 +176,72 @@ async fn request_locks(
 ) -> SqlResult<Outcome> {
     // Try first without waiting, so that this function reads the clock and the timeout settings
     // only if a lock is busy.
-    let mut request = new_request(environment, keys.to_vec(), mode, Wait::No);
+    let mut request = LockRequest::new(lock_handle(environment), keys.to_vec(), mode);
     let is_ordered = wait != Wait::No && keys.len() > 1;
+    let mut tried = None;
     if may_be_free && !is_ordered
         || !environment.services.node.others_commit()
         || mode.is_weak() && mode.is_for_table()
     {
-        let grant = send_request(environment, &mut request, None).await?;
-        if request.keys.is_empty() {
-            return Ok(Outcome::Granted);
+        // Only this request counts as a round trip. One that may queue is slow because of the lock's
+        // holder, wherever its leader is.
+        let diagnosis = &environment.services.diagnosis;
+        let began = has_regions(&environment.services).then(Instant::now);
+        tried = await_answer(environment, request.try_once(), None).await?;
+        if let Some(waited) = began.map(|began| began.elapsed()) {
+            environment.session.trace.count(|costs| diagnosis.count_if_distant(costs, waited));
         }
-        if grant.status == Status::Busy && wait == Wait::No {
-            withdraw(environment, &request);
-            return Ok(Outcome::Busy);
-        }
     }
-    request.wait = wait;
-    let _timer = environment.session.trace.time_lock_wait();
-    let outcome = Box::pin(wait_for_grant(environment, &mut request)).await;
-    if !matches!(outcome, Ok(Outcome::Granted)) {
-        withdraw(environment, &request);
-    }
-    outcome
+    let outcome = match tried.filter(|tried| *tried == Outcome::Granted || wait == Wait::No) {
+        Some(outcome) => outcome,
+        None => Box::pin(wait_for_grant(environment, &mut request, mode, wait)).await?,
+    };
+    environment.transaction.locks.raise_horizon(request.horizon());
+    Ok(outcome)
 }
 
-fn withdraw(environment: &StatementEnvironment, request: &Acquire) {
-    lock_handle(environment).release(
-        request.sequence..request.sequence + 1,
-        Timestamp::ZERO,
-        Awaited::Always,
-    );
-}
-
-/// Sends the lock request once, and removes the granted keys from `request`.
-async fn send_request(
-    environment: &StatementEnvironment,
-    request: &mut Acquire,
-    deadline: Option<Instant>,
-) -> SqlResult<Grant> {
-    let answer = lock_handle(environment).acquire(request.clone());
-    // A request that may queue is slow because of the lock's holder, wherever its leader is.
-    let diagnosis = &environment.services.diagnosis;
-    let is_timed = request.wait == Wait::No && !diagnosis.region_round_trip().is_zero();
-    let began = is_timed.then(Instant::now);
-    let grant = await_answer(environment, answer, deadline).await?;
-    if let Some(began) = began {
-        environment.session.trace.count(|costs| diagnosis.count_if_distant(costs, began.elapsed()));
-    }
-    environment.transaction.locks.raise_horizon(grant.horizon);
-    request.keys.drain(..grant.granted.min(request.keys.len()));
-    Ok(grant)
-}
-
+/// Awaits `answer`, unless the statement is interrupted or `deadline` passes first.
 pub(super) async fn await_answer<T>(
     environment: &StatementEnvironment,
     answer: impl Future<Output = T>,
     deadline: Option<Instant>,
 ) -> SqlResult<T> {
     let mut answer = pin!(answer);
-    let mut received = answer.as_mut().now_or_never();
+    if let Some(received) = answer.as_mut().now_or_never() {
+        return Ok(received);
+    }
+    tokio::select! {
+        biased;
+        received = answer => Ok(received),
+        error = Box::pin(interrupt(environment, deadline)) => Err(error),
+    }
+}
+
+/// Resolves when the statement is interrupted, or with a lock timeout at `deadline`. It sleeps until the
+/// session is signalled or a time limit is reached.
+async fn interrupt(environment: &StatementEnvironment, deadline: Option<Instant>) -> SqlError {
     loop {
-        if let Some(received) = received {
-            return Ok(received);
+        let (signalled, now) = (environment.interrupts.handle().signalled(), Instant::now());
+        if let Err(error) = environment.check_interrupts_now() {
+            return error;
         }
-        environment.check_interrupts_now()?;
-        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        if left == Some(Duration::ZERO) {
-            return Err(errors::lock_timeout());
+        if deadline.is_some_and(|deadline| deadline <= now) {
+            return errors::lock_timeout();
         }
-        let pause = left.map_or(POLL_INTERVAL, |left| left.min(POLL_INTERVAL));
-        received = Box::pin(tokio::time::timeout(pause, &mut answer)).await.ok();
+        let limits = [
+            deadline,
+            environment.interrupts.statement_timeout(),
+            environment.transaction.state.timeout(),
+            Some(environment.age_deadline()),
+        ];
+        // The limits of a FETCH, and of a procedure that has committed, are not the environment's own.
+        let is_polled =
+            environment.view().is_some() || environment.change_since_start().1.is_some();
+        let next = limits.into_iter().flatten().filter(|limit| *limit > now).min();
+        let next = next.filter(|_| !is_polled).unwrap_or(now + POLL_INTERVAL);
+        // Either a signal or the time ends the sleep.
+        let _ = tokio::time::timeout_at(deadline.map_or(next, |at| at.min(next)).into(), signalled)
+            .await;
     }
 }
 
@@ -293,126 +256,56 @@ pub(super) async fn announce(
     if !held.has_room() {
         return Ok(None);
     }
-    let request = new_request(environment, vec![key.clone()], Mode::KeyWrite, Wait::No);
-    let answer = lock_handle(environment).announce(request.clone());
-    let (grant, others) = await_answer(environment, answer, None).await?;
-    if grant.status != Status::Granted {
-        withdraw(environment, &request);
+    let mut request = LockRequest::new(lock_handle(environment), vec![key.clone()], Mode::KeyWrite);
+    let Some(others) = await_answer(environment, request.announce(), None).await? else {
         return Ok(None);
-    }
-    held.raise_horizon(grant.horizon);
-    held.add(&request.keys, Mode::KeyWrite);
+    };
+    held.raise_horizon(request.horizon());
+    held.add(std::slice::from_ref(key), Mode::KeyWrite);
     catch_up_with_holders(&environment.services, &environment.transaction).await?;
     Ok(Some(others))
 }
 
 async fn wait_for_grant(
     environment: &StatementEnvironment,
-    request: &mut Acquire,
+    request: &mut LockRequest<'_>,
+    mode: Mode,
+    wait: Wait,
 ) -> SqlResult<Outcome> {
     let millis = |name| {
         let millis = environment.session.with_settings(|settings| settings.integer(name));
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     };
-    let timeout = Some(millis("lock_timeout")).filter(|timeout| !timeout.is_zero());
-    let (check_after, wait) = (millis("deadlock_timeout"), request.wait);
-    let (mut current, mut parked, mut last_reply) = (None, None, Instant::now());
-    while !request.keys.is_empty() {
-        let waiting = current.get_or_insert_with(|| begin_wait(environment, request, check_after));
-        let deadline = timeout.map(|timeout| waiting.began + timeout);
-        let grant = send_request(environment, request, deadline).await?;
-        match grant.status {
-            Status::Busy => return Ok(Outcome::Busy),
-            Status::Full => return Ok(Outcome::NoRoom),
-            Status::Unavailable if last_reply.elapsed() >= SNAPSHOT_TIMEOUT => {
-                return Err(errors::no_lock_service());
-            }
-            Status::Unavailable => {
-                tokio::time::sleep(RETRY_PAUSE).await;
-                environment.check_interrupts_now()?;
-                continue;
-            }
-            Status::Queued(..) if grant.granted == 0 => {
-                environment.session.resources.threads.stay_parked(&mut parked)?;
-                // This transaction may hold a DDL lease, which makes a table's writers wait at
-                // COMMIT. If one of those writers holds the requested lock, the two transactions
-                // are deadlocked. So skip the lease's next renewal. If the wait continues, the
-                // lease expires and the deadlock ends.
-                environment.transaction.tables.lease().inspect(|lease| lease.note_wait());
-                if Instant::now() >= waiting.next_check {
-                    check_for_deadlock(environment, request, waiting).await?;
-                    waiting.next_check = Instant::now() + waiting.check_interval;
-                }
-            }
-            Status::Granted | Status::Queued(..) => (current, request.wait) = (None, wait),
-        }
-        last_reply = Instant::now();
-    }
-    Ok(Outcome::Granted)
+    let lock = Some(millis("lock_timeout")).filter(|timeout| !timeout.is_zero());
+    let timeouts = Timeouts { lock, deadlock: millis("deadlock_timeout") };
+    let (_timer, services) = (environment.session.trace.time_lock_wait(), &environment.services);
+    let _shown = ShownWait::begin(environment, mode);
+    let waiting = request.wait(wait, timeouts, &services.deadlocks, || services.now());
+    let outcome = tokio::select! {
+        biased;
+        outcome = waiting => outcome,
+        error = interrupt(environment, None) => return Err(error),
+        error = make_way(environment), if wait.may_queue() => return Err(error),
+    };
+    outcome.map_err(|failure| match failure {
+        Failure::TimedOut => errors::lock_timeout(),
+        Failure::Deadlock(cycle) => deadlock_error(&environment.catalog, &cycle),
+        Failure::Unavailable => errors::no_lock_service(),
+    })
 }
 
-fn begin_wait(
-    environment: &StatementEnvironment,
-    request: &mut Acquire,
-    check_after: Duration,
-) -> Waiting {
-    request.since = environment.services.now();
-    request.check_at = request.since + i64::try_from(check_after.as_micros()).unwrap_or(0);
-    let session = environment.services.activity.get(environment.interrupts.process_id());
-    let kind = if request.mode.is_for_table() { "relation" } else { "transactionid" };
-    session.iter().for_each(|session| session.set_awaited_lock(Some(kind)));
-    let began = Instant::now();
-    let check_interval = match request.mode.is_for_table() {
-        true => check_after.min(TABLE_CHECK_INTERVAL),
-        false => check_after,
+/// During a long wait, gives up what the lock's holder may need. Resolves only if that fails.
+async fn make_way(environment: &StatementEnvironment) -> SqlError {
+    tokio::time::sleep(LONG_WAIT).await;
+    let _parked = match environment.session.resources.threads.park() {
+        Ok(parked) => parked,
+        Err(error) => return error,
     };
-    Waiting { began, next_check: began + check_interval, check_interval, detections: 0, session }
-}
-
-async fn check_for_deadlock(
-    environment: &StatementEnvironment,
-    request: &mut Acquire,
-    waiting: &mut Waiting,
-) -> SqlResult<()> {
-    let (own, services) = (environment.interrupts.process_id(), &environment.services);
-    // Use monotonic time, so that a clock step cannot postpone the check.
-    let now = request.since + i64::try_from(waiting.began.elapsed().as_micros()).unwrap_or(0);
-    let check = |entries: &[Entry]| {
-        deadlock::check(own, entries, now, |other| services.shared.locks.blockers_of(other))
-    };
-    let entries = services.locks.list(false).await;
-    let verdict = check(&entries);
-    // Nodes report their locks at different times, so a cycle of waits may never have existed at
-    // one instant. It counts as a deadlock only if a second listing of the locks shows the same
-    // waits.
-    let is_confirmed = async |cycle: &[i32]| {
-        let again = services.locks.list(false).await;
-        let is_member = |entry: &&Entry| cycle.contains(&entry.owner.process_id);
-        let since = |entry: &Entry| (entry.owner, entry.waiting.as_ref().map(|wait| wait.since));
-        check(&again) == verdict
-            && entries
-                .iter()
-                .filter(is_member)
-                .map(since)
-                .eq(again.iter().filter(is_member).map(since))
-    };
-    waiting.detections = if verdict == Verdict::NoCycle { 0 } else { waiting.detections + 1 };
-    let is_overdue = waiting.detections >= MAXIMUM_DETECTIONS
-        && waiting.began.elapsed() >= STALLED_HOLDER * MAXIMUM_DETECTIONS;
-    match &verdict {
-        Verdict::NoCycle => {}
-        Verdict::Overtake { process_id } => {
-            if *process_id == own || is_overdue {
-                request.wait = Wait::Overtake;
-            }
-        }
-        Verdict::Deadlock { cycle, victim } => {
-            if (*victim == own || is_overdue) && is_confirmed(cycle).await {
-                return Err(deadlock_error(&environment.catalog, cycle, &entries));
-            }
-        }
-    }
-    Ok(())
+    // This transaction may hold a DDL lease, which makes a table's writers wait at COMMIT. If one of
+    // those writers holds the requested lock, the two transactions are deadlocked. So the lease is not
+    // renewed during the wait. If the wait continues, the lease expires and the deadlock ends.
+    let _waiting = environment.transaction.tables.lease().map(|lease| lease.begin_wait());
+    std::future::pending().await
 }
 
 /// Waits for the permits of `keys`, and then advances the transaction's snapshot to include the
@@ -437,33 +330,20 @@ pub async fn refresh_with_permits(
 /// (hot) key, unless the wait would be long or would deadlock. Returns whether the transaction got
 /// the key's row lock (the *permit*).
 pub async fn take_permit(environment: &StatementEnvironment, key: &Bytes) -> SqlResult<bool> {
+    let (services, held) = (&environment.services, &environment.transaction.locks);
+    let (_timer, began) = (environment.session.trace.time_lock_wait(), Instant::now());
     let mut request =
-        new_request(environment, vec![key.clone()], Mode::NoKeyUpdate, Wait::Optional);
-    let _timer = environment.session.trace.time_lock_wait();
-    let (began, mut holder) = (Instant::now(), None);
-    let round_trip = environment.services.diagnosis.region_round_trip();
-    let stalled_after = STALLED_HOLDER.max(round_trip * STALLED_HOLDER_ROUND_TRIPS);
-    let is_granted = loop {
-        let grant = send_request(environment, &mut request, None).await?;
-        let Status::Queued(owner, sequence) = grant.status else {
-            break grant.status == Status::Granted;
-        };
-        let since = match holder {
-            Some((known, since)) if known == (owner, sequence) => since,
-            _ => holder.insert(((owner, sequence), Instant::now())).1,
-        };
-        if since.elapsed() + locks::POLL >= stalled_after || began.elapsed() >= PERMIT_TIMEOUT {
-            break false;
-        }
-    };
-    let held = &environment.transaction.locks;
-    if holder.is_some() || held.horizon() > environment.transaction.tau_start() {
+        LockRequest::new(lock_handle(environment), vec![key.clone()], Mode::NoKeyUpdate);
+    let waiting = request.wait_for_permit(services.diagnosis.region_round_trip(), services.now());
+    let permit = await_answer(environment, Box::pin(waiting), None).await?;
+    held.raise_horizon(request.horizon());
+    if permit.has_queued || held.horizon() > environment.transaction.tau_start() {
         metrics::histogram!("quorate_txn_hot_key_wait_seconds").record(began.elapsed());
-        environment.services.hot_keys.note_contention(key);
+        services.hot_keys.note_contention(key);
     }
-    match is_granted {
-        true => held.add_permit(request.sequence, key.clone()),
-        false => withdraw(environment, &request),
+    if permit.is_granted {
+        held.add_permit(request.sequence(), key.clone());
     }
-    environment.services.committer.wait_for_storage(held.horizon()).await.map(|()| is_granted)
+    drop(request);
+    services.committer.wait_for_storage(held.horizon()).await.map(|()| permit.is_granted)
 }

@@ -82,7 +82,7 @@ pub struct Node {
     pub trace: Trace,
     pub services: Services,
     /// Set by [`crate::coordination::lock_service::connect`].
-    pub locks: OnceLock<Arc<locks::Client>>,
+    pub locks: OnceLock<(Arc<dyn locks::Router>, Arc<locks::Client>)>,
     is_ready: AtomicBool,
 }
 

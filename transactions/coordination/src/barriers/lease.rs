@@ -194,11 +194,6 @@ impl Lease {
         Waiting(Arc::clone(&self.state))
     }
 
-    /// Makes the lease skip its next renewal, like a [`Waiting`] that is dropped at once.
-    pub fn note_wait(&self) {
-        drop(self.begin_wait());
-    }
-
     /// Waits until no renewal is in progress. It would conflict with a commit that adds tables.
     pub async fn wait_for_renewal(&self) {
         drop(self.state.renewing.lock().await);

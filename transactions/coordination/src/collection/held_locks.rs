@@ -378,7 +378,9 @@ impl<M, S> HeldLocks<M, S> {
     pub fn roll_back_to(&self, mark: LockMark) {
         let state = &mut *self.state.lock();
         let Some(handle) = state.handle.clone() else { return };
-        let awaited = state.awaited(mark.log < state.log.len() && !state.ends_with_commit);
+        // At the end of a transaction, the client may also rely on the release of hints and permits.
+        let is_relied_on = mark.sequence == 0 || mark.log < state.log.len();
+        let awaited = state.awaited(is_relied_on && !state.ends_with_commit);
         for one in self.collection.lock().locks.iter_mut().rev() {
             if one.lock.sequence < mark.sequence {
                 break;

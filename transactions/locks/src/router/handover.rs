@@ -12,7 +12,7 @@ use futures::future::join_all;
 use protocol::{ShardId, Timestamp};
 
 use super::NodeRouter;
-use crate::message::{Owner, Request, Response};
+use crate::message::{Owner, Request};
 use crate::table::RowLocks;
 
 /// The maximum number of times that a release request is forwarded to a node that has taken over
@@ -84,67 +84,23 @@ impl NodeRouter {
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);
-        let rows = self.server.begin_departure(self.network.shards(), shard, to);
+        let (rows, commits) = self.server.begin_departure(self.network.shards(), shard, to);
         let departing = Departing { router: Arc::clone(&self), shard, to, owners: rows.owners() };
         if self.network.send(to, Request::Import { shard, rows }).await.is_none() {
             metrics::counter!("quorate_lock_handovers_failed_total").increment(1);
+        } else {
+            join_all(commits.into_iter().map(|commit| self.network.send(to, commit))).await;
         }
         departing
     }
 
-    /// Answers a request to this node's lock table.
-    pub async fn serve(&self, request: Request) -> Response {
-        match request {
-            Request::Acquire(request) => match self.server.acquire(&request).await {
-                Some(grant) => return Response::Grant(grant),
-                None => return self.moved(),
-            },
-            Request::Announce(request) => match self.server.announce(&request) {
-                Some((grant, others)) => return Response::Announced(grant, others),
-                None => return self.moved(),
-            },
-            Request::AcquireAll { owner, locks } => match self.server.acquire_all(owner, &locks) {
-                Some((grant, others)) => return Response::Announced(grant, others),
-                None => return self.moved(),
-            },
-            Request::Choose(choice) => match Box::pin(self.server.choose(&choice)).await {
-                Some(chosen) => return Response::Chosen(chosen),
-                None => return self.moved(),
-            },
-            Request::ReleaseWithCommit { owner, before, id } => {
-                self.server.release_with_commit(owner, before, id);
-            }
-            Request::Locate(_) => {}
-            Request::List { with_tables } => {
-                return Response::Entries(self.server.list(with_tables));
-            }
-            Request::Renew(owners) => self.server.renew(owners),
-            Request::Release { owner, sequences, horizon } => {
-                self.release(owner, sequences, horizon, 0).await;
-            }
-            Request::Forwarded { owner, sequences, horizon, hops } => {
-                self.release(owner, sequences, horizon, hops).await;
-            }
-            // Ignore copied locks that arrive after this node became the leader. They must not
-            // replace the locks granted since the election.
-            Request::Import { shard, .. } if self.leads(shard) => {}
-            Request::Import { shard, rows } => {
-                self.server.import(self.network.shards(), shard, rows);
-            }
-        }
-        Response::Done
-    }
-
-    fn moved(&self) -> Response {
-        self.server.reopen(|shard| self.leads(shard));
-        Response::Moved
-    }
-
-    fn leads(&self, shard: ShardId) -> bool {
-        self.network.leader(shard) == Some(self.network.own_node())
-    }
-
-    async fn release(&self, owner: Owner, sequences: Range<u64>, horizon: Timestamp, hops: u8) {
+    pub(super) async fn release(
+        &self,
+        owner: Owner,
+        sequences: Range<u64>,
+        horizon: Timestamp,
+        hops: u8,
+    ) {
         let successors = self.server.release(owner, sequences.clone(), horizon);
         if !successors.is_empty() && hops < MAXIMUM_HOPS {
             let request = Request::Forwarded { owner, sequences, horizon, hops: hops + 1 };
@@ -167,7 +123,7 @@ impl NodeRouter {
             }
         }
         let calls: Vec<_> =
-            nodes.into_iter().map(|node| self.network.send(node, request.clone())).collect();
+            nodes.into_iter().map(|node| self.send_release(node, request.clone())).collect();
         join_all(calls).await;
     }
 }

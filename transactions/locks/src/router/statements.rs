@@ -2,7 +2,7 @@
 //! the leaders in parallel. They are not retried during a change of leader: the session then requests
 //! its locks one at a time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -21,7 +21,7 @@ struct Part {
 }
 
 impl NodeRouter {
-    fn leader_of(&self, key: &[u8]) -> Option<u32> {
+    pub(super) fn leader_of(&self, key: &[u8]) -> Option<u32> {
         self.network.leader(self.network.shards().shard_of(key))
     }
 
@@ -109,6 +109,16 @@ impl NodeRouter {
             }
         }
         if is_complete { Response::Chosen(all) } else { Response::Done }
+    }
+
+    /// Answers [`Request::FindLeaders`].
+    pub(super) fn find_leaders(&self, keys: &[Bytes], targets: &mut Vec<Target>) {
+        let shards = keys.iter().map(|key| self.network.shards().shard_of(key));
+        for shard in BTreeSet::from_iter(shards) {
+            // While a shard has no leader, its target includes all nodes.
+            let node = self.network.leader(shard).unwrap_or_else(|| self.network.own_node());
+            Target::Leader { node, shards: bit(shard) }.add_to(targets);
+        }
     }
 
     /// Answers [`Request::Locate`].

@@ -1,13 +1,13 @@
-//! Tests that row locks move to a shard's new leader in a planned leader transfer, on a cluster of
-//! three nodes.
+//! Tests of waits, cancellation and leader transfers, on a cluster of three nodes.
 
-use std::sync::{OnceLock, Weak};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use protocol::ClockReading;
 
 use super::*;
-use crate::{Client, Handle, LockTable, Mode, Owner};
+use crate::{Awaited, Choice, Client, Handle, LockTable, Mode, Owner, RowLock, Verdict};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -18,6 +18,9 @@ struct SharedNetwork {
     stopped: Mutex<Vec<u32>>,
     /// While this is set, it lists the nodes to which requests were sent, and none answers.
     unanswered: Mutex<Option<Vec<u32>>>,
+    /// Whether the cluster version is below 6.
+    is_old: AtomicBool,
+    sent: AtomicUsize,
 }
 
 struct View(u32, Arc<SharedNetwork>);
@@ -43,7 +46,12 @@ impl Network for View {
         node != self.0
     }
 
+    fn wakes_waiters(&self) -> bool {
+        !self.1.is_old.load(Ordering::Relaxed)
+    }
+
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>> {
+        self.1.sent.fetch_add(1, Ordering::Relaxed);
         if let Some(asked) = &mut *self.1.unanswered.lock() {
             asked.push(node);
             return Box::pin(std::future::pending());
@@ -90,7 +98,7 @@ impl Cluster {
         let network = Arc::new(SharedNetwork::default());
         let router = |node| {
             let server = Server::start(Arc::new(FixedClock), Duration::from_secs(3_600));
-            Arc::new(NodeRouter::new(server, Box::new(View(node, network.clone()))))
+            NodeRouter::new(server, Box::new(View(node, network.clone())))
         };
         let routers: Vec<_> = (0..3).map(router).collect();
         network.routers.get_or_init(|| routers.iter().map(Arc::downgrade).collect());
@@ -124,11 +132,12 @@ fn request(owner: Owner, keys: &str, wait: Wait) -> Acquire {
 }
 
 async fn ask(session: &Handle, keys: &str, wait: Wait) -> Grant {
-    session.acquire(request(session.owner(), keys, wait)).await
+    let sequence = session.next_sequence();
+    session.acquire(Acquire { sequence, ..request(session.owner(), keys, wait) }).await
 }
 
 async fn commit(session: &Arc<Handle>, horizon: u64) {
-    session.release(0..1, Timestamp(horizon), crate::Awaited::Always);
+    session.release(0..session.new_sequence() + 1, Timestamp(horizon), Awaited::Always);
     session.settled().await;
 }
 
@@ -146,7 +155,7 @@ async fn row_lock_state_survives_leader_transfers() {
     for to in [1, 0, 2, 1] {
         cluster.transfer(to).await;
     }
-    assert_eq!(cluster.routers[0].server.list(false), [], "a former leader keeps no waits");
+    assert_eq!(cluster.routers[0].server.list(false).0, [], "a former leader keeps no waits");
     cluster.network.stopped.lock().push(0);
     assert_eq!(ask(&earlier, "a", Wait::No).await.status, Status::Busy);
     assert_eq!(ask(&earlier, "z", Wait::No).await.horizon, Timestamp(5));
@@ -219,7 +228,7 @@ fn leader_transfer_drops_the_largest_lock_holders_if_over_its_size_limit() {
 }
 
 fn table_request(session: &Handle, mode: Mode, wait: Wait) -> Acquire {
-    Acquire { mode, ..request(session.owner(), "t", wait) }
+    Acquire { mode, sequence: session.next_sequence(), ..request(session.owner(), "t", wait) }
 }
 
 #[tokio::test]
@@ -235,8 +244,9 @@ async fn table_lock_is_requested_from_all_nodes_before_any_answers() {
 /// Two such requests would deadlock if each kept the nodes that it had reached first.
 #[tokio::test]
 async fn waiting_table_lock_is_held_only_on_the_nodes_before_the_busy_one() {
-    for busy in 0..3 {
+    for (busy, is_old) in (0..3).flat_map(|busy| [(busy, false), (busy, true)]) {
         let cluster = Cluster::start();
+        cluster.network.is_old.store(is_old, Ordering::Relaxed);
         let clients: Vec<_> =
             cluster.routers.iter().map(|one| Client::start(one.clone())).collect();
         let (reader, ddl) = (clients[busy].handle(owner(1)), cluster.session(2));
@@ -247,7 +257,7 @@ async fn waiting_table_lock_is_held_only_on_the_nodes_before_the_busy_one() {
         let free_nodes = async || {
             let mut free = Vec::new();
             for (node, client) in clients.iter().enumerate() {
-                let other = client.handle(owner(3));
+                let other = client.handle(Owner { nonce: rand::random(), ..owner(3) });
                 if other.acquire(read(&other)).await.status == Status::Granted {
                     free.push(node);
                 }
@@ -263,4 +273,131 @@ async fn waiting_table_lock_is_held_only_on_the_nodes_before_the_busy_one() {
         commit(&ddl, 0).await;
         assert_eq!(free_nodes().await, [0, 1, 2]);
     }
+}
+
+/// Checks: K2
+#[tokio::test]
+async fn request_that_arrives_after_its_release_takes_no_lock() {
+    let cluster = Cluster::start();
+    let (owner, leader) = (owner(1), &cluster.routers[0]);
+    leader.serve(Request::Release { owner, sequences: 0..1, horizon: Timestamp::ZERO }).await;
+    let locks = vec![RowLock { key: "a".into(), mode: Mode::Update, sequence: 0, is_kept: true }];
+    let (candidates, since) = (locks.clone(), Timestamp::MAX);
+    let ticket = crate::Ticket { node: 2, number: 1 };
+    for late in [
+        Request::Acquire(request(owner, "a", Wait::Skip)),
+        Request::Enqueue { request: request(owner, "a", Wait::Optional), ticket },
+        Request::Announce(request(owner, "a", Wait::No)),
+        Request::AcquireAll { owner, locks },
+        Request::Choose(Choice { owner, candidates, count: 1, since, awaits_commits: true }),
+    ] {
+        leader.serve(late).await;
+    }
+    assert_eq!(ask(&cluster.session(2), "a", Wait::No).await.status, Status::Granted);
+}
+
+/// Checks: K2
+#[tokio::test]
+async fn release_that_reaches_the_next_leader_before_the_locks_frees_them() {
+    let cluster = Cluster::start();
+    ask(&cluster.session(1), "a", Wait::No).await;
+    let release = Request::Release { owner: owner(1), sequences: 0..1, horizon: Timestamp(4) };
+    cluster.routers[1].serve(release).await;
+    cluster.transfer(1).await;
+    let granted = Grant { granted: 1, horizon: Timestamp(4), status: Status::Granted };
+    assert_eq!(ask(&cluster.session(2), "a", Wait::No).await, granted);
+}
+
+/// Checks: K2
+#[tokio::test(start_paused = true)]
+async fn lost_release_is_sent_again() {
+    let cluster = Cluster::start();
+    let [holder, waiter] = [1, 2].map(|id| cluster.session(id));
+    ask(&holder, "a", Wait::No).await;
+    assert!(ask(&waiter, "a", Wait::Queue).await.is_waiting());
+    cluster.network.stopped.lock().push(0);
+    commit(&holder, 9).await;
+    cluster.network.stopped.lock().clear();
+    assert_eq!(waiter.woken().await.map(|grant| grant.status), Some(Status::Granted));
+}
+
+/// Checks: K2
+#[tokio::test(start_paused = true)]
+async fn choice_waits_for_a_holder_that_commits_also_after_a_transfer() {
+    let cluster = Cluster::start();
+    let ([holder, next], id) =
+        ([1, 2].map(|id| cluster.session(id)), protocol::TransactionId(Default::default()));
+    ask(&holder, "a", Wait::No).await;
+    holder.new_sequence();
+    holder.release_with_commit(id);
+    holder.settled().await;
+    cluster.transfer(1).await;
+    let lock = |(sequence, key): (u64, &'static str)| RowLock {
+        key: key.into(),
+        mode: Mode::Update,
+        sequence,
+        is_kept: true,
+    };
+    let (candidates, since) = ([(0, "a"), (1, "b")].map(lock).to_vec(), Timestamp::MAX);
+    let choice = Choice { owner: next.owner(), candidates, count: 1, since, awaits_commits: true };
+    let mut choosing = Box::pin(next.choose(choice));
+    assert_eq!(choosing.as_mut().now_or_never(), None);
+    cluster.routers[1].server.committed([(id, Timestamp(7))].into_iter());
+    let chosen = choosing.now_or_never().flatten().expect("the commit wakes the request");
+    assert_eq!(
+        (chosen.verdicts, chosen.horizon),
+        (vec![Verdict::Granted, Verdict::NotExamined], Timestamp(7))
+    );
+}
+
+/// Checks: K4
+#[tokio::test(start_paused = true)]
+async fn messages_during_a_wait_do_not_depend_on_the_number_of_waiters() {
+    let mut counts = Vec::new();
+    for count in [2, 200] {
+        let cluster = Cluster::start();
+        let sessions = Vec::from_iter((0..count).map(|id| cluster.session(id)));
+        for session in &sessions {
+            ask(session, "a", Wait::Queue).await;
+        }
+        let before = cluster.network.sent.load(Ordering::Relaxed);
+        let waiting = join_all(sessions[1..].iter().map(|session| session.woken()));
+        assert!(tokio::time::timeout(Duration::from_millis(10_100), waiting).await.is_err());
+        counts.push(cluster.network.sent.load(Ordering::Relaxed) - before);
+    }
+    assert_eq!(counts, [20, 20], "one renewal and one verification a second");
+}
+
+/// Checks: K4
+#[tokio::test(start_paused = true)]
+async fn waiter_repeats_its_request_if_its_wake_or_its_leader_is_lost() {
+    let cluster = Cluster::start();
+    let [holder, first, second] = [1, 2, 3].map(|id| cluster.session(id));
+    ask(&holder, "a", Wait::No).await;
+    ask(&first, "a", Wait::Queue).await;
+    ask(&second, "a", Wait::Queue).await;
+    cluster.network.stopped.lock().push(2);
+    commit(&holder, 9).await;
+    assert_eq!(first.woken().await, None);
+    assert_eq!(ask(&first, "a", Wait::Queue).await.status, Status::Granted);
+    *cluster.network.leader.lock() = 1;
+    assert_eq!(second.woken().await, None);
+    assert_eq!(ask(&second, "a", Wait::Queue).await.status, Status::Granted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_polls_and_is_listed_before_cluster_version_6() {
+    let cluster = Cluster::start();
+    cluster.network.is_old.store(true, Ordering::Relaxed);
+    let [one, other] = [1, 2].map(|id| cluster.session(id));
+    ask(&one, "a", Wait::No).await;
+    ask(&other, "b", Wait::No).await;
+    for (session, key) in [(&one, "b"), (&other, "a")] {
+        assert!(ask(session, key, Wait::Queue).await.is_waiting());
+        assert_eq!(session.woken().await, None);
+    }
+    let resolutions = crate::deadlock::search(&cluster.client.queues().await, |_| Vec::new());
+    assert_eq!(Vec::from_iter(resolutions.iter().map(|one| one.owner)), [owner(1)]);
+    let (grant, ()) = tokio::join!(ask(&other, "a", Wait::Queue), commit(&one, 3));
+    assert_eq!((grant.status, grant.horizon), (Status::Granted, Timestamp(3)));
 }

@@ -2,7 +2,9 @@
 //!
 //! A released lock passes directly to the waiters that it no longer blocks.
 
+mod commits;
 mod horizons;
+mod queue;
 mod statements;
 #[cfg(test)]
 mod tests;
@@ -14,75 +16,21 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use protocol::{Timestamp, TransactionId};
-use serde::{Deserialize, Serialize};
 
+pub(crate) use self::commits::Arrival;
+use self::commits::Commit;
 use self::horizons::Horizons;
+use self::queue::{Claim, Lock, Place, Waiter};
 pub use self::transfer::RowLocks;
 use crate::announcement::{self, Announcements};
 use crate::deadlock::shortest_path;
 use crate::lease::Leases;
-use crate::lock::Claimant;
-use crate::message::{Acquire, Entry, Grant, Owner, RowLock, Status, Wait, Waiting};
+use crate::listing;
+use crate::message::{Acquire, Entry, Grant, Owner, Queue, Queued, RowLock, Status, Wait};
 use crate::mode::Mode;
 
 /// By default, a session loses its locks if its lease is not renewed for this many ticks.
 pub const LEASE_TICKS: u64 = 5;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Claim {
-    owner: Owner,
-    sequence: u64,
-    mode: Mode,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Waiter {
-    claim: Claim,
-    wait: Wait,
-    since: i64,
-    check_at: i64,
-}
-
-impl Claimant for Claim {
-    type Owner = Owner;
-
-    fn owner(&self) -> Owner {
-        self.owner
-    }
-
-    fn mode(&self) -> Mode {
-        self.mode
-    }
-}
-
-impl Claimant for Waiter {
-    type Owner = Owner;
-
-    fn owner(&self) -> Owner {
-        self.claim.owner
-    }
-
-    fn mode(&self) -> Mode {
-        self.claim.mode
-    }
-}
-
-type Lock = crate::lock::Lock<Claim, Waiter>;
-
-impl Lock {
-    fn holders_against(&self, claim: Claim) -> impl Iterator<Item = &Claim> {
-        self.conflicting_holders(claim.owner, claim.mode)
-    }
-
-    fn waiters_against(&self, claim: Claim, wait: Wait) -> impl Iterator<Item = &Claim> {
-        let ahead = self.conflicting_waiters(claim.owner, claim.mode);
-        ahead.take_while(move |_| wait != Wait::Overtake).map(|waiter| &waiter.claim)
-    }
-
-    fn blocker(&self, claim: Claim, wait: Wait) -> Option<Claim> {
-        self.holders_against(claim).chain(self.waiters_against(claim, wait)).next().copied()
-    }
-}
 
 /// A key that a session has locked or waits for, with the sequence number of the lock request.
 #[derive(Clone, Debug)]
@@ -97,9 +45,9 @@ struct OwnerLocks {
     /// The keys that the session has locked, in ascending order of their requests' sequence
     /// numbers.
     held: Vec<RequestedKey>,
-    waiting: Option<RequestedKey>,
-    /// The locks with lower sequence numbers belong to a transaction that has sent its commit.
-    committing_before: u64,
+    waiting: Option<(RequestedKey, Place)>,
+    /// The last commit that the session has announced.
+    commit: Option<Commit>,
 }
 
 impl OwnerLocks {
@@ -119,6 +67,9 @@ pub struct LockTable {
     /// The commits that will release locks, each with its session and the end of the locks' sequence
     /// numbers. An entry is dropped at the first tick after those locks were released.
     commits: HashMap<TransactionId, (Owner, u64)>,
+    commits_announced: u64,
+    /// The last [`Place::arrival`].
+    arrivals: u64,
     /// The sessions whose wait for a lock has ended, and which have not been woken yet.
     woken: Vec<Owner>,
     ticks: u64,
@@ -140,6 +91,8 @@ impl LockTable {
             horizons: Horizons::new(maximum_bytes >> 12),
             announcements: Announcements::default(),
             commits: HashMap::new(),
+            commits_announced: 0,
+            arrivals: 0,
             woken: Vec::new(),
             ticks: 0,
             lease_ticks: LEASE_TICKS,
@@ -207,10 +160,14 @@ impl LockTable {
 
     fn acquire_key(&mut self, request: &Acquire, claim: Claim, key: &Bytes) -> Status {
         let lock = self.locks.get(key);
-        if lock.is_some_and(|lock| lock.holders.contains(&claim)) {
+        if lock.is_some_and(|lock| lock.is_held_as(claim)) {
             return Status::Granted;
         }
-        let Some(blocker) = lock.and_then(|lock| lock.blocker(claim, request.wait)) else {
+        let blocker = lock.and_then(|lock| {
+            let arrival = self.arrival_at(claim.owner, key).unwrap_or(u64::MAX);
+            lock.blocker(claim.owner, lock.place(claim, request.wait, arrival))
+        });
+        let Some(blocker) = blocker else {
             if claim.mode == Mode::Probe {
                 return Status::Granted;
             }
@@ -227,7 +184,8 @@ impl LockTable {
             Wait::No => Status::Busy,
             Wait::Optional if self.waits_for(blocker.owner, claim.owner) => Status::Busy,
             Wait::Queue | Wait::Overtake | Wait::Optional => {
-                self.enqueue(request, claim, key);
+                let Acquire { wait, since, check_at, .. } = *request;
+                self.enqueue(Waiter { claim, wait, since, check_at }, key);
                 Status::Queued(blocker.owner, blocker.sequence)
             }
         }
@@ -237,63 +195,85 @@ impl LockTable {
         // Copy the key, because it may be a slice of a much larger buffer that it would keep alive.
         let key = Bytes::copy_from_slice(key);
         let lease = self.leases.get_or_insert(claim.owner);
-        let was_waiting = lease
-            .waiting
-            .take_if(|waiting| waiting.sequence == claim.sequence && waiting.key == key);
         lease.hold(claim.sequence, key.clone());
+        let wait = lease.waiting.as_ref().filter(|(waiting, _)| waiting.key == key);
+        let waiting_sequence = wait.map(|(waiting, _)| waiting.sequence);
         self.held_bytes += cost(&key);
         self.announcements.add(claim.owner, &key);
+        self.locks.entry(key.clone()).or_default().add_holder(claim);
+        match waiting_sequence {
+            Some(sequence) if sequence == claim.sequence => self.leave_queue(claim.owner),
+            Some(_) => self.regroup(claim.owner, &key),
+            None => {}
+        }
+    }
+
+    /// When `owner` joined the queue of `key`, if it waits there.
+    fn arrival_at(&self, owner: Owner, key: &Bytes) -> Option<u64> {
+        let (waiting, place) = self.leases.get(owner)?.waiting.as_ref()?;
+        (waiting.key == *key).then_some(place.arrival)
+    }
+
+    /// A session waits for one key. If it already waits for this one, the new request replaces the
+    /// earlier one and keeps its turn.
+    fn enqueue(&mut self, waiter: Waiter, key: &Bytes) {
+        let Claim { owner, sequence, .. } = waiter.claim;
+        let arrival = self.arrival_at(owner, key).unwrap_or_else(|| {
+            self.leave_queue(owner);
+            self.arrivals += 1;
+            self.arrivals
+        });
         let lock = self.locks.entry(key.clone()).or_default();
-        lock.holders.push(claim);
-        if was_waiting.is_some() {
-            self.leave_queue(claim.owner, &key);
-        } else if lock.waiter(claim.owner).is_some() {
-            // The session has another request queued for this key. A session that holds a lock on a
-            // key need not wait behind other waiters, so that request may now be granted.
-            self.grant_waiters(key);
+        let place = lock.place(waiter.claim, waiter.wait, arrival);
+        let waiting = (RequestedKey { sequence, key: key.clone() }, place);
+        let earlier = self.leases.get_or_insert(owner).waiting.replace(waiting);
+        let replaced = earlier.and_then(|(_, earlier)| lock.queue.remove(&earlier));
+        lock.queue.insert(place, waiter);
+        // If the new mode is weaker, the waiters behind it may no longer be blocked.
+        if replaced.is_some() {
+            self.grant_waiters(key.clone());
         }
     }
 
-    fn enqueue(&mut self, request: &Acquire, claim: Claim, key: &Bytes) {
-        let lease = self.leases.get_or_insert(claim.owner);
-        let previous =
-            lease.waiting.replace(RequestedKey { sequence: claim.sequence, key: key.clone() });
-        if let Some(other) = previous.filter(|other| other.key != *key) {
-            self.leave_queue(claim.owner, &other.key);
+    /// Called when `owner` has gained or lost a lock on `key`. If it also waits for that key, this
+    /// decides whether it passes other waiters.
+    fn regroup(&mut self, owner: Owner, key: &Bytes) {
+        if self.arrival_at(owner, key).is_some()
+            && let Some((_, _, &waiter)) = self.wait_of(owner)
+        {
+            self.enqueue(waiter, key);
         }
-        let Acquire { wait, since, check_at, .. } = *request;
-        let (waiter, lock) =
-            (Waiter { claim, wait, since, check_at }, self.locks.entry(key.clone()).or_default());
-        match lock.queue.iter_mut().find(|known| known.claim.owner == claim.owner) {
-            Some(known) => *known = waiter,
-            None => return lock.queue.push(waiter),
-        }
-        // The new request has replaced the session's earlier one in the queue. If the new mode is
-        // weaker, the waiters behind it may no longer be blocked.
-        self.grant_waiters(key.clone());
     }
 
-    fn leave_queue(&mut self, owner: Owner, key: &Bytes) {
-        if let Some(lock) = self.locks.get_mut(key) {
-            lock.dequeue(owner);
+    fn leave_queue(&mut self, owner: Owner) {
+        let waiting = self.leases.get_mut(owner).and_then(|lease| lease.waiting.take());
+        let Some((RequestedKey { key, .. }, place)) = waiting else { return };
+        if let Some(lock) = self.locks.get_mut(&key) {
+            lock.queue.remove(&place);
         }
-        self.grant_waiters(key.clone());
+        self.grant_waiters(key);
     }
 
     /// Whether session `from` waits for session `to`, directly or through other sessions.
     fn waits_for(&self, from: Owner, to: Owner) -> bool {
         let holders = |owner| {
             let wait = self.wait_of(owner).into_iter();
-            wait.flat_map(|(_, lock, waiter)| lock.holders_against(waiter.claim))
+            wait.flat_map(move |(lock, place, _)| lock.holders_against(owner, place.mode))
                 .map(|held| held.owner)
         };
         shortest_path(from, to, holders).is_some()
     }
 
-    fn wait_of(&self, owner: Owner) -> Option<(&Bytes, &Lock, &Waiter)> {
-        let key = &self.leases.get(owner)?.waiting.as_ref()?.key;
-        let lock = self.locks.get(key)?;
-        Some((key, lock, lock.waiter(owner)?))
+    fn wait_of(&self, owner: Owner) -> Option<(&Lock, Place, &Waiter)> {
+        let (waiting, place) = self.leases.get(owner)?.waiting.as_ref()?;
+        let lock = self.locks.get(&waiting.key)?;
+        Some((lock, *place, lock.queue.get(place)?))
+    }
+
+    /// What the queued request of `owner` would be told if it were repeated.
+    pub(crate) fn status_of_wait(&self, owner: Owner) -> Option<Status> {
+        let (lock, place, _) = self.wait_of(owner)?;
+        lock.blocker(owner, place).map(|blocker| Status::Queued(blocker.owner, blocker.sequence))
     }
 
     pub fn release(&mut self, owner: Owner, sequences: Range<u64>, horizon: Timestamp) {
@@ -301,18 +281,22 @@ impl LockTable {
         let position = |bound| lease.held.partition_point(|held| held.sequence < bound);
         let positions = position(sequences.start)..position(sequences.end.max(sequences.start));
         let released: Vec<RequestedKey> = lease.held.drain(positions).collect();
-        if let Some(wait) = lease.waiting.take_if(|wait| sequences.contains(&wait.sequence)) {
-            self.leave_queue(owner, &wait.key);
+        let waiting = lease.waiting.as_ref().map(|(waiting, _)| waiting.sequence);
+        let keeps_waiting = waiting.is_some_and(|sequence| !sequences.contains(&sequence));
+        if waiting.is_some() && !keeps_waiting {
+            self.leave_queue(owner);
         }
         for RequestedKey { sequence, key } in released {
             self.held_bytes -= cost(&key);
             let Some(lock) = self.locks.get_mut(&key) else { continue };
-            let is_released = |held: &Claim| (held.owner, held.sequence) == (owner, sequence);
-            if let Some(position) = lock.holders.iter().position(is_released) {
-                self.horizons.raise(&key, lock.holders.remove(position).mode, horizon);
+            if let Some(mode) = lock.remove_holder(owner, sequence) {
+                self.horizons.raise(&key, mode, horizon);
             }
-            if lock.holders.iter().all(|held| held.owner != owner) {
+            if lock.claims_of(owner).next().is_none() {
                 self.announcements.remove(owner, &key);
+            }
+            if keeps_waiting {
+                self.regroup(owner, &key);
             }
             self.grant_waiters(key);
         }
@@ -321,19 +305,19 @@ impl LockTable {
 
     fn grant_waiters(&mut self, key: Bytes) {
         let Slot::Occupied(mut slot) = self.locks.entry(key) else { return };
-        let mut position = 0;
-        while let Some(&Waiter { claim, wait, .. }) = slot.get().queue.get(position) {
-            if slot.get().blocker(claim, wait).is_some() {
-                position += 1;
-                continue;
-            }
-            slot.get_mut().queue.remove(position);
+        loop {
+            let place_of = |owner| Some(self.leases.get(owner)?.waiting.as_ref()?.1);
+            let next = slot.get().next_to_grant(place_of);
+            let Some(Waiter { claim, .. }) = next.and_then(|at| slot.get_mut().queue.remove(&at))
+            else {
+                break;
+            };
             let lease = self.leases.get_or_insert(claim.owner);
             lease.waiting = None;
             if claim.mode != Mode::Probe {
                 lease.hold(claim.sequence, slot.key().clone());
                 self.held_bytes += cost(slot.key());
-                slot.get_mut().holders.push(claim);
+                slot.get_mut().add_holder(claim);
             }
             self.woken.push(claim.owner);
         }
@@ -369,27 +353,49 @@ impl LockTable {
         expired
     }
 
-    pub fn list(&self, with_tables: bool) -> Vec<Entry> {
-        let mut entries = Vec::new();
-        for (key, lock, waiter) in self.leases.iter().filter_map(|(owner, _)| self.wait_of(owner)) {
-            let Waiter { claim, wait, since, check_at } = *waiter;
-            let waiting = Waiting {
-                since,
-                check_at,
-                is_optional: wait == Wait::Optional,
-                holders: lock.holders_against(claim).map(|one| one.owner.process_id).collect(),
-                ahead: lock.waiters_against(claim, wait).map(|one| one.owner.process_id).collect(),
+    /// The locks that have waiters, in key order.
+    pub fn queues(&self) -> Vec<Queue> {
+        let mut queues = Vec::new();
+        for (waiting, place) in self.leases.iter().filter_map(|(_, all)| all.value.waiting.as_ref())
+        {
+            // List each lock once, for one of its waiters.
+            let is_first = |lock: &&Lock| lock.queue.keys().next() == Some(place);
+            let Some(lock) = self.locks.get(&waiting.key).filter(is_first) else { continue };
+            let modes = Vec::from_iter(lock.heads().map(|(head, _)| head.mode));
+            let blocks = |held: &&Claim| modes.iter().any(|mode| mode.conflicts_with(held.mode));
+            let queued = |(place, waiter): (Place, Waiter)| Queued {
+                owner: waiter.claim.owner,
+                mode: place.mode,
+                passes: place.passes,
+                is_optional: waiter.wait == Wait::Optional,
+                since: waiter.since,
+                check_at: waiter.check_at,
             };
-            let (owner, mode, waiting) = (claim.owner, claim.mode, Some(waiting));
-            entries.push(Entry { owner, key: key.clone(), mode, waiting });
+            let holders = lock.holders().iter().filter(blocks);
+            queues.push(Queue {
+                key: waiting.key.clone(),
+                holders: holders.map(|held| (held.owner, held.mode)).collect(),
+                waiters: lock.waiters_in_order().into_iter().map(queued).collect(),
+            });
         }
-        for (key, lock) in self.locks.iter().take_while(|_| with_tables) {
-            let held = lock.holders.iter().filter(|held| held.mode.is_for_table());
+        queues.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        queues
+    }
+
+    /// The granted table locks, in no particular order.
+    pub(crate) fn table_locks(&self) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for (key, lock) in &self.locks {
+            let held = lock.holders().iter().filter(|held| held.mode.is_for_table());
             let entry =
                 |&Claim { owner, mode, .. }| Entry { owner, key: key.clone(), mode, waiting: None };
             entries.extend(held.map(entry));
         }
-        entries.sort_unstable();
         entries
+    }
+
+    /// The waiting requests and, if `with_tables` is set, the granted table locks.
+    pub fn list(&self, with_tables: bool) -> Vec<Entry> {
+        listing::entries(&self.queues(), if with_tables { self.table_locks() } else { Vec::new() })
     }
 }

@@ -95,6 +95,23 @@ fn lease_expires_unless_renewed() {
     assert!(table.locks.is_empty() && table.leases.is_empty());
 }
 
+/// Checks the rule for granting a lock directly, without the groups that make it fast.
+fn assert_is_settled(lock: &Lock, seed: u64) {
+    let conflicts = |one: &Claim, other: &Claim| {
+        one.owner != other.owner && one.mode.conflicts_with(other.mode)
+    };
+    let is_held_against = |claim: &Claim| lock.holders().iter().any(|held| conflicts(held, claim));
+    assert!(!lock.holders().iter().any(is_held_against), "seed {seed}");
+    let waiters = lock.waiters_in_order();
+    for (position, (_, Waiter { claim, wait, .. })) in waiters.iter().enumerate() {
+        let passes = !claim.mode.is_for_table()
+            || *wait == Wait::Overtake
+            || lock.holders().iter().any(|held| held.owner == claim.owner);
+        let is_behind = waiters[..position].iter().any(|(_, ahead)| conflicts(&ahead.claim, claim));
+        assert!(is_held_against(claim) || !passes && is_behind, "seed {seed}");
+    }
+}
+
 /// Sends random lock requests, and repeats and reorders them at random.
 #[test]
 fn random_lock_requests_keep_holders_compatible_and_leak_nothing() {
@@ -121,12 +138,7 @@ fn random_lock_requests_keep_holders_compatible_and_leak_nothing() {
                 ),
                 _ => drop(table.acquire(&request(process_id, sequence, mode, keys, wait))),
             }
-            for lock in table.locks.values() {
-                let is_compatible = |held: &Claim| lock.holders_against(*held).next().is_none();
-                assert!(lock.holders.iter().all(is_compatible), "seed {seed}");
-                let is_blocked = |one: &Waiter| lock.blocker(one.claim, one.wait).is_some();
-                assert!(lock.queue.iter().all(is_blocked), "seed {seed}");
-            }
+            table.locks.values().for_each(|lock| assert_is_settled(lock, seed));
         }
         (0..LEASE_TICKS).for_each(|_| drop(table.tick(Timestamp(1))));
         assert!(table.locks.is_empty() && table.leases.is_empty(), "seed {seed}");
@@ -177,6 +189,47 @@ fn choice_grants_the_first_candidates_that_are_free_and_unchanged() {
     assert_eq!(ask(&mut table, 3, Mode::Update, "d", Wait::No), Status::Busy);
 }
 
+/// What a request that arrives at the time `latest` must wait for.
+fn pass(table: &mut LockTable, key: &'static str, latest: u64) -> Option<Owner> {
+    let arrival = Arrival { latest: Timestamp(latest), commits_announced: u64::MAX };
+    table.pass_commits(owner(2), (&Bytes::from(key), Mode::Update), arrival)
+}
+
+/// Checks: K2
+#[test]
+fn request_releases_a_decided_commit_only_if_it_may_have_been_acknowledged() {
+    let (mut table, id) = (LockTable::new(1 << 20), TransactionId(Default::default()));
+    table.acquire_all(owner(1), &row_locks("a"));
+    table.release_with_commit(owner(1), 2, id);
+    table.decided(id, Timestamp(7));
+    assert_eq!(pass(&mut table, "a", 6), None);
+    assert_eq!(ask(&mut table, 2, Mode::Update, "a", Wait::No), Status::Busy);
+    assert_eq!(pass(&mut table, "a", 7), None);
+    let grant = table.acquire(&request(2, 1, Mode::Update, "a", Wait::No));
+    assert_eq!((grant.status, grant.horizon), (Status::Granted, Timestamp(7)));
+}
+
+/// Checks: K4
+#[test]
+fn long_queue_is_listed_once_and_granted_in_order() {
+    for mode in [Mode::Update, Mode::AccessExclusive] {
+        let mut table = LockTable::new(1 << 20);
+        for process_id in 0..=20_000 {
+            ask(&mut table, process_id, mode, "a", Wait::Queue);
+        }
+        let queues = table.queues();
+        assert_eq!(
+            (queues.len(), queues[0].holders.len(), queues[0].waiters.len()),
+            (1, 1, 20_000)
+        );
+        assert_eq!(crate::deadlock::search(&queues, |_| Vec::new()), []);
+        for process_id in 0..20_000 {
+            table.release(owner(process_id), ALL, Timestamp::ZERO);
+            assert_eq!(table.take_woken(), [owner(process_id + 1)]);
+        }
+    }
+}
+
 #[test]
 fn commit_releases_only_the_locks_of_its_own_transaction() {
     let mut table = LockTable::new(1 << 20);
@@ -184,12 +237,7 @@ fn commit_releases_only_the_locks_of_its_own_transaction() {
     let (id, other) = (ids.next().unwrap(), ids.next().unwrap());
     table.acquire_all(owner(1), &row_locks("ab"));
     table.release_with_commit(owner(1), 2, id);
-    let is_committing = |table: &LockTable, keys| {
-        let (candidates, since) = (row_locks(keys), Timestamp::MAX);
-        let choice = Choice { owner: owner(2), candidates, count: 1, since, awaits_commits: true };
-        table.is_blocked_by_commit(&choice)
-    };
-    assert!(is_committing(&table, "a") && !is_committing(&table, "b"));
+    assert_eq!([pass(&mut table, "a", 9), pass(&mut table, "b", 9)], [Some(owner(1)), None]);
     let waiter = request(2, 1, Mode::Update, "a", Wait::Queue);
     table.acquire(&waiter);
     table.committed(other, Timestamp(6));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, Lock, LockTable, RequestedKey, cost};
+use super::{Claim, Lock, LockTable, RequestedKey, Waiter, cost};
 use crate::message::Owner;
 
 /// The holders and wait queues of a set of row locks, as they are sent to a shard's next leader.
@@ -14,9 +14,16 @@ use crate::message::Owner;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RowLocks {
     /// The locks, in key order.
-    keys: Vec<(Bytes, Lock)>,
+    keys: Vec<(Bytes, CopiedLock)>,
     /// An upper bound on the commit timestamps of all earlier holders of these locks.
     horizon: Timestamp,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct CopiedLock {
+    holders: Vec<Claim>,
+    /// The waiters, in order of arrival.
+    queue: Vec<Waiter>,
 }
 
 impl RowLocks {
@@ -24,7 +31,7 @@ impl RowLocks {
     /// its requests.
     pub fn owners(&self) -> BTreeMap<Owner, u64> {
         let mut owners = BTreeMap::new();
-        for (_, Lock { holders, queue }) in &self.keys {
+        for (_, CopiedLock { holders, queue }) in &self.keys {
             for claim in holders.iter().chain(queue.iter().map(|waiter| &waiter.claim)) {
                 let last = owners.entry(claim.owner).or_default();
                 *last = claim.sequence.max(*last);
@@ -46,7 +53,7 @@ impl LockTable {
             self.locks.iter().filter(|(key, _)| belongs(key)).collect();
         let mut sizes: BTreeMap<Owner, usize> = BTreeMap::new();
         for (key, lock) in &locks {
-            for held in lock.holders.iter().filter(|held| is_for_row(held)) {
+            for held in lock.holders().iter().filter(|held| is_for_row(held)) {
                 *sizes.entry(held.owner).or_default() += cost(key);
             }
         }
@@ -62,14 +69,15 @@ impl LockTable {
         }
         let is_included = |held: &&Claim| is_for_row(held) && included.contains(&held.owner);
         locks.retain(|(_, lock)| {
-            lock.holders.iter().any(|held| is_included(&held))
-                || lock.queue.iter().any(|waiter| is_for_row(&waiter.claim))
+            lock.holders().iter().any(|held| is_included(&held))
+                || lock.queue.values().any(|waiter| is_for_row(&waiter.claim))
         });
         locks.sort_unstable_by_key(|(key, _)| *key);
         let keys = locks.into_iter().map(|(key, lock)| {
-            let holders = lock.holders.iter().filter(is_included).copied();
-            let queue = lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)).cloned();
-            (key.clone(), Lock { holders: holders.collect(), queue: queue.collect() })
+            let holders = lock.holders().iter().filter(is_included).copied();
+            let queue = lock.waiters_in_order().into_iter().map(|(_, waiter)| waiter);
+            let queue = queue.filter(|waiter| is_for_row(&waiter.claim));
+            (key.clone(), CopiedLock { holders: holders.collect(), queue: queue.collect() })
         });
         RowLocks { keys: keys.collect(), horizon: self.horizons.latest() }
     }
@@ -81,25 +89,25 @@ impl LockTable {
             if !belongs(key) {
                 return true;
             }
-            for held in lock.holders.iter().filter(|held| is_for_row(held)) {
+            for held in lock.holders().iter().filter(|held| is_for_row(held)) {
                 self.held_bytes -= cost(key);
                 self.announcements.remove(held.owner, key);
                 owners.insert(held.owner);
             }
-            for waiter in lock.queue.iter().filter(|waiter| is_for_row(&waiter.claim)) {
+            for waiter in lock.queue.values().filter(|waiter| is_for_row(&waiter.claim)) {
                 let owner = waiter.claim.owner;
                 self.leases.get_or_insert(owner).waiting = None;
                 self.woken.push(owner);
                 owners.insert(owner);
             }
-            lock.holders.retain(|held| !is_for_row(held));
-            lock.queue.retain(|waiter| !is_for_row(&waiter.claim));
+            lock.retain_holders(|held| !is_for_row(held));
+            lock.queue.retain(|_, waiter| !is_for_row(&waiter.claim));
             !lock.is_unused()
         });
         for owner in owners {
             self.leases.get_or_insert(owner).held.retain(|RequestedKey { sequence, key }| {
-                let is_same = |held: &Claim| (held.owner, held.sequence) == (owner, *sequence);
-                self.locks.get(key).is_some_and(|lock| lock.holders.iter().any(is_same))
+                let is_same = |held: &Claim| held.sequence == *sequence;
+                self.locks.get(key).is_some_and(|lock| lock.claims_of(owner).any(is_same))
             });
             self.forget_if_empty(owner);
         }
@@ -111,13 +119,13 @@ impl LockTable {
         self.remove_rows(belongs);
         self.horizons.raise_all(rows.horizon);
         let (owners, mut waits) = (rows.owners(), Vec::new());
-        for (key, Lock { holders, queue }) in rows.keys {
+        for (key, CopiedLock { holders, queue }) in rows.keys {
             for claim in holders {
                 let lease = self.leases.get_or_insert(claim.owner);
                 lease.held.push(RequestedKey { sequence: claim.sequence, key: key.clone() });
                 self.held_bytes += cost(&key);
                 self.announcements.add(claim.owner, &key);
-                self.locks.entry(key.clone()).or_default().holders.push(claim);
+                self.locks.entry(key.clone()).or_default().add_holder(claim);
             }
             waits.extend(queue.into_iter().map(|waiter| (key.clone(), waiter)));
         }
@@ -126,14 +134,12 @@ impl LockTable {
             lease.held.sort_by_key(|held| held.sequence);
         }
         for (key, waiter) in waits {
-            let Claim { owner, sequence, .. } = waiter.claim;
-            let lease = self.leases.get_or_insert(owner);
+            let lease = self.leases.get_or_insert(waiter.claim.owner);
             // A session waits for at most one key. If the session already waits in this lock table,
             // do not import its wait from the previous leader. The session will repeat its request
             // and queue again.
             if lease.waiting.is_none() {
-                lease.waiting = Some(RequestedKey { sequence, key: key.clone() });
-                self.locks.entry(key.clone()).or_default().queue.push(waiter);
+                self.enqueue(waiter, &key);
                 // Grant the lock if it is free. The previous leader may have omitted this key's
                 // holder to keep the exported locks within their size limit.
                 self.grant_waiters(key);

@@ -248,6 +248,8 @@ fn assert_optimistic_lock_is_not_awaited(regions: &Regions) {
 }
 
 /// The reply to COMMIT does not wait for the release, but no client may notice that.
+///
+/// Checks: K2
 fn assert_committed_locks_block_nobody(regions: &Regions) {
     let (mut far, mut near) = (regions.session(FAR, "locking"), regions.session(NEAR, "locking"));
     for (id, option) in [(2001, "nowait"), (2002, "skip locked")] {
@@ -255,6 +257,19 @@ fn assert_committed_locks_block_nobody(regions: &Regions) {
         let lock = format!("begin; select id from item where id = {id} for update {option}");
         assert_eq!(values(&near.run(&lock)), [id.to_string()]);
         near.run("rollback");
+    }
+    // Row 71 is free, so the leader could answer SKIP LOCKED without waiting for the commit.
+    for (mode, end) in [("locking", "commit"), ("optimistic", "commit"), ("optimistic", "rollback")]
+    {
+        let mut far = regions.session(FAR, mode);
+        for option in ["nowait", "skip locked"] {
+            let write = "insert into wish values (null)";
+            far.run(&format!("begin; select from item where id = 70 for update; {write}; {end}"));
+            let lock = "select id from item where id in (70, 71) order by id limit 1 for update";
+            let locked = near.query(&format!("begin; {lock} {option}"));
+            assert_eq!(values(&locked), ["70"], "{option} after {mode} {end}");
+            near.run("rollback");
+        }
     }
 }
 

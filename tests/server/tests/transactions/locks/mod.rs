@@ -8,6 +8,7 @@ mod limits;
 mod loads;
 mod modes;
 mod outcome;
+mod queues;
 mod row_locks;
 mod sequences;
 mod visibility;

@@ -1,26 +1,172 @@
 //! The workload and checker for waiting for row and table locks, cancellation and deadlocks.
+//!
+//! Each node runs the real lock table, router and client. Its [sessions](session) lock a few keys in
+//! any order, wait, time out, are cancelled and commit. They write each request to a [`History`], which
+//! the [`verdict`] checks.
+//!
+//! Checks: K2, K4
+
+mod history;
+mod link;
+mod session;
+mod verdict;
 
 use std::sync::Arc;
 
+use coordination::waits::{Detector, Host, Mutation};
+use locks::Client;
+use parking_lot::Mutex;
 use protocol::transaction::DecidedTransaction;
+use tokio::runtime::Handle;
 
-use super::{Bug, Subject, Workload};
+use self::history::{History, Recorder};
+use self::link::Link;
+use self::session::Session;
+use super::{Bug, Subject, Workload, lock_service};
+use crate::fibers;
 use crate::node::{Node, Setup};
 use crate::trace::Trace;
 
 pub const SUBJECT: Subject =
-    Subject { name: "waits", bugs: BUGS, marks: &[], new: || Arc::new(Record) };
+    Subject { name: "waits", bugs: BUGS, marks: MARKS, new: || Arc::new(Record::default()) };
 
-const BUGS: &[Bug] = &[];
+const MARKS: &[&str] = &[
+    "waits: granted after a wait",
+    "waits: granted after a change of leader",
+    "waits: deadlock",
+    "waits: timed out",
+    "waits: cancelled",
+    "waits: late request refused",
+    "waits: released with a commit",
+];
 
-struct Record;
+const BUGS: &[Bug] = &[
+    Bug {
+        description: "a lock table serves a request that arrives after its release",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Released lock",
+        inject: || locks::Mutation::ServeReleased.inject(),
+    },
+    Bug {
+        description: "a cancelled lock request stays in its queue",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Released lock",
+        inject: || Mutation::KeepCancelled.inject(),
+    },
+    Bug {
+        description: "a lock counts as busy after its holder's COMMIT was acknowledged",
+        plan: "waits:distant",
+        seed: 0,
+        fault: "Released lock",
+        inject: || locks::Mutation::IgnoreCommits.inject(),
+    },
+    Bug {
+        description: "a released lock goes to the newest waiter",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Queue order",
+        inject: || locks::Mutation::GrantNewest.inject(),
+    },
+    Bug {
+        description: "a lock table does not wake its waiters",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Late grant",
+        inject: || locks::Mutation::ForgetWake.inject(),
+    },
+    Bug {
+        description: "a node does not verify that its waiters are still queued",
+        plan: "waits:storm",
+        seed: 0,
+        fault: "Liveness: the workload `waits`",
+        inject: || locks::Mutation::TrustWakes.inject(),
+    },
+    Bug {
+        description: "nobody searches for deadlocks",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Liveness: the workload `waits`",
+        inject: || Mutation::NoSearch.inject(),
+    },
+    Bug {
+        description: "a waiter does not move ahead to end a deadlock of queues",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Liveness: the workload `waits`",
+        inject: || Mutation::NoOvertaking.inject(),
+    },
+    Bug {
+        description: "each member of a deadlock is a victim",
+        plan: "waits:calm",
+        seed: 0,
+        fault: "Victim",
+        inject: || locks::Mutation::KeepVictims.inject(),
+    },
+];
 
-impl Workload for Record {
-    fn start(self: Arc<Self>, _: &Arc<Node>, _: &Setup) {}
+/// The first of this workload's streams of random numbers.
+const STREAM: u64 = 60;
 
-    fn is_finished(&self, _: &[u64]) -> bool {
-        true
+#[derive(Default)]
+struct Record {
+    history: Arc<Mutex<History>>,
+    /// Each running session holds a clone.
+    sessions: Arc<()>,
+}
+
+/// The sessions of this workload take no advisory locks.
+struct WithoutAdvisoryLocks;
+
+impl Host for WithoutAdvisoryLocks {
+    fn advisory_blockers(&self, _: i32) -> Vec<i32> {
+        Vec::new()
     }
 
-    fn judge(&self, _: &[DecidedTransaction], _: &Trace) {}
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+impl Workload for Record {
+    fn start_without_sessions(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {
+        lock_service::connect(node, setup);
+        tokio::spawn(Recorder::new(&self.history, setup).watch(node.clone()));
+    }
+
+    fn start(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {
+        self.clone().start_without_sessions(node, setup);
+        let recorder = Recorder::new(&self.history, setup);
+        let random = Mutex::new(setup.random(STREAM));
+        let link = Link { router: lock_service::router(node), recorder: recorder.clone(), random };
+        let client = Client::start(Arc::new(link));
+        let detector = Detector::new(client.clone(), Arc::new(WithoutAdvisoryLocks));
+        let count = if node.plan.node_count > 4 { 3 } else { 4 };
+        for number in 1..=count {
+            let mut session = Session {
+                node: node.clone(),
+                recorder: recorder.clone(),
+                client: client.clone(),
+                detector: detector.clone(),
+                random: setup.random(STREAM + number),
+            };
+            let running = self.sessions.clone();
+            fibers::spawn(&Handle::current(), move || {
+                match number == count {
+                    true => fibers::block_on(session.probe()),
+                    false => fibers::block_on(session.run()),
+                }
+                drop(running);
+            });
+        }
+    }
+
+    fn is_finished(&self, _: &[u64]) -> bool {
+        Arc::strong_count(&self.sessions) == 1
+    }
+
+    fn judge(&self, _: &[DecidedTransaction], trace: &Trace) {
+        verdict::judge(&self.history.lock(), trace);
+    }
 }
