@@ -14,8 +14,9 @@
 
 mod packets;
 
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener as Listener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -27,7 +28,7 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::unix::pipe;
 use tokio::net::{TcpListener, TcpStream};
@@ -157,14 +158,14 @@ impl Network {
         let (places, listeners): (Vec<_>, Vec<_>) = (0..nodes).map(place).unzip();
         let all = Arc::new(places.clone());
         Network::run(places, Vec::new(), move |links| {
-            let turn = Arc::new(Mutex::new(()));
+            let scan = Arc::new(Mutex::new((Instant::now(), HashMap::new())));
             for (index, listener) in listeners.into_iter().enumerate() {
                 tokio::task::spawn_local(serve(
                     index,
                     listener,
                     all.clone(),
                     links.clone(),
-                    turn.clone(),
+                    scan.clone(),
                 ));
             }
         })
@@ -217,39 +218,42 @@ fn place(index: usize) -> (Place, Listener) {
     panic!("no port is free at two addresses in {PORT_TRIES} tries");
 }
 
-/// `turn` lets one connection at a time look up its sender.
-async fn serve(
-    to: usize,
-    listener: Listener,
-    places: Arc<Vec<Place>>,
-    links: Links,
-    turn: Arc<Mutex<()>>,
-) {
+/// The latest scan of `/proc`: when it began, and the node of each socket that it found.
+type Scan = Arc<Mutex<(Instant, HashMap<String, usize>)>>;
+
+async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Links, scan: Scan) {
     let listener = TcpListener::from_std(listener).expect("the runtime takes a socket");
     while let Ok((stream, source)) = listener.accept().await {
-        let (target, places, links) = (places[to].node, places.clone(), links.clone());
-        let turn = turn.clone();
+        let (places, links, scan) = (places.clone(), links.clone(), scan.clone());
         tokio::task::spawn_local(async move {
-            // On a busy machine a node gives up and dials again. Lookups for such connections
-            // would take the CPU from the others, until no dial succeeds.
-            let turn = turn.lock().await;
-            let state = tokio::time::timeout(Duration::ZERO, stream.ready(Interest::READABLE));
-            if matches!(state.await, Ok(Ok(state)) if state.is_read_closed()) {
-                return;
-            }
-            // Look up which node opened the connection. Retry, because `/proc/net/tcp` can omit
-            // entries when it changes during a read. Use a blocking thread, because that file is
-            // slow to read and nodes redial a dead peer constantly. On this thread, the lookups
-            // would stall all links.
-            let find = move || (0..SENDER_TRIES).find_map(|_| sender(source, &places));
             // If no sending node is found, drop the connection. It does not come from a node, or
-            // its node has just been killed.
-            if let Ok(Some(from)) = tokio::task::spawn_blocking(find).await {
-                drop(turn);
-                pass(stream, target, &links, from, to).await;
+            // its node has given up or has just been killed.
+            if let Some(from) = sender(source, &places, &scan).await {
+                pass(stream, places[to].node, &links, from, to).await;
             }
         });
     }
+}
+
+/// Finds the node whose process owns the socket with the local address `source`.
+///
+/// A scan is slow, and nodes redial a dead peer constantly. So it runs on a blocking thread, and
+/// serves all connections that arrived before it began.
+async fn sender(source: SocketAddr, places: &Arc<Vec<Place>>, scan: &Scan) -> Option<usize> {
+    let source = as_in_proc(source)?;
+    // Retry, because `/proc/net/tcp` can omit entries when it changes during a read.
+    for _ in 0..SENDER_TRIES {
+        let asked = Instant::now();
+        let mut latest = scan.lock().await;
+        if latest.0 <= asked {
+            let (begun, places) = (Instant::now(), places.clone());
+            *latest = (begun, tokio::task::spawn_blocking(move || senders(&places)).await.ok()?);
+        }
+        if let Some(node) = latest.1.get(&source) {
+            return Some(*node);
+        }
+    }
+    None
 }
 
 async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize, to: usize) {
@@ -353,21 +357,16 @@ impl Timer {
     }
 }
 
-/// Finds the node whose process owns the socket with the local address `source`.
-fn sender(source: SocketAddr, places: &[Place]) -> Option<usize> {
-    let inode = socket_inode(source)?;
-    let link = format!("socket:[{inode}]");
-    for entry in std::fs::read_dir("/proc").ok()?.flatten() {
+/// The node of each socket that a node has open, by the socket's local address.
+fn senders(places: &[Place]) -> HashMap<String, usize> {
+    let (mut addresses, mut senders) = (socket_addresses(), HashMap::new());
+    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(node) = node_of(&entry.path(), places) else { continue };
-        let mut files = std::fs::read_dir(entry.path().join("fd")).into_iter().flatten().flatten();
-        let is_its = |file: std::fs::DirEntry| {
-            std::fs::read_link(file.path()).is_ok_and(|target| target == Path::new(&link))
-        };
-        if files.any(is_its) {
-            return Some(node);
-        }
+        let files = std::fs::read_dir(entry.path().join("fd")).into_iter().flatten().flatten();
+        let links = files.filter_map(|file| std::fs::read_link(file.path()).ok());
+        senders.extend(links.filter_map(|link| Some((addresses.remove(&link)?, node))));
     }
-    None
+    senders
 }
 
 /// Identifies a process as a node by the `--node-addr` on its command line.
@@ -378,16 +377,21 @@ fn node_of(process: &Path, places: &[Place]) -> Option<usize> {
     places.iter().position(|place| place.node.to_string() == address)
 }
 
-/// The inode of the socket with this local address, from `/proc/net/tcp`.
-fn socket_inode(local: SocketAddr) -> Option<u64> {
-    let SocketAddr::V4(address) = local else { return None };
-    let wanted =
-        format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().find_map(|line| {
+/// An address in the notation of `/proc/net/tcp`.
+fn as_in_proc(address: SocketAddr) -> Option<String> {
+    let SocketAddr::V4(address) = address else { return None };
+    Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
+}
+
+/// The local address of each TCP socket, by the target of its link in `/proc/PID/fd`.
+fn socket_addresses() -> HashMap<PathBuf, String> {
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
+    let sockets = table.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
-        (fields.next()? == wanted).then(|| fields.nth(7)?.parse().ok())?
-    })
+        let (address, inode) = (fields.next()?, fields.nth(7)?);
+        Some((PathBuf::from(format!("socket:[{inode}]")), address.to_owned()))
+    });
+    sockets.collect()
 }
 
 #[cfg(test)]
@@ -395,11 +399,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn socket_inode_is_found_by_local_address() {
+    fn local_address_of_a_socket_is_found_by_its_link() {
         let listener = Listener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("a bound socket has an address");
         let client = std::net::TcpStream::connect(address).expect("connects");
         let local = client.local_addr().expect("a connected socket has an address");
-        assert!(socket_inode(local).is_some_and(|inode| inode > 0));
+        let file = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&client));
+        let link = std::fs::read_link(file).expect("an open file has a link");
+        assert_eq!(socket_addresses().remove(&link), as_in_proc(local));
     }
 }
