@@ -216,7 +216,10 @@ impl Open<'_> {
         let (keys, wait) = (missing.clone(), Wait::Queue);
         let mut request = Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 };
         while !request.keys.is_empty() {
-            let grant = self.answer(handle.acquire(request.clone())).ok()?;
+            let mut grant = self.answer(handle.acquire(request.clone())).ok()?;
+            if grant.is_waiting() {
+                grant = self.answer(handle.woken()).ok()?.unwrap_or(grant);
+            }
             if !matches!(grant.status, Status::Granted | Status::Queued(..)) {
                 return None;
             }
