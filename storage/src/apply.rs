@@ -10,6 +10,8 @@
 //! | deletion | deletion | nothing |
 //! | anything else | value or deletion | newest is superseded, write to `Latest` |
 //! | value | delta | newest is superseded, sum to `Latest` |
+//! | lost | value or deletion | an undo record says so, write to `Latest` |
+//! | lost | delta | an undo record says so, the delta is [kept](crate::repair::deltas) |
 //!
 //! A row of the lock log has no older version, and expires.
 //! A commit that supersedes many bytes is [written in parts](early).
@@ -33,8 +35,9 @@ use crate::layout::{
     split_latest, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
+use crate::repair::{Mutation, deltas};
 use crate::sorted_reads;
-use crate::undo::{Jumps, Superseded, Updating};
+use crate::undo::{Jumps, Superseded, Updating, store_lost};
 
 /// The most bytes of superseded versions in a batch. A slice with more is divided, unless all its
 /// commits have one timestamp.
@@ -49,6 +52,12 @@ const KEYS_PER_STEP: usize = 16;
 /// A batch reserves this many bytes for the headers of each write, and room for this many further writes.
 const OVERHEAD_BYTES: usize = 48;
 const META_RECORDS: usize = 16;
+
+/// What `Latest` has for the key that is being merged.
+enum Stored<'v> {
+    Read(Option<&'v [u8]>),
+    Lost,
+}
 
 /// The newest version of the key that is being merged.
 struct Newest<'v> {
@@ -132,7 +141,7 @@ impl<'a> SliceMerge<'a> {
         };
         let written =
             segment.between(&[], None).filter(|entry| versions_of(entry).next().is_some());
-        let (entries, keys): (Vec<&Entry>, Vec<&[u8]>) =
+        let (mut entries, mut keys): (Vec<&Entry>, Vec<&[u8]>) =
             written.map(|one| (one, segment.key(one))).unzip();
         let bytes = entries.iter().zip(&keys).map(|(entry, key)| {
             let value = versions_of(entry).next().and_then(|version| version.change.value());
@@ -142,11 +151,22 @@ impl<'a> SliceMerge<'a> {
         let (bytes, count) = (bytes.sum::<usize>(), self.commits.len() + META_RECORDS);
         let room_bytes = bytes + bytes.min(BATCH_BYTES.get()) + count * OVERHEAD_BYTES;
         self.batch.reserve(2 * keys.len() + count, room_bytes);
+        if let Some(lost) = sorted_reads::lost(self.engine, &keys)? {
+            let mut lost = lost.into_iter();
+            for entry in entries.extract_if(.., |_| lost.next() == Some(true)) {
+                self.merge_key(
+                    segment.key(entry),
+                    Stored::Lost,
+                    &Vec::from_iter(versions_of(entry)),
+                )?;
+            }
+            keys = entries.iter().map(|entry| segment.key(entry)).collect();
+        }
         let (mut done, mut versions) = (0_usize, Vec::new());
         let read = sorted_reads::visit(self.engine, &keys, |stored| {
             versions.clear();
             versions.extend(versions_of(entries[done]));
-            self.merge_key(keys[done], stored, &versions)?;
+            self.merge_key(keys[done], Stored::Read(stored), &versions)?;
             done += 1;
             if done.is_multiple_of(KEYS_PER_STEP) {
                 self.early.progress.step();
@@ -179,7 +199,7 @@ impl<'a> SliceMerge<'a> {
     fn merge_key(
         &mut self,
         key: &'a [u8],
-        stored: Option<&[u8]>,
+        stored: Stored<'_>,
         versions: &[Version<'a>],
     ) -> Result<(), EngineError> {
         if let Version { tau, change: Change::Write(value), expires: true } = versions[0] {
@@ -193,13 +213,23 @@ impl<'a> SliceMerge<'a> {
                 self.changed_deletions.push(deletion);
             }
         }
-        let mut newest = stored.map(split_latest).transpose()?.map(|(tau, value)| Newest {
-            tau,
-            value: value.map(Cow::Borrowed),
-            jumps: None,
-            is_new: false,
-        });
-        for version in versions.iter().rev() {
+        let (mut newest, later) = match stored {
+            // The row may have been given up with its dropped table.
+            Stored::Read(None) if self.adds_to_hole(key, versions) => {
+                self.replace_lost(key, versions)
+            }
+            Stored::Read(stored) => {
+                let newest = stored.map(split_latest).transpose()?.map(|(tau, value)| Newest {
+                    tau,
+                    value: value.map(Cow::Borrowed),
+                    jumps: None,
+                    is_new: false,
+                });
+                (newest, versions)
+            }
+            Stored::Lost => self.replace_lost(key, versions),
+        };
+        for version in later.iter().rev() {
             newest = newest.map(|old| self.apply_deletions(key, old, version.tau)).transpose()?;
             newest = self.apply_version(key, newest, version)?;
         }
@@ -213,6 +243,41 @@ impl<'a> SliceMerge<'a> {
             value => self.put_latest(key, tau, value.as_deref()),
         }
         Ok(())
+    }
+
+    /// Whether the oldest of `versions` is a delta, and `key` is in a hole.
+    fn adds_to_hole(&self, key: &[u8], versions: &[Version<'_>]) -> bool {
+        let holes = || self.engine.as_paged()?.holes();
+        versions.last().is_some_and(|oldest| matches!(oldest.change, Change::Deltas(_)))
+            && holes().is_some_and(|holes| holes.at(Space::Latest, key).is_some())
+    }
+
+    /// Applies the oldest of `versions` to a lost row, up to the first that replaces it. Returns that
+    /// version, and the later ones.
+    fn replace_lost<'s>(
+        &mut self,
+        key: &'a [u8],
+        versions: &'s [Version<'a>],
+    ) -> (Option<Newest<'a>>, &'s [Version<'a>]) {
+        let write = versions.iter().rposition(|one| matches!(one.change, Change::Write(_)));
+        for same in versions[write.unwrap_or(0)..].chunk_by(|one, next| one.tau == next.tau) {
+            if !Mutation::HidesLostVersions.is_active() {
+                store_lost(key, same[0].tau, &mut self.batch);
+            }
+            let added = same.iter().flat_map(|one| match one.change {
+                Change::Deltas(deltas) => deltas,
+                Change::Write(_) => &[],
+            });
+            if write.is_none() {
+                deltas::keep(key, same[0].tau, added, &mut self.batch);
+            }
+        }
+        let Some(write) = write else { return (None, &[]) };
+        let (tau, value) = (versions[write].tau, versions[write].change.value().map(Cow::Borrowed));
+        if value.is_none() {
+            self.queue(tau, GarbageKind::Tombstone, key, tau);
+        }
+        (Some(Newest { tau, value, jumps: None, is_new: true }), &versions[..write])
     }
 
     fn put_latest(&mut self, key: &[u8], tau: Timestamp, value: Option<&[u8]>) {

@@ -110,6 +110,11 @@ impl Step {
     /// Keeps only the rows whose version is still the newest. Their pages are loaded together.
     pub fn skip_replaced(&mut self, engine: &dyn KvEngine) -> Result<(), EngineError> {
         let keys: Vec<&[u8]> = self.rows.iter().map(|row| &row.key[..]).collect();
+        if let Some(lost) = sorted_reads::lost(engine, &keys)? {
+            let mut lost = lost.into_iter();
+            self.rows.retain(|_| lost.next() == Some(false));
+        }
+        let keys: Vec<&[u8]> = self.rows.iter().map(|row| &row.key[..]).collect();
         let mut found = Vec::with_capacity(keys.len());
         sorted_reads::visit(engine, &keys, |stored| {
             let newest = stored.map(split_latest).transpose()?;

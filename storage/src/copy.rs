@@ -11,9 +11,11 @@
 //! after a crash.
 //!
 //! If the sender meets a bad block, it [fetches](CopyOut::fetch_lost) that range from other replicas, as
-//! of the copy's watermark, and the copy continues.
+//! of the copy's watermark, and the copy continues. A chunk leaves only after the files that it was read
+//! from are verified.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,13 +29,13 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Pairs, Space, WriteBatch};
 use crate::layout::{
     APPLIED_KEY, Applied, HORIZON_KEY, SLOTS_KEY, SNAPSHOT_POSITION_KEY, decode_timestamp,
-    encode_timestamp, key_of_history,
+    encode_timestamp, key_of_history, timed_key_tau,
 };
 use crate::range_deletions::RangeDeletions;
 use crate::repair::Fetch;
 use crate::slots::Slots;
 use crate::storage::Storage;
-use crate::undo::key_of_undo;
+use crate::undo::{LOST_RECORD, key_of_undo};
 
 const PAIR_HEADER_BYTES: usize = 9;
 /// A larger chunk grows as it is filled.
@@ -75,6 +77,7 @@ impl Position {
 
 /// The sending side of a copy of one node's storage to another node.
 pub struct CopyOut {
+    engine: Arc<dyn KvEngine>,
     view: Arc<dyn KvView>,
     /// The position of the last key-value pair sent. It is tracked only for a resumable copy, one
     /// made by `labelled` or `resumed`.
@@ -93,8 +96,11 @@ pub struct CopyOut {
     lost: Option<(KeyRange, EngineError)>,
     /// The pairs that other replicas have supplied. They come before those of `pairs`.
     fetched: BTreeMap<Bytes, Bytes>,
-    /// The horizon that the fetched pairs need, or zero. The resumed versions of the copy share it.
+    /// The horizon that the fetched and the lost pairs need, or zero. The resumed versions of the copy
+    /// share it.
     horizon: Arc<AtomicU64>,
+    /// Why a chunk was withheld. The copy cannot continue without it.
+    failure: Option<EngineError>,
 }
 
 impl Storage {
@@ -119,7 +125,9 @@ impl Storage {
     fn begin_copy(&self, wanted: SlotSet) -> CopyOut {
         let (view, applied, slots) = self.view_with_state();
         let slots = slots.part(wanted);
+        let complete_since = self.vacated_at().min(applied.watermark);
         CopyOut {
+            engine: self.shared_engine(),
             view: view.into(),
             position: None,
             spaces: Space::ALL.into_iter().rev().collect(),
@@ -130,7 +138,8 @@ impl Storage {
             applied: Some(applied),
             lost: None,
             fetched: BTreeMap::new(),
-            horizon: Arc::default(),
+            horizon: Arc::new(complete_since.0.into()),
+            failure: None,
         }
     }
 
@@ -170,6 +179,8 @@ impl CopyOut {
         let (position, slots) = (Some(position), self.slots.clone());
         let (lost, fetched, horizon) = (None, BTreeMap::new(), Arc::clone(&self.horizon));
         CopyOut {
+            engine: Arc::clone(&self.engine),
+            failure: self.failure.clone(),
             view,
             position,
             spaces,
@@ -191,15 +202,18 @@ impl CopyOut {
         KeyRange::all(space).within(&table, prefix_end(&table).as_deref())
     }
 
+    fn stored_horizon(&self) -> Result<Timestamp, EngineError> {
+        let stored = self.view.get(Space::Meta, HORIZON_KEY)?;
+        stored.map_or(Ok(Timestamp::ZERO), |bytes| decode_timestamp(&bytes))
+    }
+
     /// After [`CopyOut::next_chunk`] has failed, begins to fetch the range that it could not read.
     /// Returns `None` if that cannot help.
     pub fn fetch_lost(&self) -> Result<Option<Fetch>, EngineError> {
         let (Some((range, _)), Some(applied)) = (&self.lost, &self.applied) else {
             return Ok(None);
         };
-        let horizon = self.view.get(Space::Meta, HORIZON_KEY)?;
-        let horizon = horizon.map(|bytes| decode_timestamp(&bytes)).transpose()?;
-        let times = (horizon.unwrap_or_default(), applied.watermark);
+        let times = (self.stored_horizon()?, applied.watermark);
         let deletions = RangeDeletions::load(self.view.as_ref())?.current();
         Fetch::new(self.view.as_ref(), range.clone(), times, &self.slots, deletions.as_deref())
             .map(Some)
@@ -221,6 +235,9 @@ impl CopyOut {
 
     /// The next chunk, of about `bytes`; `None` at the end.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
+        self.failure.clone().map_or(Ok(()), Err)?;
+        // In each key space, where the first and the last key are in the chunk.
+        let mut sent = BTreeMap::<Space, [Range<usize>; 2]>::new();
         // The last pair ends beyond `bytes`.
         let capacity = bytes.min(RESERVED_BYTES_MAX) / 8 * 9;
         let (mut chunk, held) = (Vec::with_capacity(capacity), self.slots.held());
@@ -252,7 +269,13 @@ impl CopyOut {
                 Some((key, _)) if *space == Space::Latest && !held.has(key) => {}
                 Some((key, _)) if *space == Space::History && !held.has(&key_of_history(key)) => {}
                 Some((key, _)) if *space == Space::Undo && !held.has(key_of_undo(key)) => {}
+                Some((key, LOST_RECORD)) if *space == Space::Undo => {
+                    self.horizon.fetch_max(timed_key_tau(key)?.0, Ordering::Relaxed);
+                }
                 Some((key, value)) => {
+                    let at = chunk.len() + PAIR_HEADER_BYTES;
+                    let placed = at..at + key.len();
+                    sent.entry(*space).or_insert([placed.clone(), 0..0])[1] = placed.clone();
                     put(&mut chunk, *space, key, value)?;
                     if let Some(last) = &mut self.position {
                         last.space = *space as u8;
@@ -260,6 +283,13 @@ impl CopyOut {
                     }
                 }
             }
+        }
+        for (space, [first, last]) in sent {
+            let end = [&chunk[last], &[0]].concat();
+            let verified =
+                self.engine.verify_range(&self.range(space).within(&chunk[first], Some(&end)));
+            verified
+                .inspect_err(|error| (self.lost, self.failure) = (None, Some(error.clone())))?;
         }
         if let Some((_, error)) = self.lost.as_ref().filter(|_| chunk.is_empty()) {
             return Err(error.clone());
@@ -270,8 +300,9 @@ impl CopyOut {
         if chunk.is_empty()
             && let Some(applied) = self.applied.take()
         {
-            if let horizon @ 1.. = self.horizon.load(Ordering::Relaxed) {
-                put(&mut chunk, Space::Meta, HORIZON_KEY, &encode_timestamp(Timestamp(horizon)))?;
+            let horizon = Timestamp(self.horizon.load(Ordering::Relaxed));
+            if horizon > Timestamp::ZERO && horizon > self.stored_horizon()? {
+                put(&mut chunk, Space::Meta, HORIZON_KEY, &encode_timestamp(horizon))?;
             }
             if self.sends_slots {
                 put(&mut chunk, Space::Meta, SLOTS_KEY, &self.slots.encode())?;

@@ -41,6 +41,8 @@ pub enum Space {
     Undo = 7,
     /// The records of a [`paged::PagedEngine`]. This space exists only in its base engine.
     Pages = 8,
+    /// The writes to key ranges that a bad block has made unreadable. Only a [`paged::PagedEngine`] has it.
+    Aside = 9,
 }
 
 impl Space {
@@ -54,8 +56,13 @@ impl Space {
         Space::OutcomeTimes,
         Space::Undo,
     ];
-    /// The number of key spaces in a base engine.
-    const COUNT: usize = Space::Pages.index() + 1;
+    /// The number of key spaces of all kinds.
+    const COUNT: usize = Space::Aside.index() + 1;
+
+    /// The key spaces that a paged engine has trees for.
+    fn paged() -> impl DoubleEndedIterator<Item = Space> {
+        Space::ALL.into_iter().chain([Space::Aside])
+    }
 
     /// The member of [`Space::ALL`] that is stored as `byte`.
     pub(crate) fn from_byte(byte: u8) -> Option<Space> {
@@ -80,16 +87,26 @@ impl KeyRange {
         KeyRange { space, start: Bytes::new(), end: None }
     }
 
+    /// The range of one row.
+    pub(crate) fn of_row(key: &[u8]) -> KeyRange {
+        KeyRange::all(Space::Latest).within(key, Some(&[key, &[0]].concat()))
+    }
+
+    pub fn overlaps(&self, other: &KeyRange) -> bool {
+        let start = std::cmp::max(&self.start, &other.start);
+        self.space == other.space && self.contains(start) && other.contains(start)
+    }
+
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.start[..] <= *key && self.end.as_ref().is_none_or(|end| *key < end[..])
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         !self.contains(&self.start)
     }
 
     /// The keys that are also in `start..end`.
-    pub(crate) fn within(self, start: &[u8], end: Option<&[u8]>) -> KeyRange {
+    pub fn within(self, start: &[u8], end: Option<&[u8]>) -> KeyRange {
         let start = self.start.max(Bytes::copy_from_slice(start));
         let end = self.end.into_iter().chain(end.map(Bytes::copy_from_slice)).min();
         KeyRange { space: self.space, start, end }
@@ -144,6 +161,17 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    /// The error of a read that needs what a bad block held, and did not read that block itself.
+    pub(crate) fn lost() -> EngineError {
+        let reason = "the data is in a bad block".to_owned();
+        EngineError::BadBlock { file: u64::MAX, reason }
+    }
+
+    /// For `or_else`: ignores a bad block, and passes any other error on.
+    pub(crate) fn unless_bad_block<T: Default>(self) -> Result<T, EngineError> {
+        if matches!(self, EngineError::BadBlock { .. }) { Ok(T::default()) } else { Err(self) }
+    }
+
     /// Whether the operation can succeed later in this process.
     pub(crate) fn is_temporary(&self) -> bool {
         use EngineError::{BadBlock, Full, Unavailable};
@@ -464,6 +492,11 @@ pub trait KvEngine: Send + Sync + 'static {
     /// Verifies the checksums of the engine's files, if it has files. Calls `proceed` with the size
     /// of each piece that it reads, and stops if `proceed` returns `false`.
     fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError>;
+
+    /// Verifies the files that `range` was read from, before its pairs are sent to another node.
+    fn verify_range(&self, _range: &KeyRange) -> Result<(), EngineError> {
+        Ok(())
+    }
 
     /// A name for logs and metrics.
     fn name(&self) -> &'static str;

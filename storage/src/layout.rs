@@ -19,6 +19,7 @@
 //! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
 //! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp, except [timed](crate::outcomes) ones |
+//! | `Aside` | 255, as in `History` | the [deltas](crate::repair::deltas) of a lost row: column (2) and amount (8) of each |
 //!
 //! From cluster version 3 on, the engine packs these pairs into [pages](crate::engine::paged).
 //!

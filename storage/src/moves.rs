@@ -67,6 +67,12 @@ pub struct SlotPage {
     pub uncut_since: Option<Timestamp>,
 }
 
+impl SlotPage {
+    pub(crate) fn end(&self) -> Option<&[u8]> {
+        self.next.as_deref()
+    }
+}
+
 /// Why a page was not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum PageError {

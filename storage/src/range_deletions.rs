@@ -130,8 +130,12 @@ impl DeletionSet {
         self.0.entry(table).or_default().push(deletion);
     }
 
+    pub fn all(&self) -> impl Iterator<Item = &Arc<RangeDeletion>> {
+        self.0.values().flatten()
+    }
+
     pub fn times(&self) -> impl Iterator<Item = Timestamp> {
-        self.0.values().flatten().map(|one| one.tau)
+        self.all().map(|one| one.tau)
     }
 
     /// The range tombstones that cover `key`.
@@ -202,9 +206,17 @@ impl RangeDeletions {
     }
 
     /// Returns a range tombstone at or below `horizon`, if there is one. No read can see the rows
-    /// under it any more, so they can be removed.
-    pub fn due(&self, horizon: Timestamp) -> Option<Arc<RangeDeletion>> {
-        self.current()?.0.values().flatten().find(|one| one.tau <= horizon).cloned()
+    /// under it any more, so they can be removed. It is none of `skipped`.
+    pub fn due(
+        &self,
+        horizon: Timestamp,
+        skipped: &[Arc<RangeDeletion>],
+    ) -> Option<Arc<RangeDeletion>> {
+        // The tombstones of one table are purged in their order.
+        let is_skipped = |one: &RangeDeletion| {
+            skipped.iter().any(|other| table_of(&other.start) == table_of(&one.start))
+        };
+        self.current()?.all().find(|one| one.tau <= horizon && !is_skipped(one)).cloned()
     }
 
     pub fn remove(&self, purged: &Arc<RangeDeletion>) {

@@ -11,13 +11,17 @@
 //!
 //! 1. A read or write that needs a bad block fails and changes nothing. A read is then sent to
 //!    [another replica](crate::scattered), and a write is tried again.
-//! 2. A lost range refuses all writes. So its contents as of the watermark stay right, however many
+//! 2. No write reaches a lost node. So its contents as of the watermark stay right, however many
 //!    commits are applied while they are fetched.
 //! 3. Any holder, the *donor*, may send the next part of a range. A donor sends what it has before a
 //!    bad block of its own, and another donor continues there.
 //! 4. A donor may have collected more garbage, so the horizon rises to the donor's. A donor that
 //!    lacks versions which a replication slot needs is used only if no other one answers.
-//! 5. A damaged file is replaced only after the new pages are durable. A repair stores no other state.
+//! 5. A damaged file is replaced only after the new pages are durable.
+//! 6. A lost range without a donor becomes a *hole*, whose writes are [kept aside](crate::engine::paged), on
+//!    disk. They hide what a donor or the block itself supplies later. Other reads of a hole fail.
+//! 7. A hole is *vacant* where nobody needs what it has lost, as after DROP INDEX. Reads then see the writes
+//!    that are kept aside, and older snapshots fail. A node whose range is all vacant needs no donor.
 //!
 //! # A worked example, with a crash
 //!
@@ -26,11 +30,21 @@
 //! Those timestamps lead to the older versions that this replica still has in `Undo`. The new leaf
 //! takes the place of the lost one, and commit 30 is applied. If the power fails before the next
 //! checkpoint, the tree again has the lost leaf, and the replay of commit 30 starts another repair.
+//!
+//! Without a donor, `f..m` becomes a hole at 20. Commit 30 puts `g` aside, with an undo record that says
+//! "lost", and checkpoints store both. A read of `g` at 30 succeeds; a read of `g` at 20, of `h`, or of the
+//! range fails. At 90 a donor sends the range. The pairs that are aside move into the new leaf, and the
+//! hole ends.
+//!
+//! Upholds: R1
 
+pub(crate) mod deltas;
 pub(crate) mod donor;
 mod fetch;
 #[cfg(test)]
 mod tests;
+
+use std::cell::Cell;
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -52,6 +66,10 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
+    pub(crate) fn range(&self) -> &KeyRange {
+        &self.range
+    }
+
     fn wants(&self, row_key: &[u8]) -> bool {
         slot_of(row_key).map_or(self.has_shared, |slot| self.slots.contains(slot))
     }
@@ -75,4 +93,32 @@ pub struct RangePart {
     next: Option<Bytes>,
     /// The oldest timestamp at which the donor can read.
     since: Timestamp,
+}
+
+impl RangePart {
+    pub(crate) fn end(&self) -> Option<&[u8]> {
+        self.next.as_deref()
+    }
+}
+
+/// A deliberate bug, to show that the tests of holes catch it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mutation {
+    ScansLostHoles,
+    HidesLostVersions,
+    ForgetsRemovals,
+    AddsDeltasTwice,
+    KeepsHolesNarrow,
+    KeepsVacatedPairs,
+    ReadsBeforeVacating,
+}
+
+thread_local! {
+    static MUTATION: Cell<Option<Mutation>> = const { Cell::new(None) };
+}
+
+impl Mutation {
+    pub(crate) fn is_active(self) -> bool {
+        cfg!(test) && MUTATION.get() == Some(self)
+    }
 }

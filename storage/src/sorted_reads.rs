@@ -47,6 +47,14 @@ pub fn visit(
     Ok(())
 }
 
+/// Whether the newest version of each of `keys` is in a hole and cannot be read. `None` if there are no holes.
+pub fn lost(engine: &dyn KvEngine, keys: &[&[u8]]) -> Result<Option<Vec<bool>>, EngineError> {
+    let pages = engine.as_paged().filter(|pages| pages.holes().is_some());
+    pages
+        .map(|pages| keys.iter().map(|key| pages.is_lost(Space::Latest, key)).collect())
+        .transpose()
+}
+
 /// Looks up `keys` in order with one scan, and returns how many it has looked up. The scan stops
 /// early if it passes too many unrequested rows.
 fn scan(

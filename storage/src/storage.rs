@@ -2,6 +2,7 @@
 
 mod changes;
 mod collection;
+mod holes;
 mod moves;
 pub(crate) mod repair;
 mod scans;
@@ -27,7 +28,7 @@ use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
 use crate::buffer::Buffer;
 use crate::config::StorageOptions;
 use crate::cursor::as_of;
-use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};
+use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Space, WriteBatch};
 use crate::heads::{self, Heads};
 use crate::horizon::{Horizon, PinOwner};
 use crate::layout::{
@@ -118,6 +119,8 @@ pub struct Storage {
     changed_at: AtomicU64,
     staged_changed_at: AtomicU64,
     locks_logged_at: AtomicU64,
+    /// No hole is vacant only since a later timestamp.
+    vacated_at: AtomicU64,
     loaded_at: Timestamp,
     horizon: Horizon,
     deletions: RangeDeletions,
@@ -178,6 +181,8 @@ impl Storage {
         let metrics = StorageMetrics::new();
         metrics.report_slots(&slots);
         let deletions = RangeDeletions::load(engine.view().as_ref())?;
+        let holes = engine.as_paged().and_then(|pages| pages.holes()).unwrap_or_default();
+        let vacated_at = holes::vacant_since(holes.all());
         Ok(Arc::new_cyclic(|this| Storage {
             this: this.clone(),
             deletions,
@@ -189,6 +194,7 @@ impl Storage {
             changed_at: AtomicU64::new(applied.watermark.0),
             staged_changed_at: AtomicU64::new(applied.watermark.0),
             locks_logged_at: AtomicU64::new(applied.watermark.0),
+            vacated_at: AtomicU64::new(vacated_at.0),
             loaded_at,
             horizon: Horizon::new(horizon),
             slots: SharedSlots::new(slots.clone()),
@@ -332,6 +338,11 @@ impl Storage {
         self.engine.verify(proceed)
     }
 
+    /// Verifies the files of the rows, before a copy of all rows gets checksums of its own.
+    pub fn verify_rows(&self) -> Result<(), EngineError> {
+        self.engine.verify_range(&KeyRange::all(Space::Latest))
+    }
+
     pub fn options(&self) -> &StorageOptions {
         &self.options
     }
@@ -416,6 +427,7 @@ impl Storage {
             }
             false => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
         };
+        self.check_vacated(tau, || [KeyRange::of_row(key)])?;
         self.check_horizon(tau)?;
         self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
         Ok(value)
@@ -470,6 +482,7 @@ impl Storage {
             Ok(())
         })?;
         self.metrics.read_bytes.increment(read_bytes);
+        self.check_vacated(tau, || keys.iter().map(|key| KeyRange::of_row(key)))?;
         self.check_horizon(tau).map(|()| values)
     }
 

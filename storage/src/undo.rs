@@ -9,6 +9,8 @@
 //! sizes, and each jump is the timestamp of the row's first version in the block that contains τ.
 //! A read follows the longest jump that does not pass its snapshot.
 //!
+//! If the superseded version was in a bad block, the record says only that. A read that reaches it fails.
+//!
 //! Cluster versions 1 and 2 store superseded versions in `History` instead, ordered by row. They are
 //! all older than those in `Undo`, so a read continues there when the chain ends.
 
@@ -34,6 +36,8 @@ const FREQUENT_BLOCKS: u64 = 256;
 
 const IS_DELETION: u8 = 1;
 const HAS_JUMPS: u8 = 2;
+/// The whole record of a version that is lost.
+pub const LOST_RECORD: &[u8] = &[4];
 const TAU_BYTES: usize = 8;
 
 pub type Jumps = [Timestamp; LEVELS];
@@ -47,6 +51,9 @@ pub struct Record<'a> {
 
 impl Record<'_> {
     pub fn decode(stored: &[u8]) -> Result<Record<'_>, EngineError> {
+        if stored == LOST_RECORD {
+            return Err(EngineError::lost());
+        }
         let invalid = || EngineError::Corrupt("invalid undo record".to_owned());
         let (&flags, mut rest) = stored.split_first().ok_or_else(invalid)?;
         let mut timestamp = || {
@@ -73,6 +80,11 @@ pub fn key_of_undo(placed: &[u8]) -> &[u8] {
     placed.get(TAU_BYTES..).unwrap_or_default()
 }
 
+/// Records that the commit at `at` has superseded a version of `key` that cannot be read.
+pub fn store_lost(key: &[u8], at: Timestamp, batch: &mut WriteBatch) {
+    batch.put_prefixed(Space::Undo, &encode_timestamp(at), key, &[LOST_RECORD]);
+}
+
 /// A version that is being superseded.
 pub struct Superseded<'a> {
     pub key: &'a [u8],
@@ -96,7 +108,8 @@ impl Updating {
         let end = encode_timestamp(tau.next());
         let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
-        Ok(*self.0.entry(tau).or_insert(records.next()?.is_some()))
+        let is_found = records.next().map(|record| record.is_some());
+        Ok(*self.0.entry(tau).or_insert(is_found.or_else(EngineError::unless_bad_block)?))
     }
 }
 
@@ -120,10 +133,10 @@ impl Superseded<'_> {
         if self.is_recent(at) {
             let earlier = match self.jumps {
                 Some(jumps) => Some(jumps),
-                None => match engine.get(Space::Undo, &undo_key(self.tau, self.key))? {
-                    Some(stored) => Record::decode(&stored)?.jumps,
-                    None => None,
-                },
+                // Without the earlier jumps, a read only takes more steps.
+                None => (engine.get(Space::Undo, &undo_key(self.tau, self.key)))
+                    .and_then(|stored| stored.map_or(Ok(None), |it| Ok(Record::decode(&it)?.jumps)))
+                    .or_else(EngineError::unless_bad_block)?,
             };
             for (level, jump) in jumps.iter_mut().enumerate() {
                 let block = |tau: Timestamp| tau.0 / (block_nanos << (level * LEVEL_BITS));

@@ -293,6 +293,13 @@ impl Member {
         self.context.repair.missing.lock().clone()
     }
 
+    /// Returns when all known bad blocks are repaired, or else listed in [`Member::missing_ranges`].
+    pub async fn repair_bad_blocks(&self) {
+        if storage::repair::Repair::of(self.storage()).is_some_and(|it| it.damage().is_some()) {
+            self.context.repair.attempt().await;
+        }
+    }
+
     /// Begins a comparison of all replicas. Fails if the cluster version does not allow one.
     pub fn compare_replicas(&self) -> Result<Comparison, String> {
         Comparison::new(self.context.clone())

@@ -96,7 +96,9 @@ pub(crate) fn revert_delta_results(
     let mut writes = EarlyWrites::new(engine, progress, false);
     while let Some((placed, stored)) = records.next()? {
         let key = key_of_undo(placed);
-        if let Some(newest) = engine.get(Space::Latest, key)?
+        // If a lost row comes back with its early result, its timestamp shows that it has the delta.
+        if !engine.as_paged().map_or(Ok(false), |pages| pages.is_lost(Space::Latest, key))?
+            && let Some(newest) = engine.get(Space::Latest, key)?
             && split_latest(&newest)?.0 == tau
         {
             let old = Record::decode(stored)?;

@@ -126,13 +126,12 @@ impl CorruptionLatch {
         }
     }
 
-    /// Makes storage count as corrupt while any file is suspect. Returns whether one is.
-    pub fn give_up(&self, why: &str) -> bool {
+    /// Makes storage count as corrupt while any file is suspect.
+    pub fn give_up(&self, why: &str) {
         let mut state = self.state.lock();
-        let Some(damage) = state.suspects.values().next() else { return false };
+        let Some(damage) = state.suspects.values().next() else { return };
         let reason = format!("{damage}, and {why}");
         self.record(&mut state, |state| &mut state.unrepaired, &reason);
-        true
     }
 
     fn record(&self, state: &mut State, kind: fn(&mut State) -> &mut Option<String>, reason: &str) {

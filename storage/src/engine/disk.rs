@@ -19,6 +19,7 @@
 //! 4. A flush or a step of a merge that finds no room changes nothing, and is tried again. Any other
 //!    failed write is permanent, because the state of the disk is then unknown.
 //! 5. A run with a bad block joins no merge until its [`damage`] is repaired.
+//! 6. A file is compared with its checksum before its entries are copied; see [`identity`].
 //!
 //! Example: the power fails after a merge has written a file, and before its manifest is in effect.
 //! The previous manifest lists the merge's inputs, which are still there. The next start deletes the
@@ -31,6 +32,7 @@ mod damage;
 mod flush;
 mod folder;
 mod garbage;
+mod identity;
 mod library;
 mod manifest;
 mod merge;
@@ -117,6 +119,7 @@ pub struct DiskEngine {
     /// areas, which scans must then read too. The flag is set before the first long key is written.
     has_long_keys: AtomicBool,
     written_keys: metrics::Counter,
+    verified: Mutex<identity::Verified>,
 }
 
 impl DiskEngine {
@@ -146,6 +149,7 @@ impl DiskEngine {
                 written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
                 full: AtomicBool::new(false),
                 written_keys: metrics::counter!("quorate_storage_written_keys_total"),
+                verified: Mutex::default(),
             })
         })
     }

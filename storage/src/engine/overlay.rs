@@ -173,6 +173,10 @@ impl KvEngine for OverlayEngine {
         self.local.free_bytes()
     }
 
+    fn verify_range(&self, range: &super::KeyRange) -> Result<(), EngineError> {
+        self.local.verify_range(range)
+    }
+
     fn corruption(&self) -> Option<String> {
         self.local.corruption()
     }
@@ -251,7 +255,8 @@ impl KvView for OverlayView {
             | Space::Outcomes
             | Space::OutcomeTimes
             | Space::Undo
-            | Space::Pages => return local,
+            | Space::Pages
+            | Space::Aside => return local,
         };
         Box::new(OverlayPairs {
             local: Head { pairs: Some(local), ..Head::default() },

@@ -21,15 +21,18 @@
 //! 4. Until [`KvEngine::enable_pages`] is called, all calls pass through to the base engine, which
 //!    then has the *row layout* of cluster versions 1 and 2.
 //! 5. Dirty nodes have a memory limit. A batch that would exceed it is [written through](write_through).
+//! 6. The writes to a node that cannot be read may be [kept aside](aside).
 //!
 //! Locks are taken in the order `checkpointing`, `writer`, `current`.
 
 mod areas;
+mod aside;
 mod cache;
 mod checkpoint;
 mod columns;
 mod conversion;
 mod filter;
+mod holes;
 mod node;
 mod page;
 mod range_drop;
@@ -58,6 +61,7 @@ use protocol::storage::ExpectedReads;
 
 use self::areas::Areas;
 use self::cache::{Admission, Cache};
+pub(crate) use self::holes::{Contents, Holes};
 use self::node::{Child, Epoch, Tree};
 use self::read_ahead::ReadAhead;
 use self::read_pool::ReadPool;
@@ -68,7 +72,7 @@ use self::update::{Changes, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
 use super::disk::DiskEngine;
-use super::{EngineError, KvEngine, KvView, Space, ValueSink, WriteBatch};
+use super::{EngineError, KeyRange, KvEngine, KvView, Space, ValueSink, WriteBatch};
 
 /// The writer itself runs a checkpoint at no more than this multiple of the sizes that request one.
 const DIRTY_LIMIT: usize = 3;
@@ -175,7 +179,7 @@ impl Stage {
 /// One state of the engine.
 #[derive(Clone, Default)]
 struct Roots {
-    trees: [Option<Tree>; Space::ALL.len()],
+    trees: [Option<Tree>; Space::COUNT],
     stage: Stage,
     areas: Areas,
     /// The last checkpoint that the state includes.
@@ -183,11 +187,27 @@ struct Roots {
     frozen: Option<FrozenBase>,
     /// The space whose pages a checkpoint stores by [`columns`].
     by_columns: Option<Space>,
-    /// The nodes that wait for a [`repair`]. Their ranges refuse writes.
+    /// The nodes that wait for a [`repair`]. Their ranges refuse writes, except within holes.
     lost: Vec<Arc<LostNode>>,
+    /// `None` if there are no holes.
+    holes: Option<Arc<Holes>>,
 }
 
 impl Roots {
+    fn trees(&self) -> impl Iterator<Item = (Space, &Tree)> {
+        Space::paged().filter_map(|space| Some((space, self.trees[space.index()].as_ref()?)))
+    }
+
+    #[inline]
+    fn hole_at(&self, space: Space, key: &[u8]) -> Option<Contents> {
+        self.holes.as_ref()?.at(space, key)
+    }
+
+    /// See [`Holes::redirect`].
+    fn redirect(&self, batch: &WriteBatch) -> Option<WriteBatch> {
+        self.holes.as_ref()?.redirect(batch)
+    }
+
     fn is_dirty(&self) -> bool {
         self.trees.iter().flatten().any(|tree| matches!(tree.root, Child::Dirty(_)))
     }
@@ -274,7 +294,7 @@ impl PagedEngine {
             is_torn: false,
             is_storing: false,
         };
-        Ok(PagedEngine {
+        let engine = PagedEngine {
             shared: Arc::new(Shared {
                 base,
                 cache: Cache::new(options.cache_bytes),
@@ -290,7 +310,11 @@ impl PagedEngine {
             stored_parts: AtomicU64::new(0),
             dirtied_bytes: AtomicUsize::new(0),
             is_removing_rows: AtomicBool::new(false),
-        })
+        };
+        if engine.roots().trees[Space::Aside.index()].is_some() {
+            engine.load_holes()?;
+        }
+        Ok(engine)
     }
 
     fn roots(&self) -> Arc<Roots> {
@@ -369,7 +393,8 @@ impl PagedEngine {
         }
         let mut roots = Roots::clone(&self.roots());
         let mut updater = Updater { room_bytes, ..self.updater(&roots, &writer) };
-        updater.write(&mut roots, batch.writes(), None)?;
+        let redirected = roots.redirect(batch);
+        updater.write(&mut roots, redirected.as_ref().unwrap_or(batch).writes(), None)?;
         self.dirtied_bytes.store(updater.changes.pinned_bytes, Ordering::Relaxed);
         if updater.is_out_of_room() {
             return Ok(false);
@@ -386,7 +411,7 @@ impl KvEngine for PagedEngine {
         if current.stage == Stage::Rows && current.frozen.is_none() {
             return self.shared.base.get(space, key);
         }
-        if current.stage.is_paged(space, key) {
+        if current.stage.is_paged(space, key) && current.hole_at(space, key).is_none() {
             let Some(tree) = &current.trees[space.index()] else { return Ok(None) };
             if let Some(value) = tree.root.with_leaf(key, &|leaf| leaf.get(key)) {
                 read_counts::note_hit(space, key);
@@ -404,6 +429,12 @@ impl KvEngine for PagedEngine {
         found: ValueSink<'_>,
     ) -> Result<bool, EngineError> {
         let snapshot = self.snapshot();
+        if snapshot.roots.holes.is_some()
+            && keys.iter().any(|key| snapshot.roots.hole_at(space, key).is_some())
+        {
+            keys.iter().try_for_each(|key| found(snapshot.get(space, key)?.as_deref()))?;
+            return Ok(true);
+        }
         let tree = snapshot.roots.trees[space.index()].as_ref();
         let Some(tree) = tree.filter(|_| !snapshot.roots.stage.has_rows()) else {
             return Ok(false);
@@ -439,7 +470,7 @@ impl KvEngine for PagedEngine {
                 Stage::Cleaning | Stage::Pages => {}
             }
         }
-        self.write_pages(batch)
+        self.write_pages(batch).inspect(|()| self.extend_holes())
     }
 
     fn check_space(&self, bytes: u64) -> Result<(), EngineError> {
@@ -490,7 +521,7 @@ impl KvEngine for PagedEngine {
 
     fn drop_files(&self, space: Space, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
         match self.has_pages() {
-            true => self.drop_leaves(space, start, end),
+            true => self.drop_leaves(space, start, end).inspect(|_| self.extend_holes()),
             false => self.shared.base.drop_files(space, start, end),
         }
     }
@@ -531,6 +562,21 @@ impl KvEngine for PagedEngine {
 
     fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
         self.shared.base.verify(proceed)
+    }
+
+    fn verify_range(&self, range: &KeyRange) -> Result<(), EngineError> {
+        let (Some(disk), roots) = (self.as_disk(), self.roots()) else { return Ok(()) };
+        if roots.stage.has_rows() {
+            let end = range.end.as_deref().unwrap_or(conversion::LAST_KEY);
+            disk.verify_keys(range.space, &(range.start.to_vec()..end.to_vec()))?;
+        }
+        let aside = roots.holes.as_ref().map(|_| KeyRange::all(Space::Aside));
+        for range in std::iter::once(range).chain(&aside) {
+            let Some(tree) = &roots.trees[range.space.index()] else { continue };
+            records::record_ranges(range, tree.height)
+                .try_for_each(|keys| disk.verify_keys(Space::Pages, &keys))?;
+        }
+        Ok(())
     }
 
     fn name(&self) -> &'static str {

@@ -8,9 +8,9 @@ use protocol::paging::PAGE_BYTES;
 
 use super::{FetchedPair, RangePart, RangeRequest};
 use crate::engine::{EngineError, KeyRange, KvView, Space};
-use crate::layout::{decode_timestamp, latest_header, split_latest};
+use crate::layout::{decode_timestamp, latest_header, split_latest, timed_key_tau};
 use crate::moves::donor::Donor;
-use crate::undo::{key_of_undo, visit_superseded};
+use crate::undo::{LOST_RECORD, key_of_undo, visit_superseded};
 
 /// Whether `view` has versions in the layout of cluster version 2. Each replica left that layout at
 /// another commit, so their records of `Undo` differ until those versions have expired.
@@ -56,6 +56,11 @@ fn fill(
         }
         let versions = if space == Space::Latest && request.wants(&key) {
             versions(donor, &key, stored, request.tau)?
+        } else if space == Space::Undo && stored == LOST_RECORD && request.wants(key_of_undo(&key))
+        {
+            // No read from this timestamp on needs the record.
+            part.since = part.since.max(timed_key_tau(&key)?);
+            Vec::new()
         } else if space == Space::Undo && request.wants(key_of_undo(&key))
             || space == Space::Outcomes && decode_timestamp(stored)? <= request.tau
         {

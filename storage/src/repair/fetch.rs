@@ -10,6 +10,7 @@ use protocol::storage::ReadError;
 
 use super::donor::has_old_history;
 use super::{FetchedPair, RangePart, RangeRequest};
+use crate::engine::paged::{Contents, Holes};
 use crate::engine::{EngineError, KeyRange, KvView, Space};
 use crate::layout::{EARLY_DELTAS_KEY, encode_timestamp, split_latest};
 use crate::range_deletions::DeletionSet;
@@ -94,7 +95,7 @@ impl Fetch {
             Space::Outcomes => Some(SlotSet::NONE),
             // Each replica has its own queues. Without these records, a little garbage stays.
             Space::Garbage | Space::OutcomeTimes => None,
-            space @ (Space::Meta | Space::History | Space::Pages) => {
+            space @ (Space::Meta | Space::History | Space::Pages | Space::Aside) => {
                 return Err(EngineError::Corrupt(format!("a page of {space:?} is lost")));
             }
         };
@@ -114,6 +115,18 @@ impl Fetch {
             since,
             needed: Timestamp::MAX,
         })
+    }
+
+    /// Leaves out the vacant holes, whose pairs this replica has aside.
+    pub(crate) fn without_vacant(mut self, holes: &Holes) -> Fetch {
+        let Some(whole) = self.open.pop() else { return self };
+        for (range, contents) in holes.divide(&whole.request.range) {
+            if !matches!(contents, Some(Contents::Vacant { .. })) {
+                let request = RangeRequest { range, ..whole.request.clone() };
+                self.open.push(Open { request, ..whole.clone() });
+            }
+        }
+        self
     }
 
     /// Prefers the donors with which this replica can still read at `needed`.

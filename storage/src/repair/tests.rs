@@ -1,6 +1,8 @@
 //! Random commits on three replicas whose files get random damage. Reads and copies are compared with
 //! the history, during the damage and after the repair.
 
+mod holes;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -8,7 +8,7 @@ use protocol::storage::{Changed, ReadError};
 
 use super::Storage;
 use crate::buffer::BufferedView;
-use crate::engine::EngineError;
+use crate::engine::{EngineError, KeyRange};
 use crate::layout::split_latest;
 use crate::range_deletions::DeletionSet;
 use crate::sorted_reads;
@@ -51,6 +51,7 @@ pub(super) fn changes(
         };
         changed.extend(change_of(storage, position, &versions, (before, after))?);
     }
+    storage.check_vacated(before, || keys.iter().map(|key| KeyRange::of_row(key)))?;
     storage.check_horizon(before)?;
     Ok(changed)
 }

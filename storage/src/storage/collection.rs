@@ -41,6 +41,30 @@ impl Default for Collector {
     }
 }
 
+/// The kinds of garbage that have met a bad block in one collection. They wait for the next one, and
+/// do not hold up the others.
+#[derive(Default)]
+struct Skipped {
+    undo: bool,
+    outcomes: bool,
+    deletions: Vec<Arc<RangeDeletion>>,
+    error: Option<EngineError>,
+}
+
+impl Skipped {
+    /// Returns the number of items that a step has removed, and calls `skip` if it has met a bad block.
+    fn after(
+        &mut self,
+        step: Result<u64, EngineError>,
+        skip: impl FnOnce(&mut Skipped),
+    ) -> Result<Option<u64>, EngineError> {
+        let Err(error @ EngineError::BadBlock { .. }) = step else { return step.map(Some) };
+        self.error = Some(error);
+        skip(self);
+        Ok(Some(0))
+    }
+}
+
 impl Storage {
     /// Whether versions may have expired by `now` that no commit has made storage collect. The caller
     /// should then advance the watermark and call [`Storage::request_collection`].
@@ -72,10 +96,12 @@ impl Storage {
             self.merge_if_possible()?;
         }
         let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));
-        let mut removed = 0;
+        let (mut removed, mut skipped) = (0, Skipped::default());
         while removed < most {
-            let step = self.collect_step(&mut collector, limit, until);
-            let Some(step) = step.inspect_err(|error| self.note(error))? else { break };
+            let step = self.collect_step(&mut collector, &mut skipped, limit, until);
+            let Some(step) = step.inspect_err(|error| self.note(error))? else {
+                return skipped.error.map_or(Ok(removed), Err);
+            };
             self.metrics.collected_versions.increment(step);
             removed += step;
             if step > 0 {
@@ -117,6 +143,7 @@ impl Storage {
     fn collect_step(
         &self,
         collector: &mut Collector,
+        skipped: &mut Skipped,
         limit: Timestamp,
         until: Timestamp,
     ) -> Result<Option<u64>, EngineError> {
@@ -137,22 +164,26 @@ impl Storage {
             let restart = |_: &EngineError| collector.versions = Queue::new(Space::Garbage);
             return removed.inspect_err(restart).map(Some);
         }
-        if collector.undo_collected_to < horizon {
-            return self.collect_undo(collector, horizon).map(Some);
+        if collector.undo_collected_to < horizon && !skipped.undo {
+            return skipped.after(self.collect_undo(collector, horizon), |it| it.undo = true);
         }
         let mut writer = self.writer.lock();
-        if writer.outcomes.is_due(until) {
-            let removed = writer.outcomes.step(engine, (until, most))?;
+        if writer.outcomes.is_due(until) && !skipped.outcomes {
+            let removed = writer.outcomes.step(engine, (until, most));
             MutexGuard::unlock_fair(writer);
-            return Ok(Some(removed));
+            return skipped.after(removed, |it| it.outcomes = true);
         }
         drop(writer);
-        if let Some((deletion, from)) = collector.purging.clone() {
-            let (removed, next) = self.purge(&deletion, &from)?;
-            collector.purging = next.map(|next| (deletion, next));
-            return Ok(Some(removed));
+        if let Some((deletion, from)) = collector.purging.take() {
+            let removed = self.purge(&deletion, &from).map(|(removed, next)| {
+                collector.purging = next.map(|next| (Arc::clone(&deletion), next));
+                removed
+            });
+            return skipped.after(removed, |it| it.deletions.push(deletion));
         }
-        let Some(deletion) = self.deletions.due(horizon) else { return Ok(None) };
+        let Some(deletion) = self.deletions.due(horizon, &skipped.deletions) else {
+            return Ok(None);
+        };
         self.begin_purge(&deletion)?;
         collector.purging = Some((Arc::clone(&deletion), deletion.start.clone()));
         Ok(Some(0))
@@ -223,7 +254,7 @@ impl Storage {
         if !self.engine.has_pages() {
             self.engine.persist()?;
         }
-        deletion.drop_files(self.engine.as_ref())?;
+        deletion.drop_files(self.engine.as_ref()).or_else(EngineError::unless_bad_block)?;
         self.dirty.mark();
         Ok(())
     }
@@ -247,6 +278,10 @@ impl Storage {
 
     pub(crate) fn engine(&self) -> &dyn KvEngine {
         self.engine.as_ref()
+    }
+
+    pub(crate) fn shared_engine(&self) -> Arc<dyn KvEngine> {
+        Arc::clone(&self.engine)
     }
 
     /// See [`KvEngine::is_congested`].

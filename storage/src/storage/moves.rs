@@ -11,7 +11,7 @@ use protocol::{Feature, Timestamp};
 use runtime::fault_injection::{self, Site};
 
 use super::{Storage, Writer};
-use crate::engine::{EngineError, Space, WriteBatch};
+use crate::engine::{EngineError, KeyRange, Space, WriteBatch};
 use crate::layout::{APPLIED_KEY, SLOTS_KEY};
 use crate::moves::deletion::{Deletion, Removals};
 use crate::moves::donor::Donor;
@@ -99,14 +99,18 @@ impl Storage {
 
     /// Answers the request of a replica that gains slots. The watermark must have reached its timestamp.
     pub fn read_page(&self, request: &PageRequest) -> Result<SlotPage, ReadError> {
-        self.donate(request.slots, request.tau, |donor| donor.page(request))
+        let rest = KeyRange::all(Space::Latest).within(&request.from, None);
+        let page = self.donate(request.slots, request.tau, &rest, |donor| donor.page(request))?;
+        self.engine.verify_range(&rest.within(&[], page.end()))?;
+        Ok(page)
     }
 
-    /// Calls `read` with a snapshot that has `slots` at `tau`.
+    /// Calls `read` with a snapshot that has the pairs of `slots` in `range` at `tau`.
     pub(super) fn donate<T>(
         &self,
         slots: SlotSet,
         tau: Timestamp,
+        range: &KeyRange,
         read: impl FnOnce(Donor<'_>) -> Result<T, EngineError>,
     ) -> Result<T, ReadError> {
         if tau > self.buffer.merged() {
@@ -118,7 +122,8 @@ impl Storage {
         }
         let open = || {
             let (deletions, view) = (self.deletions.current(), self.engine.view());
-            Ok((deletions, view, self.horizon.get().max(self.slots().since_of(slots))))
+            let since = self.complete_since(range).max(self.slots().since_of(slots));
+            Ok((deletions, view, self.horizon.get().max(since)))
         };
         let (deletions, view, since) = self.slots.read(tau, |held| held.includes(slots), open)?;
         if tau < since {

@@ -1,5 +1,6 @@
 //! The steps by which a [`Storage`] is repaired. [`crate::repair`] gives the rules.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use protocol::storage::{ReadError, SnapshotPin};
@@ -7,7 +8,7 @@ use protocol::storage::{ReadError, SnapshotPin};
 use super::Storage;
 use crate::engine::corruption::{CorruptionLatch, DamageListener};
 use crate::engine::disk::guarded;
-use crate::engine::paged::PagedEngine;
+use crate::engine::paged::{Holes, PagedEngine};
 use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
 use crate::horizon::PinOwner;
 use crate::layout::{HORIZON_KEY, encode_timestamp};
@@ -23,8 +24,8 @@ pub(super) struct BlockedApply {
 
 /// A storage that keeps its own pages in files, and so can be repaired.
 pub struct Repair<'a> {
-    storage: &'a Storage,
-    pages: &'a PagedEngine,
+    pub(super) storage: &'a Storage,
+    pub(super) pages: &'a PagedEngine,
     latch: &'a CorruptionLatch,
 }
 
@@ -43,7 +44,9 @@ impl Repair<'_> {
 
     /// Describes some damage that is not repaired yet.
     pub fn damage(&self) -> Option<String> {
-        self.latch.damage()
+        let has_lost = |holes: Arc<Holes>| holes.lost().next().is_some();
+        let lost = || "the data of a bad block is missing".to_owned();
+        self.latch.damage().or_else(|| self.pages.holes().is_some_and(has_lost).then(lost))
     }
 
     /// Whether no commit is applied until a bad block is repaired.
@@ -53,14 +56,19 @@ impl Repair<'_> {
 
     /// Makes storage count as corrupt, until a later repair succeeds.
     pub fn give_up(&self, why: &str) {
-        if self.latch.give_up(why) {
-            self.storage.blocked.may_wait.store(false, Ordering::Relaxed);
-        }
+        self.latch.give_up(why);
+    }
+
+    /// Makes a commit that needs a bad block fatal, until a later repair succeeds. This is for damage
+    /// that can be neither repaired nor [set aside](Repair::set_aside).
+    pub fn end_waiting(&self) {
+        self.storage.blocked.may_wait.store(false, Ordering::Relaxed);
     }
 
     /// Repairs all that needs no other replica, and returns the ranges that must be restored before the
     /// next call. [`EngineError::Corrupt`] means that no repair can work.
     pub fn lost_ranges(&self) -> Result<Vec<KeyRange>, EngineError> {
+        self.storage.fail_on_panic(|| self.close_holes())?;
         let lost = guarded(|| self.pages.repair())?;
         if lost.is_empty() {
             self.storage.blocked.may_wait.store(true, Ordering::Relaxed);
@@ -85,6 +93,7 @@ impl Repair<'_> {
             &writer.slots,
             deletions.as_deref(),
         )?;
+        let fetch = fetch.without_vacant(&self.pages.holes().unwrap_or_default());
         Ok((fetch.keeping(needed), horizon.pin(PinOwner::Local, tau)))
     }
 
@@ -107,6 +116,9 @@ impl Repair<'_> {
 impl RangeRequest {
     /// Answers the request. The watermark of `storage` must have reached its timestamp.
     pub fn answer(&self, storage: &Storage) -> Result<RangePart, ReadError> {
-        storage.donate(self.slots, self.tau, |source| donor::read(&source, self))
+        let range = self.range();
+        let part = storage.donate(self.slots, self.tau, range, |it| donor::read(&it, self))?;
+        storage.engine.verify_range(&range.clone().within(&[], part.end()))?;
+        Ok(part)
     }
 }

@@ -7,6 +7,7 @@ use protocol::storage::{ReadError, ScanRequest, SnapshotPin};
 use super::Storage;
 use crate::cursor::Cursor;
 use crate::engine::paged::PageSample;
+use crate::engine::{KeyRange, Space};
 use crate::horizon::PinOwner;
 use crate::scan_snapshot::ScanSnapshot;
 use crate::slots::needed_for;
@@ -60,6 +61,8 @@ impl Storage {
             let range = (&request.start[..], &request.end[..]);
             let view = self.buffer.view_of(self.engine.as_ref(), range, request.tau);
             let snapshot = ScanSnapshot::new(view, request.tau, deletions);
+            let rows = || [KeyRange::all(Space::Latest).within(range.0, Some(range.1))];
+            self.check_vacated(request.tau, rows)?;
             self.check_horizon(request.tau).map(|()| snapshot)
         };
         self.slots.read(request.tau, |held| is_enough(held, needed, request), open)

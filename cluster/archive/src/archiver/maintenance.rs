@@ -37,9 +37,10 @@ impl Archiver {
                 return Ok(false);
             }
             Some(Job::Capture(at)) if self.source.rows.watermark() < at => return Ok(false),
-            Some(Job::Capture(at)) => {
-                self.snapshot(at, |sink| source::scan(&*self.source.rows, at, sink))
-            }
+            Some(Job::Capture(at)) => self.snapshot(at, |sink| {
+                source::scan(&*self.source.rows, at, sink)?;
+                Ok(self.source.storage.verify_rows()?)
+            }),
             Some(Job::Consolidate(at)) => {
                 self.consolidate(at).or_else(|error| self.report_damage(error, at))
             }

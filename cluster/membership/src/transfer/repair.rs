@@ -3,10 +3,11 @@
 //! | a lost range | what the node does |
 //! | --- | --- |
 //! | is fetched | goes on |
-//! | has no intact copy on a reachable node | keeps its files, reports the range as missing, and tries again |
+//! | has no intact copy on a reachable node | keeps its files, keeps the writes to the range aside, reports it as missing, and tries again |
 //! | cannot be restored by itself | marks its storage as corrupt, and so joins again with a whole copy |
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use storage::engine::KeyRange;
 use storage::repair::{Fetch, FetchError, RangePart, RangeRequest, Repair};
 use storage::scattered::Replicas;
 use storage::{EngineError, Storage};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use transport::{Caller, Class, Route, Service};
 
@@ -45,6 +46,10 @@ const CONCURRENT_RANGES: usize = 4;
 const SETBACKS_MAX: u32 = 12;
 /// Lost ranges are reported as missing after this time without progress.
 const MISSING_AFTER: Duration = Duration::from_secs(10);
+/// Commits wait this long for a donor. Then their writes are kept aside.
+const COMMITS_WAIT: Duration = Duration::from_secs(2);
+/// The longest wait of [`RepairState::attempt`].
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The key ranges that could not be repaired so far.
 #[derive(Clone, Debug)]
@@ -57,13 +62,16 @@ pub(crate) struct RepairState {
     found_damage: Notify,
     role: Role,
     pub missing: Mutex<Option<Missing>>,
+    /// How many attempts were requested, and how many of those have ended.
+    requested: AtomicU64,
+    answered: watch::Sender<u64>,
 }
 
 impl RepairState {
     /// Must be called before storage applies its first commit.
     pub fn listen(storage: &Storage, membership: &Arc<Membership>, role: Role) -> Arc<RepairState> {
-        let (found_damage, missing) = Default::default();
-        let state = Arc::new(RepairState { found_damage, role, missing });
+        let (found_damage, missing, requested, answered) = Default::default();
+        let state = Arc::new(RepairState { found_damage, role, missing, requested, answered });
         if let Some(repair) = Repair::of(storage) {
             let (state, membership) = (state.clone(), Arc::downgrade(membership));
             repair.listen(Box::new(move || {
@@ -72,6 +80,18 @@ impl RepairState {
             }));
         }
         state
+    }
+
+    /// Returns when all known damage is repaired, or else set aside and reported as missing.
+    pub async fn attempt(&self) {
+        let request = self.requested.fetch_add(1, Ordering::Relaxed) + 1;
+        self.found_damage.notify_one();
+        let mut answered = self.answered.subscribe();
+        let _ = timeout(ATTEMPT_TIMEOUT, answered.wait_for(|last| *last >= request)).await;
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.requested.load(Ordering::Relaxed) > *self.answered.borrow()
     }
 
     /// A witness stores so little that it is copied whole.
@@ -113,9 +133,20 @@ impl Repairer {
     pub async fn run(self, clock: Arc<dyn Clock>) {
         let Some(repair) = Repair::of(&self.storage) else { return };
         loop {
-            self.state.found_damage.notified().await;
+            let requested = self.state.requested.load(Ordering::Relaxed);
             self.repair_all(&repair, &*clock).await;
             *self.state.missing.lock() = None;
+            self.state.answered.send_modify(|last| *last = requested.max(*last));
+            if !repair.has_holes() {
+                self.state.found_damage.notified().await;
+                continue;
+            }
+            // Only vacant holes are left, which end when the horizon has passed them.
+            if timeout(PAUSE_MAX, self.state.found_damage.notified()).await.is_err()
+                && let Err(error) = self.on_disk(|repair| repair.lost_ranges()).await
+            {
+                tracing::warn!(%error, "could not finish the repair of a bad block");
+            }
         }
     }
 
@@ -145,7 +176,8 @@ impl Repairer {
         let Repairer { state, membership, storage, .. } = self;
         let (mut pause, mut setbacks, mut progressed_at) = (PAUSE_MIN, 0, Instant::now());
         while repair.damage().is_some() {
-            let begun = Instant::now();
+            let (begun, requested) = (Instant::now(), state.requested.load(Ordering::Relaxed));
+            let is_awaited = requested > *state.answered.borrow();
             let lost = self.on_disk(|repair| repair.lost_ranges()).await;
             let searched = begun.elapsed();
             if lost.as_ref().is_ok_and(|ranges| !ranges.is_empty()) && !repair.is_apply_blocked() {
@@ -167,7 +199,8 @@ impl Repairer {
             };
             let is_final = match &failure {
                 Failure::Fetch(FetchError::NoDonor(_)) => !state.has_donors(membership),
-                Failure::Fetch(FetchError::TooOld) => repair.is_apply_blocked(),
+                // The node catches up once it keeps its writes aside.
+                Failure::Fetch(FetchError::TooOld) => false,
                 Failure::Engine(EngineError::Full { .. } | EngineError::Unavailable(_)) => false,
                 Failure::Engine(EngineError::BadBlock { .. } | EngineError::Fatal(_)) => {
                     setbacks += 1;
@@ -176,7 +209,16 @@ impl Repairer {
                 Failure::Fetch(FetchError::TooLarge)
                 | Failure::Engine(EngineError::Corrupt(_) | EngineError::Locked) => true,
             };
-            if is_final || progressed_at.elapsed() >= MISSING_AFTER {
+            let is_missing = is_final || is_awaited || progressed_at.elapsed() >= MISSING_AFTER;
+            if (is_missing || repair.is_apply_blocked() && progressed_at.elapsed() >= COMMITS_WAIT)
+                && let Err(error) = self.on_disk(|repair| repair.set_aside()).await
+            {
+                tracing::warn!(%error, "could not set a bad block aside");
+            }
+            if is_missing {
+                // The holes leave out the keys that nobody needs.
+                let holes = Vec::from_iter(repair.unreadable().into_iter().map(|(hole, _)| hole));
+                let ranges = if holes.is_empty() { ranges } else { holes };
                 let (reason, count) = (failure.to_string(), ranges.len());
                 if state
                     .missing
@@ -189,8 +231,16 @@ impl Repairer {
                 if is_final {
                     repair.give_up(&reason);
                 }
+                if is_final && matches!(failure, Failure::Engine(_)) {
+                    repair.end_waiting();
+                }
             }
-            sleep(pause.max(searched * PAUSE_PER_SEARCH)).await;
+            state.answered.send_replace(requested);
+            let resume_at = Instant::now() + pause.max(searched * PAUSE_PER_SEARCH);
+            sleep(PAUSE_MIN.max(searched)).await;
+            while Instant::now() < resume_at && !repair.is_apply_blocked() && !state.is_awaited() {
+                sleep(PAUSE_MIN).await;
+            }
             pause = PAUSE_MAX.min(pause * 2);
         }
     }

@@ -58,6 +58,7 @@ impl DiskEngine {
             salvage.visit(|entry| output.copy(entry))?;
             output.finish()
         })?;
+        self.latch().verify(written.iter().cloned(), &mut |_| true)?;
         self.compactor.replace_file(old.id(), &written)?;
         self.latch().forget(old.id());
         metrics::counter!("quorate_storage_repaired_files_total").increment(1);

@@ -23,8 +23,8 @@ use super::output::{Layout, Output};
 use super::salvage::in_file;
 use super::split::split_one;
 use super::store::Store;
-use super::translate;
 use super::tree::{Run, file_bytes, find, first_key, last_key};
+use super::{identity, translate};
 use crate::engine::EngineError;
 
 /// A step also ends when it has read this many times the size of a file.
@@ -62,6 +62,7 @@ impl Input {
         let (entry, mut rest) = match self.reading.take() {
             Some(reading) => reading,
             None => {
+                identity::verify(&self.files[0])?;
                 let mut entries = self.files[0].scan()?;
                 (entries.next().ok_or(lsm_tree::Error::Unrecoverable)??, entries)
             }

@@ -5,8 +5,8 @@ use lsm_tree::{CompressionType, Slice, Table};
 use super::output::{Layout, Output};
 use super::salvage::in_file;
 use super::store::{MARGIN_BYTES, Store};
-use super::translate;
 use super::tree::{Run, file_bytes, first_key, last_key};
+use super::{identity, translate};
 use crate::engine::EngineError;
 
 /// Splits one file of the runs `ids` that has keys on both sides of one of `bounds`. Returns `false` if
@@ -32,6 +32,7 @@ pub(super) fn split_one(
 
 fn parts_of(store: &Store, file: &Table, bounds: &[&Slice]) -> Result<Vec<Table>, EngineError> {
     let failed = |error| translate(in_file(file, error));
+    identity::verify(file).map_err(translate)?;
     let is_compressed = file.metadata.data_block_compression != CompressionType::None;
     let layout = Layout::new(store, file.metadata.item_count, file_bytes(file));
     let mut output = Output::new(store, Layout { is_compressed, ..layout });

@@ -95,7 +95,7 @@ pub(super) fn check_identity(file: &Table) -> Result<(), EngineError> {
     Ok(())
 }
 
-fn checksum_of(path: &Path) -> io::Result<u128> {
+pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
     checksum_of_rest(&mut BufReader::with_capacity(READ_BYTES, File::open(path)?))
 }
 

@@ -84,10 +84,8 @@ pub(super) fn encode(
 ) -> Result<(), EngineError> {
     assert!(epoch > roots.stored, "a checkpoint has a later epoch than the stored one");
     let mut dirty = Vec::new();
-    for (space, tree) in Space::ALL.into_iter().zip(&roots.trees) {
-        if let Some(tree) = tree {
-            list_dirty(&tree.root, tree.place(space), &mut dirty);
-        }
+    for (space, tree) in roots.trees() {
+        list_dirty(&tree.root, tree.place(space), &mut dirty);
     }
     put_root(roots, epoch, &mut first);
     let stored = (&roots.areas, roots.stored);

@@ -15,7 +15,7 @@ use protocol::threshold::Threshold;
 
 use super::checkpoint::Checkpointing;
 use super::{PagedEngine, Roots, Stage};
-use crate::engine::{EngineError, Space, WriteBatch};
+use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
 use crate::layout::APPLIED_KEY;
 
 /// The size of one step. Writes wait while a step runs.
@@ -23,7 +23,7 @@ const STEP_BYTES: Threshold = Threshold::new(1 << 20, 4 << 10..=256 << 10);
 /// The number of steps in one call of [`PagedEngine::convert`].
 const STEPS: usize = 48;
 /// A key above all keys that a table can have.
-const LAST_KEY: &[u8] = &[u8::MAX; 8];
+pub(super) const LAST_KEY: &[u8] = &[u8::MAX; 8];
 
 impl PagedEngine {
     /// Leaves the row layout. `Meta` is converted at once, because the root record replaces one of
@@ -109,7 +109,9 @@ impl PagedEngine {
         let (mut batch, mut stage) = (WriteBatch::new(), Stage::Cleaning);
         for space in Space::ALL.into_iter().filter(|space| *space >= first) {
             let from = if space == first { &key[..] } else { &[] };
-            if let Some(key) = self.read_rows(space, from, STEP_BYTES.get(), &mut batch)? {
+            let next = self.read_rows(space, from, STEP_BYTES.get(), &mut batch)?;
+            self.verify_range(&KeyRange::all(space).within(from, next.as_deref()))?;
+            if let Some(key) = next {
                 stage = Stage::Converting { space, key };
                 break;
             }

@@ -9,7 +9,8 @@
 //!
 //! During the conversion, the stage's fields are the boundary's space (1) and key. Afterwards they
 //! are the target area (1), and if both areas are in use a zero (1) and the boundary. Without these fields,
-//! all leaves are in the first area.
+//! all leaves are in the first area. If there is a tree for [`Aside`](super::aside), a 3 and its height
+//! come before the stage.
 //!
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
 //! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
@@ -38,6 +39,7 @@ const NO_TREE: u8 = u8::MAX;
 const STAGE_CONVERTING: u8 = 0;
 const STAGE_CLEANING: u8 = 1;
 const STAGE_PAGES: u8 = 2;
+const HAS_ASIDE: u8 = 3;
 const SECOND_AREA: u8 = u8::MAX;
 const IS_COMPRESSED: Epoch = 1 << 63;
 const HAS_COLUMNS: Epoch = 1 << 62;
@@ -63,12 +65,20 @@ pub(super) fn delta_key(place: Place<'_>) -> Vec<u8> {
 
 /// The keys of the records that the nodes within `range` may have, up to `height`. Deltas come last.
 pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item = Range<Vec<u8>>> {
-    (0..=1 + height).chain([SECOND_AREA]).rev().map(move |kind| {
-        let prefix = [range.space as u8, kind];
-        let key = |name: &Bytes| [&prefix, &name[..]].concat();
-        let end = range.end.as_ref().map(key).or_else(|| prefix_end(&prefix));
-        key(&range.start)..end.expect("no space has the last byte")
-    })
+    (0..=1 + height).chain([SECOND_AREA]).rev().map(move |kind| keys_of_kind(range, kind))
+}
+
+/// The keys of the pages that the nodes of one height within `range` may have.
+pub(super) fn page_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item = Range<Vec<u8>>> {
+    let kinds = [Some(1 + height), (height == 0).then_some(SECOND_AREA)];
+    kinds.into_iter().flatten().map(move |kind| keys_of_kind(range, kind))
+}
+
+fn keys_of_kind(range: &KeyRange, kind: u8) -> Range<Vec<u8>> {
+    let prefix = [range.space as u8, kind];
+    let key = |name: &Bytes| [&prefix, &name[..]].concat();
+    let end = range.end.as_ref().map(key).or_else(|| prefix_end(&prefix));
+    key(&range.start)..end.expect("no space has the last byte")
 }
 
 /// Encodes the records of one checkpoint.
@@ -131,7 +141,9 @@ fn decompress(stored: &[u8]) -> Option<Bytes> {
 }
 
 pub(super) fn put_root(roots: &Roots, epoch: Epoch, batch: &mut WriteBatch) {
-    let heights = roots.trees.each_ref().map(|tree| tree.as_ref().map_or(NO_TREE, |it| it.height));
+    let height = |space: Space| roots.trees[space.index()].as_ref().map(|tree| tree.height);
+    let mut heights = Space::ALL.map(|space| height(space).unwrap_or(NO_TREE)).to_vec();
+    heights.extend(height(Space::Aside).into_iter().flat_map(|height| [HAS_ASIDE, height]));
     let stage = match &roots.stage {
         Stage::Rows => unreachable!("the row layout has no checkpoints"),
         Stage::Converting { space, key } => [&[STAGE_CONVERTING, *space as u8], &key[..]].concat(),
@@ -156,7 +168,12 @@ pub(super) fn read_root(base: &dyn KvEngine) -> Result<Roots, EngineError> {
     let Some(rest) = stored.strip_prefix(&[FORMAT]) else { return Ok(Roots::default()) };
     let invalid = || EngineError::Corrupt("invalid root record".to_owned());
     let (epoch, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
-    let (heights, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+    let (listed, mut rest) = rest.split_at_checked(Space::ALL.len()).ok_or_else(invalid)?;
+    let mut heights = [NO_TREE; Space::COUNT];
+    heights[..listed.len()].copy_from_slice(listed);
+    if let [HAS_ASIDE, height, stage @ ..] = rest {
+        (heights[Space::Aside.index()], rest) = (*height, stage);
+    }
     let mut areas = Areas::default();
     let stage = match rest {
         [STAGE_CONVERTING, space, key @ ..] => Stage::Converting {
@@ -213,6 +230,13 @@ impl Loader<'_> {
     pub fn page(&self, leaf: &Node, place: Place<'_>) -> Result<Page, EngineError> {
         let Some(separate) = &leaf.separate else { return Ok(leaf.page.clone()) };
         Ok(self.cached(&separate.slot, place, || self.load(place, Records::Page))?.page.clone())
+    }
+
+    /// The stored delta of the clean node at `place`, if it has one that can be read. The caller must
+    /// hold the writer lock.
+    pub fn delta(&self, place: Place<'_>) -> Option<Page> {
+        let key = (place.height == 0).then(|| delta_key(place))?;
+        self.page_of(self.shared.base.get(Space::Pages, &key).ok()??).ok()?
     }
 
     pub fn leaf(&self, child: &Child, place: Place<'_>) -> Result<Leaf, EngineError> {

@@ -1,16 +1,18 @@
 //! Finds the nodes whose records are in bad blocks, and gives them new records.
 //!
-//! A node that a cache still has is stored again. Any other is *lost*: its key range refuses writes
-//! until the caller [restores](PagedEngine::restore) its pairs. Once no node needs a bad block, the
-//! base engine discards those blocks.
+//! A node that a cache still has is stored again, and an inner node is made again from the names of its
+//! children's records. Any other is *lost*: its key range refuses writes
+//! until the caller [restores](PagedEngine::restore) its pairs, or has them [kept aside](super::aside). Once
+//! no node needs a bad block, the base engine discards those blocks.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::holes::NodeName;
 use super::node::{Child, Place};
 use super::page::Entry;
-use super::records::{Loader, delta_key, page_key, put_root, record_ranges};
+use super::records::{Loader, delta_key, page_key, page_ranges, put_root, record_ranges};
 use super::update::Renewal;
 use super::{PagedEngine, Roots, Stage};
 use crate::engine::disk::Damage;
@@ -29,6 +31,10 @@ pub(super) struct LostNode {
 }
 
 impl LostNode {
+    pub fn node(&self) -> NodeName {
+        NodeName { space: self.range.space, height: self.height, name: self.name.clone() }
+    }
+
     /// Fails if one of the ascending `writes` to `space` is within the node's range.
     pub fn refuse(&self, space: Space, writes: &[Entry<'_>]) -> Result<(), EngineError> {
         let first = writes.get(writes.partition_point(|(key, _)| **key < self.range.start[..]));
@@ -45,9 +51,36 @@ struct Search<'a> {
     damage: &'a Damage<'a>,
     loader: Loader<'a>,
     lost: Vec<LostNode>,
+    /// Whether an inner node was made again. Its children are then still to be searched.
+    has_relinked: bool,
 }
 
 impl Search<'_> {
+    /// Makes an inner node again, unless a bad block may hold a child. A node's name is within its range,
+    /// and a checkpoint removes the records of the nodes that are gone.
+    fn relink(&self, place: Place<'_>, range: &KeyRange) -> Result<bool, EngineError> {
+        let Some(height) = place.height.checked_sub(1) else { return Ok(false) };
+        let records = Vec::from_iter(page_ranges(range, height));
+        if records.iter().any(|keys| self.damage.overlaps(Space::Pages, keys)) {
+            return Ok(false);
+        }
+        self.engine.checkpoint(&self.engine.checkpointing.lock())?;
+        let mut names = Vec::new();
+        for keys in &records {
+            for key in self.damage.stored_keys(Space::Pages, keys)? {
+                let child = Place { height, name: &key[2..], ..place };
+                if key == page_key(self.loader.areas.of(child), child)
+                    && self.engine.shared.base.get(Space::Pages, &key)?.is_some()
+                {
+                    names.push(child.name.to_vec());
+                }
+            }
+        }
+        names.sort();
+        Ok(!names.is_empty()
+            && self.engine.renew(place, Renewal::Relink(range, &names), Vec::new())?)
+    }
+
     fn visit(
         &mut self,
         child: &Child,
@@ -65,6 +98,10 @@ impl Search<'_> {
             || place.height == 0 && is_lost(delta_key(place))
         {
             match self.engine.renew(place, Renewal::Rewrite, Vec::new()) {
+                Err(EngineError::BadBlock { .. }) if self.relink(place, &range)? => {
+                    self.has_relinked = true;
+                    return Ok(());
+                }
                 Err(EngineError::BadBlock { .. }) if self.lost.len() == LOST_NODES_MAX => {
                     return Err(EngineError::Corrupt("too many pages are lost".to_owned()));
                 }
@@ -92,18 +129,20 @@ impl PagedEngine {
     /// none, the damaged files have been replaced. [`EngineError::Corrupt`] means that this cannot work.
     pub(crate) fn repair(&self) -> Result<Vec<KeyRange>, EngineError> {
         let damage = self.survey()?;
-        let snapshot = self.snapshot();
-        if !damage.is_empty() && snapshot.roots.stage != Stage::Pages {
+        if !damage.is_empty() && self.roots().stage != Stage::Pages {
             return Err(EngineError::Corrupt("the rows are not converted to pages yet".to_owned()));
         }
-        let mut search =
-            Search { engine: self, damage: &damage, loader: snapshot.loader(), lost: Vec::new() };
-        for (space, tree) in Space::ALL.into_iter().zip(&snapshot.roots.trees) {
-            if let Some(tree) = tree {
+        let lost = loop {
+            let (snapshot, lost, has_relinked) = (self.snapshot(), Vec::new(), false);
+            let loader = snapshot.loader();
+            let mut search = Search { engine: self, damage: &damage, loader, lost, has_relinked };
+            for (space, tree) in snapshot.roots.trees() {
                 search.visit(&tree.root, tree.place(space), KeyRange::all(space))?;
             }
-        }
-        let lost = search.lost;
+            if !search.has_relinked {
+                break search.lost;
+            }
+        };
         let ranges: Vec<KeyRange> = lost.iter().map(|node| node.range.clone()).collect();
         let writer = self.writer.lock();
         self.publish(Roots {

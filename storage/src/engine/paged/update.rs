@@ -80,9 +80,10 @@ impl Updater<'_> {
         writes: impl Iterator<Item = BatchWrite<'a>>,
         mut parts: Option<&mut Parts<'_>>,
     ) -> Result<(), EngineError> {
-        let mut spaces: [Vec<Entry<'a>>; Space::ALL.len()] = Default::default();
+        let mut spaces: [Vec<Entry<'a>>; Space::COUNT] = Default::default();
         writes.for_each(|write| spaces[write.space.index()].push((write.key, write.value)));
-        for (space, mut entries) in Space::ALL.into_iter().zip(spaces).rev() {
+        for space in Space::paged().rev() {
+            let mut entries = std::mem::take(&mut spaces[space.index()]);
             // A bulk change is one long ascending part, followed by a few system rows.
             let ascending = 1 + entries.windows(2).take_while(|two| two[0].0 < two[1].0).count();
             if ascending >= entries.len() {

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
+use super::aside::Parts;
 use super::read_counts::counted;
 use super::records::Loader;
 use super::scan::TreeScan;
 use super::{Roots, Shared, Stage};
-use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space, half_open};
+use crate::engine::{EngineError, KeyRange, KvView, Pair, PairStream, Pairs, Space, half_open};
 
 /// One state of the trees, with a view of the base engine that holds their clean nodes.
 pub(super) struct Snapshot {
@@ -44,6 +45,14 @@ impl Snapshot {
     }
 
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        match self.roots.hole_at(space, key) {
+            Some(contents) => self.get_in_hole((space, key), contents),
+            None => self.get_in_tree(space, key),
+        }
+    }
+
+    /// Like [`Snapshot::get`], whatever holes there are.
+    pub fn get_in_tree(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if !self.roots.stage.is_paged(space, key) {
             return self.base().0.get(space, key);
         }
@@ -62,6 +71,13 @@ impl PagedView {
         direction: Direction,
         live_at: Option<Timestamp>,
     ) -> Pairs {
+        if let Some(holes) = &self.0.roots.holes {
+            let (start, end) = half_open(bounds);
+            let range = KeyRange { space, start: start.into(), end: end.map(Bytes::from) };
+            if !holes.overlapping(&range).is_empty() {
+                return Box::new(Parts::new(Arc::clone(&self.0), holes.divide(&range), direction));
+            }
+        }
         let rows = |start| self.0.base().0.range(space, start, bounds.1, direction);
         let pages = || -> Pairs {
             Box::new(TreeScan::new(

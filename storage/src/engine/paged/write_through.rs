@@ -102,6 +102,8 @@ impl PagedEngine {
         let (stage, mut updater) = (roots.stage.clone(), self.updater(roots, writer));
         let mut parts = Parts { records: WriteBatch::new(), sink };
         parts.remove(&writer.changes.freed);
+        let redirected = roots.redirect(batch);
+        let batch = redirected.as_ref().unwrap_or(batch);
         let paged = batch.writes().filter(|write| stage.is_paged(write.space, write.key));
         updater.write(roots, paged, Some(&mut parts))?;
         let Parts { mut records, sink } = parts;

@@ -1,15 +1,19 @@
-//! The two changes by which a [repair](crate::engine::paged::repair) gives a node new records.
+//! The changes by which a [repair](crate::engine::paged::repair) gives a node new records.
+
+use std::sync::Arc;
 
 use super::{Replacement, Updater, named};
 use crate::engine::paged::Roots;
 use crate::engine::paged::node::{Child, Node, Place};
-use crate::engine::paged::page::{Entry, entry_bytes};
+use crate::engine::paged::page::{Entry, Page, entry_bytes};
 use crate::engine::{EngineError, KeyRange};
 
 #[derive(Clone, Copy)]
 pub(in crate::engine::paged) enum Renewal<'a> {
     /// The next checkpoint stores the node again, as it is. Fails if it cannot be loaded.
     Rewrite,
+    /// The inner node gets the stored nodes with these names as its children, if it still has this range.
+    Relink(&'a KeyRange, &'a [Vec<u8>]),
     /// New nodes with these pairs take the place of the node, if it still has this range.
     Replace(&'a KeyRange, &'a [Entry<'a>]),
 }
@@ -63,7 +67,19 @@ impl Updater<'_> {
                 self.changes.written_bytes += node.page.bytes().len();
                 Ok(Some(None))
             }
-            Renewal::Replace(expected, _) if expected != range => Ok(None),
+            Renewal::Replace(expected, _) | Renewal::Relink(expected, _) if expected != range => {
+                Ok(None)
+            }
+            Renewal::Relink(_, names) => {
+                // The sizes of the children are only estimates.
+                let entries =
+                    Vec::from_iter(names.iter().map(|name| (&name[..], Some(&[0; 4][..]))));
+                let children = names.iter().map(|_| Child::Clean(Arc::default())).collect();
+                let node = self.new_node(Page::pack(&entries), children);
+                self.changes.pinned_bytes += node.memory_bytes();
+                *child = Child::Dirty(Arc::new(node));
+                Ok(Some(None))
+            }
             Renewal::Replace(_, pairs) => {
                 self.free(place);
                 self.changes.written_bytes += pairs.iter().map(entry_bytes).sum::<usize>();
