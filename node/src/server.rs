@@ -11,6 +11,7 @@ mod identity;
 pub mod idle_collection;
 mod listeners;
 mod lost_commits;
+pub mod lost_rows;
 pub mod memory;
 mod open_files;
 pub mod restart;

@@ -55,13 +55,14 @@ pub mod inspection {
     pub use crate::execution::environment::StatementEnvironment;
     pub use crate::execution::expressions;
     pub use crate::jobs::system_session::SystemSession;
+    pub use crate::jobs::used_keys::{UsedKeys, used_keys};
 }
 
 pub use execution::plan_cache::verify_plans;
 pub use jobs::automatic_analyze;
 pub use processor::Processor;
 pub use services::directory::CatalogDirectory;
-pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits};
+pub use services::node::{NodeView, ProcessorConfig, Start, TransactionLimits, Unreadable};
 pub use services::{Services, peers, scram, temporary_tables};
 pub use settings::Settings;
 pub use shortcuts::{Shortcut, Shortcuts};

@@ -17,6 +17,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use membership::table::record::Role;
 use membership::transfer::comparison::{Differences, DifferingKey};
+use protocol::key::FIRST_USER_TABLE;
 use query_processor::Services;
 use storage::EngineError;
 use storage::engine::{KeyRange, Space};
@@ -25,6 +26,7 @@ use types::{SqlError, SqlResult, sqlstate};
 
 use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
+use crate::server::lost_rows::{Evidence, give_up_unused};
 use crate::server::scrub;
 
 /// The maximum number of concurrent `quorate check` runs. Each keeps one thread busy.
@@ -60,6 +62,7 @@ impl CheckService {
 
     fn run(&self, mut request: Request, reporter: &mut Reporter) -> SqlResult<()> {
         let is_whole = request.database.is_none() && request.table.is_none();
+        repair_known_damage(&self.status);
         if is_whole {
             verify_files(&self.status, reporter)?;
         }
@@ -82,6 +85,14 @@ impl CheckService {
     }
 }
 
+/// Afterwards the node knows what its bad blocks held, and has replaced those that nobody needs.
+fn repair_known_damage(status: &NodeStatus) {
+    let runtime = tokio::runtime::Handle::current();
+    runtime.block_on(status.member.repair_bad_blocks());
+    give_up_unused(status, Evidence::Rows);
+    runtime.block_on(status.member.repair_bad_blocks());
+}
+
 fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
     const OBJECT: &str = "storage files";
     const WAL: &str = "write-ahead log";
@@ -94,7 +105,10 @@ fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
     progress?;
     match verified {
         Ok(()) => {}
-        Err(EngineError::Corrupt(reason)) => reporter.corrupt_storage(OBJECT, &reason),
+        Err(EngineError::Corrupt(reason)) => {
+            repair_known_damage(status);
+            report_bad_file(status, OBJECT, &reason, reporter);
+        }
         Err(error) => return Err(SqlError::new(sqlstate::IO_ERROR, error.to_string())),
     }
     let damage = status.member.verify_wal(&mut |_| reporter.progress(WAL).is_ok());
@@ -106,14 +120,30 @@ fn verify_files(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
         for KeyRange { start, end, .. } in
             missing.ranges.iter().filter(|it| it.space == Space::Latest)
         {
-            let tables = names.tables_in(start, end.as_deref()).join(", ");
+            let objects = names.objects_in(start, end.as_deref()).join(", ");
             let (start, end) =
                 (names.key(start), end.as_ref().map_or("the end".to_owned(), |end| names.key(end)));
-            reporter
-                .corrupt_storage(OBJECT, &format!("missing from {start} up to {end}: {tables}"));
+            let reason = format!("missing from {start} up to {end}: {objects}");
+            report_bad_file(status, OBJECT, &reason, reporter);
         }
     }
     reporter.flush()
+}
+
+fn report_bad_file(status: &NodeStatus, object: &str, reason: &str, reporter: &mut Reporter) {
+    let ranges = status.member.missing_ranges().map(|it| it.ranges).unwrap_or_default();
+    let expires = |range: &KeyRange| matches!(range.space, Space::Undo | Space::Outcomes);
+    let is_of_user = |range: &KeyRange| {
+        range.space == Space::Latest && range.start[..] >= FIRST_USER_TABLE.to_be_bytes()[..]
+    };
+    let repair = if ranges.is_empty() || !ranges.iter().all(|it| expires(it) || is_of_user(it)) {
+        return reporter.corrupt_storage(object, reason);
+    } else if ranges.iter().all(expires) {
+        "wait: the block has only records of recent commits, and is replaced when they expire"
+    } else {
+        "start a node that has an intact copy, or repair the tables and indexes that are named"
+    };
+    reporter.violation(object, ProblemKind::CorruptStorage, repair, reason);
 }
 
 /// Fails, after it has reported the differences, if a node could not take part.

@@ -32,6 +32,7 @@ fn pause_after(work: Duration) -> Duration {
 pub fn start(status: Arc<NodeStatus>, interval: Duration) -> Result<(), Exit> {
     let member = status.member.clone();
     runtime::spawn(async move { member.repair_wal().await });
+    runtime::spawn(super::lost_rows::run(Arc::clone(&status)));
     if interval == Duration::MAX {
         return Ok(());
     }

@@ -23,8 +23,10 @@ use query_processor::logical::slots::CommitBatch;
 use query_processor::logical::slots::record::CommitPosition;
 use query_processor::logical::slots::sweep::SlotLimits;
 use query_processor::services::node::{LockChanges, LockIndex};
-use query_processor::{NodeView, PageSample, Start};
+use query_processor::{NodeView, PageSample, Start, Unreadable};
 use replication::Replication;
+use storage::engine::Space;
+use storage::repair::Repair;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::server::access::Access;
@@ -289,6 +291,19 @@ impl NodeView for View {
             let code = if is_full { sqlstate::DISK_FULL } else { sqlstate::IO_ERROR };
             SqlError::new(code, "checkpoint request failed").detail(error.to_string())
         })
+    }
+
+    fn unreadable_rows(&self, (start, end): (Bytes, Bytes)) -> SqlResult<Unreadable> {
+        const KEYS_MAX: usize = 256;
+        let Some(repair) = Repair::of(&self.replica) else { return Ok(Unreadable::Nothing) };
+        let rows = storage::engine::KeyRange::all(Space::Latest).within(&start, Some(&end));
+        let first = repair.unreadable().into_iter().find(|(range, _)| range.overlaps(&rows));
+        let Some(range) = first.map(|(range, _)| range.within(&start, Some(&end))) else {
+            return Ok(repair.damage().map_or(Unreadable::Nothing, |_| Unreadable::NotYetKnown));
+        };
+        let keys = repair.readable_keys(&range, KEYS_MAX);
+        let keys = keys.map_err(|error| SqlError::new(sqlstate::IO_ERROR, error.to_string()))?;
+        Ok(Unreadable::Range { start: range.start, end: range.end.unwrap_or(end), keys })
     }
 
     fn sample_pages(&self, (start, end): (Bytes, Bytes), wanted: usize) -> Option<PageSample> {

@@ -7,6 +7,7 @@ pub(crate) mod conflicts;
 pub(crate) mod current_of;
 mod current_snapshot;
 pub(crate) mod custom_plans;
+mod damaged_rows;
 pub(crate) mod ddl;
 mod diagnosis_views;
 pub(crate) mod environment;

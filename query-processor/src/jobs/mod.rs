@@ -32,6 +32,7 @@ pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
 pub(crate) mod system_session;
+pub mod used_keys;
 mod vector_lists;
 
 use std::collections::HashMap;

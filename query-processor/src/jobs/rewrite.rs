@@ -68,11 +68,17 @@ const SWITCH_ATTEMPTS: u32 = 9;
 
 /// Whether a running rewrite is filling `table`. No descriptor refers to such a table yet.
 pub fn is_rewrite_target(services: &Services, table: TableId) -> SqlResult<bool> {
+    Ok(rewrite_targets(services)?.contains(&table))
+}
+
+/// The tables that running rewrites are filling.
+pub fn rewrite_targets(services: &Services) -> SqlResult<Vec<TableId>> {
     let jobs = job_record::all(services)?;
-    Ok(jobs.iter().any(|job| match &job.task {
-        Task::Rewrite(plan) if job.state == State::Running => plan.new_table() == Ok(table),
-        _ => false,
-    }))
+    let targets = jobs.iter().filter_map(|job| match &job.task {
+        Task::Rewrite(plan) if job.state == State::Running => plan.new_table().ok(),
+        _ => None,
+    });
+    Ok(targets.collect())
 }
 
 /// Why a rewrite ends early.

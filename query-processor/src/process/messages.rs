@@ -383,6 +383,8 @@ pub enum Request {
     Checkpoint,
     /// Chooses the pages that ANALYZE reads. Response: `Option<PageSample>`.
     SamplePages { range: (Bytes, Bytes), wanted: usize },
+    /// Finds what a scan may skip. Response: `Result<Unreadable, WireError>`.
+    UnreadableRows { range: (Bytes, Bytes) },
     /// Resets the `pg_stat_statements` entries that match `statements`, which holds a user, a
     /// database and a query id. If it is `None`, resets the statistics of all tables and databases
     /// instead. Response: `()`.

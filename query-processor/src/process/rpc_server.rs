@@ -145,6 +145,9 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::SamplePages { range, wanted } => {
             respond(services, &services.node.sample_pages(range, wanted))
         }
+        Request::UnreadableRows { range } => {
+            respond(services, &sql_to_wire(services.node.unreadable_rows(range)))
+        }
         Request::Audit { line } => respond(services, &services.node.write_audit(line).is_ok()),
         Request::ResetUsage { statements } => {
             respond(services, &services.shared.monitor.reset_usage(services, statements))

@@ -81,6 +81,20 @@ pub struct Start {
     pub number: u64,
 }
 
+/// What bad blocks have made unreadable in a key range of this node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Unreadable {
+    Nothing,
+    /// The node is still examining a bad block, or trying to repair it.
+    NotYetKnown,
+    /// The first unreadable part, and the first few of its keys that a point read may still find.
+    Range {
+        start: Bytes,
+        end: Bytes,
+        keys: Vec<Bytes>,
+    },
+}
+
 /// The query processor's interface to its node.
 pub trait NodeView: commit::Node {
     /// Returns the node's id and a number that changes each time the node's process restarts.
@@ -106,6 +120,9 @@ pub trait NodeView: commit::Node {
     /// About `wanted` random pages of the key range; `None` if this node does not have more. Blocks on
     /// the disk.
     fn sample_pages(&self, range: (Bytes, Bytes), wanted: usize) -> Option<PageSample>;
+
+    /// Blocks on the disk.
+    fn unreadable_rows(&self, range: (Bytes, Bytes)) -> SqlResult<Unreadable>;
 
     /// Writes a line of the node's audit log. Blocks until the operating system has it.
     fn write_audit(&self, line: audit::Line) -> Result<(), audit::Unwritten>;

@@ -134,10 +134,21 @@ pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
     Ok(left
         .filter_map(|row| {
             let range = range_of(&row.key)?;
-            let first = FIRST_TEMPORARY_TABLE + u32::from(range) * RANGE;
-            Some(Abandoned { key: row.key, prefix: first.to_be_bytes()[..2].to_vec() })
+            Some(Abandoned { key: row.key, prefix: prefix_of(range) })
         })
         .collect())
+}
+
+/// The key prefixes of the reserved ranges that are not [`abandoned`].
+pub fn in_use(services: &Services) -> SqlResult<Vec<Vec<u8>>> {
+    let left = abandoned(services)?;
+    let rows = services.rows_with_prefix(tagged(), services.storage.watermark())?;
+    let used = rows.iter().filter(|row| left.iter().all(|range| range.key != row.key));
+    Ok(used.filter_map(|row| range_of(&row.key)).map(prefix_of).collect())
+}
+
+fn prefix_of(range: u16) -> Vec<u8> {
+    (FIRST_TEMPORARY_TABLE + u32::from(range) * RANGE).to_be_bytes()[..2].to_vec()
 }
 
 /// Frees a range whose rows have been deleted, so that its ids can be reused.

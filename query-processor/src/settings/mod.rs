@@ -221,6 +221,7 @@ pub struct Settings {
     modes: Modes,
     connection: ConnectionSettings,
     is_replica: bool,
+    skips_damaged_rows: bool,
     runs_as_owner: bool,
     /// Whether this node's cluster is a standby. If so, `in_hot_standby` reads as `on`.
     is_standby: bool,
@@ -303,6 +304,10 @@ impl Settings {
 
     pub fn is_replica(&self) -> bool {
         self.is_replica
+    }
+
+    pub fn skips_damaged_rows(&self) -> bool {
+        self.skips_damaged_rows
     }
 
     pub fn runs_as_owner(&self) -> bool {
@@ -583,6 +588,7 @@ impl Settings {
         self.transaction_timeout_millis = capped(transaction, limits.transaction_timeout_millis);
         self.max_staleness_millis = staleness;
         self.is_replica = self.get("session_replication_role") == Some("replica");
+        self.skips_damaged_rows = self.get("quorate.skip_damaged_rows") == Some("on");
         self.runs_as_owner = self.get("quorate.run_as_owner") == Some("on");
         let work_mem = self.values.get("work_mem").or_else(|| self.reset.get("work_mem"));
         self.work_mem_bytes =

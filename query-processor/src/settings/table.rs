@@ -283,6 +283,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("quorate.max_transaction_timeout", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::Superuser, Effect::Applied, "ms", "0", "Resource Usage / Role Limits"),
     setting("quorate.reference_plan", Kind::Bool, Context::User, Effect::Applied, "", "off", "Developer Options"),
     setting("quorate.run_as_owner", Kind::Bool, Context::Superuser, Effect::Applied, "", "off", "Client Connection Defaults / Statement Behavior"),
+    setting("quorate.skip_damaged_rows", Kind::Bool, Context::Superuser, Effect::Applied, "", "off", "Developer Options"),
     setting("quote_all_identifiers", Kind::Bool, Context::User, Effect::Applied, "", "off", "Version and Platform Compatibility / Previous PostgreSQL Versions"),
     setting("random_page_cost", Kind::Real { minimum: 0.0, maximum: f64::MAX }, Context::User, Effect::Applied, "", "4", "Query Tuning / Planner Cost Constants"),
     setting("recovery_end_command", Kind::Text, Context::Sighup, Effect::ReadOnly, "", "", "Write-Ahead Log / Archive Recovery"),

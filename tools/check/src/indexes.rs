@@ -82,6 +82,10 @@ impl IndexCheck {
         &self.object
     }
 
+    pub fn report_unreadable(&self, reason: &str, reporter: &mut Reporter) {
+        reporter.violation(&self.object, ProblemKind::CorruptStorage, &self.reindex, reason);
+    }
+
     pub fn first_key(&self) -> Bytes {
         self.first_key.clone()
     }

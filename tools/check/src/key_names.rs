@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Catalog, Relation};
+use catalog::{Catalog, Index, Relation};
 use protocol::TableId;
-use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, table_of};
+use protocol::key::{
+    FIRST_USER_TABLE, LARGE_VALUE_INDEX, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of,
+};
 use query_processor::inspection::expressions::{describe_key, index_of_key};
 
 use super::{database_name, qualified};
@@ -38,8 +40,8 @@ impl KeyNames {
         }
     }
 
-    /// The tables that may have keys in `start..end`.
-    pub fn tables_in(&self, start: &[u8], end: Option<&[u8]>) -> Vec<String> {
+    /// The tables that may have keys in `start..end`, or only their indexes if the rows are elsewhere.
+    pub fn objects_in(&self, start: &[u8], end: Option<&[u8]>) -> Vec<String> {
         let begins_within = |table: &TableId| {
             let first = &table.0.to_be_bytes()[..];
             start <= first && end.is_none_or(|end| first < end)
@@ -47,7 +49,23 @@ impl KeyNames {
         let relations = self.0.iter().flat_map(|catalog| catalog.relations());
         let stored = relations.filter(|one| catalog::is_stored(one.kind)).map(|one| one.table_id);
         let tables: BTreeSet<_> = stored.filter(begins_within).chain(table_of(start)).collect();
-        tables.into_iter().map(|table| self.table(table)).collect()
+        tables.into_iter().flat_map(|table| self.parts_in(table, start, end)).collect()
+    }
+
+    fn parts_in(&self, table: TableId, start: &[u8], end: Option<&[u8]>) -> Vec<String> {
+        let overlaps = |number: u16| {
+            let first = &prefix(table, number)[..];
+            (start < first || start.starts_with(first)) && end.is_none_or(|end| first < end)
+        };
+        let has_rows = overlaps(PRIMARY_INDEX) || overlaps(LARGE_VALUE_INDEX);
+        let Some((catalog, relation)) = self.relation(table).filter(|_| !has_rows) else {
+            return vec![self.table(table)];
+        };
+        let name = |index: &Index| {
+            let name = qualified(catalog, relation.schema, &index.name);
+            format!("index {name} in database {}", database_name(catalog))
+        };
+        relation.indexes.iter().filter(|index| overlaps(index.number)).map(name).collect()
     }
 
     /// The key by its columns, or in hexadecimal if it is not a whole key of an index over columns.

@@ -39,6 +39,8 @@ const TRANSACTION_TIME: Duration = Duration::from_millis(200);
 /// The maximum number of attempts to check one table. The check starts over if DDL changes the
 /// table between two of its snapshots.
 const MAXIMUM_ATTEMPTS: usize = 5;
+const SALVAGE: &str = "restore the table from a backup; or dump its intact rows with \
+    quorate.skip_damaged_rows = on, then TRUNCATE it and load them";
 
 /// Checks a table under its current definition. `listed` is the descriptor that the table had when
 /// the check began.
@@ -59,8 +61,16 @@ pub fn check(
         let object = format!("table {name}");
         let system =
             &SystemSession::with_role(&system.services, &snapshot.catalog, relation.owner)?;
-        let mut scanner =
-            Scanner { system, relation, name, snapshot, snapshot_age, has_new_snapshot: false };
+        let (has_new_snapshot, has_failed_scan) = (false, false);
+        let mut scanner = Scanner {
+            system,
+            relation,
+            name,
+            snapshot,
+            snapshot_age,
+            has_new_snapshot,
+            has_failed_scan,
+        };
         match guarded(|| scanner.check(reporter)) {
             Ok(()) => {}
             Err(error) if error.sqlstate() == sqlstate::SERIALIZATION_FAILURE => {
@@ -68,7 +78,11 @@ pub fn check(
                 continue;
             }
             Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
-                reporter.corrupt_storage(&object, error.message());
+                let repair = match scanner.has_failed_scan {
+                    true => SALVAGE,
+                    false => "repair the other tables and indexes, and check again",
+                };
+                reporter.violation(&object, ProblemKind::CorruptStorage, repair, error.message());
             }
             // Another node has discarded the row versions of the snapshot that the check reads. The
             // table is not damaged, so return an error instead of reporting a problem.
@@ -157,6 +171,8 @@ struct Scanner<'a> {
     snapshot_age: Duration,
     /// Whether the scan has replaced its initial snapshot because that snapshot became too old.
     has_new_snapshot: bool,
+    /// Whether the last error came from the scanned keys themselves, and not from a look-up elsewhere.
+    has_failed_scan: bool,
 }
 
 impl Scanner<'_> {
@@ -187,17 +203,26 @@ impl Scanner<'_> {
             reporter,
             large_values::check_record,
         )?;
-        for index in &mut indexes {
+        for mut index in std::mem::take(&mut indexes) {
             let activity = index.object().to_owned();
-            self.scan(&index.first_key(), &activity, reporter, |_, entry, reporter| {
-                reporter.totals().index_entries += 1;
-                index.subtract_entry(entry);
-                Ok(())
-            })?;
+            let scanned =
+                self.scan(&index.first_key(), &activity, reporter, |_, entry, reporter| {
+                    reporter.totals().index_entries += 1;
+                    index.subtract_entry(entry);
+                    Ok(())
+                });
+            reporter.totals().indexes += 1;
+            match scanned {
+                Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
+                    index.report_unreadable(error.message(), reporter);
+                    continue;
+                }
+                scanned => scanned?,
+            }
             if self.has_new_snapshot {
                 index.suspect_all();
             }
-            reporter.totals().indexes += 1;
+            indexes.push(index);
         }
         indexes.retain(IndexCheck::is_suspect);
         if !indexes.is_empty() {
@@ -241,6 +266,7 @@ impl Scanner<'_> {
             let target = &environment.target(self.relation.oid)?;
             let codec = &RowCodec::new(&target.relation)?;
             let table = Table { environment, target, codec, name: &self.name };
+            self.has_failed_scan = true;
             let mut cursor = environment.scan_stored(
                 ReadRequest {
                     start: start.clone(),
@@ -254,7 +280,9 @@ impl Scanner<'_> {
             let begun = Instant::now();
             loop {
                 let mut batch = Vec::new();
-                let more = cursor.next_batch(&mut batch, BATCH_ROWS).map_err(errors::from_read)?;
+                let more = cursor.next_batch(&mut batch, BATCH_ROWS).map_err(errors::from_read);
+                self.has_failed_scan = more.is_err();
+                let more = more?;
                 batch.iter().try_for_each(|stored| visit(&table, stored, reporter))?;
                 if !more {
                     return Ok(());

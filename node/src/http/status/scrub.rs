@@ -44,7 +44,7 @@ impl NodeStatus {
 
     pub(super) fn damage_messages(&self) -> Vec<String> {
         let mut messages = Vec::from_iter(self.member.storage().corruption().map(|reason| {
-            format!("Storage is corrupt ({reason}): replace this node, or restore from a backup.")
+            format!("Storage is corrupt ({reason}): quorate check names the remedy.")
         }));
         messages.extend(self.member.wal_damage().map(|damage| {
             format!("The WAL is damaged ({damage}): keep this node running, and take a backup.")
@@ -52,7 +52,7 @@ impl NodeStatus {
         if let Some(Missing { ranges, reason }) = self.member.missing_ranges() {
             let names = self.key_names();
             let tables = |range: &KeyRange| match range.space == Space::Latest {
-                true => names.tables_in(&range.start, range.end.as_deref()),
+                true => names.objects_in(&range.start, range.end.as_deref()),
                 false => vec!["the records of recent commits".to_owned()],
             };
             messages.push(match list(ranges.iter().flat_map(tables)) {

@@ -24,7 +24,7 @@ use crate::execution::audit::Auditor;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::privileges::run_as_owner::{evaluate, evaluate_trigger};
-use crate::execution::{diagnosis_views, plan_cache};
+use crate::execution::{damaged_rows, diagnosis_views, plan_cache};
 use crate::settings::Settings;
 use crate::shortcuts::Shortcut;
 use crate::statistics::conflicts::Finding;
@@ -76,7 +76,9 @@ impl Environment for StatementEnvironment {
 
     fn scan_stored(&self, request: ReadRequest, latest: bool) -> SqlResult<Box<dyn ScanCursor>> {
         if !latest {
-            return self.transaction.scan_in(self.visible(), request, false);
+            let skipping = damaged_rows::scan(self, self.visible(), &request);
+            return skipping
+                .map_or_else(|| self.transaction.scan_in(self.visible(), request, false), Ok);
         }
         let cursor = self.transaction.scan(request, true)?;
         Ok(match self.constraint_reads.get() {

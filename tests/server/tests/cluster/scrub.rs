@@ -243,6 +243,48 @@ async fn rows_without_an_intact_copy_are_refused_and_named_until_one_returns() {
     fixture.assert_equal();
 }
 
+/// Checks: R1
+#[tokio::test(flavor = "multi_thread")]
+async fn range_without_a_donor_takes_writes_and_keeps_them_when_a_lagging_donor_returns() {
+    let mut fixture = Fixture::new().await;
+    fixture.start("never");
+    let client = connect_soon(&fixture.servers[0]).await;
+    rows(&client, "create table log (id int, v bytea)").await;
+    let insert = format!("insert into log select id, {VALUE} from generate_series(2001, 2200) id");
+    rows(&client, &insert).await;
+    rows(&connect_soon(&fixture.servers[2]).await, "select count(*) from log").await;
+    drop(client);
+    fixture.stop();
+    // New rows go to the page of the last one.
+    for server in &mut fixture.servers[..2] {
+        flip_bit(server, 2200);
+        server.spawn();
+    }
+    for round in 0..2 {
+        fixture.servers[..2]
+            .iter()
+            .for_each(|it| wait_for(it, "ready", |it| it["state"] == "ready"));
+        let client = connect_soon(&fixture.servers[round]).await;
+        rows(&client, "insert into log select -i, '' from generate_series(1, 50) i").await;
+        for server in &mut fixture.servers[..2] {
+            poll(LIMIT, || server.log().contains("no intact copy").then_some(()))
+                .expect("set aside");
+            let client = connect_soon(server).await;
+            rows(&client, "checkpoint").await;
+            assert_eq!(rows(&client, SUMMARY).await, fixture.summary);
+            assert_eq!(failure(&client, "select count(v) from log").await, "XX001");
+        }
+        fixture.servers[round].kill();
+        fixture.servers[round].spawn();
+    }
+    fixture.servers[2].spawn();
+    fixture.servers[..2].iter().for_each(wait_repaired);
+    for server in &fixture.servers {
+        assert_eq!(rows(&connect_soon(server).await, "select count(v) from log").await, ["300"]);
+    }
+    fixture.assert_equal();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_whose_storage_does_not_open_heal_and_keep_their_ids() {
     let mut fixture = Fixture::new().await;

@@ -9,6 +9,7 @@
 //!
 //! Checks: D1
 
+mod bad_blocks;
 mod faults;
 mod subject;
 
