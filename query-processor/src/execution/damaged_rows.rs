@@ -21,8 +21,8 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions::describe_key;
 use crate::execution::session_cell::SessionCell;
-use crate::services::Services;
 use crate::services::node::Unreadable;
+use crate::services::{Services, interruptible};
 use crate::settings::Settings;
 use crate::transaction::Transaction;
 use crate::transaction::read_view::{ReadView, View};
@@ -164,8 +164,11 @@ impl Skipping {
             match self.services.node.unreadable_rows((start.clone(), end.clone()))? {
                 Unreadable::Range { start, end, .. } => break (start, end),
                 Unreadable::NotYetKnown if begun.elapsed() < SURVEY_TIMEOUT => {
-                    limits::check();
-                    std::thread::sleep(SURVEY_POLL);
+                    let pause = async {
+                        tokio::time::sleep(SURVEY_POLL).await;
+                        Ok(())
+                    };
+                    interruptible::block_on(&self.services, pause)?;
                 }
                 Unreadable::NotYetKnown | Unreadable::Nothing => return Err(error),
             }

@@ -1,19 +1,17 @@
-//! Opens and closes the holes of a [`Storage`]: the lost ranges that take writes. [`crate::repair`] gives
-//! the rules.
+//! Opens and closes the holes of a storage: the lost ranges that take writes. [`crate::repair`] gives the rules.
 
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use protocol::Timestamp;
-use protocol::storage::{ReadError, ReadStorage};
+use protocol::storage::ReadStorage;
 
-use super::Storage;
 use super::repair::Repair;
-use crate::engine::paged::{Contents, Holes};
+use crate::engine::paged::Contents;
 use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
 use crate::layout::{EARLY_DELTAS_KEY, HORIZON_KEY, decode_timestamp, encode_timestamp};
-use crate::repair::{Mutation, deltas};
+use crate::repair::deltas;
 
 /// The other key spaces are restored without a donor, or not at all.
 const SPACES: [Space; 3] = [Space::Latest, Space::Undo, Space::Outcomes];
@@ -25,35 +23,6 @@ pub(super) fn vacant_since(holes: &[(KeyRange, Contents)]) -> Timestamp {
         Contents::Lost { .. } => None,
     });
     since.max().unwrap_or_default()
-}
-
-impl Storage {
-    fn holes(&self) -> Option<std::sync::Arc<Holes>> {
-        self.engine.as_paged()?.holes()
-    }
-
-    /// An upper bound on [`Storage::complete_since`], also for the views that are open.
-    pub(crate) fn vacated_at(&self) -> Timestamp {
-        Timestamp(self.vacated_at.load(Ordering::Acquire))
-    }
-
-    /// The timestamp before which `range` may lack rows that were lost, and then dropped.
-    pub(crate) fn complete_since(&self, range: &KeyRange) -> Timestamp {
-        self.holes().map_or(Timestamp::ZERO, |holes| vacant_since(holes.overlapping(range)))
-    }
-
-    /// Fails if a read at `tau` needs such rows. Call it after the read, and check the horizon after it.
-    #[inline]
-    pub(super) fn check_vacated<R: IntoIterator<Item = KeyRange>>(
-        &self,
-        tau: Timestamp,
-        ranges: impl FnOnce() -> R,
-    ) -> Result<(), ReadError> {
-        let is_missing = tau < self.vacated_at()
-            && ranges().into_iter().any(|range| tau < self.complete_since(&range))
-            && !Mutation::ReadsBeforeVacating.is_active();
-        if is_missing { Err(EngineError::lost().into()) } else { Ok(()) }
-    }
 }
 
 impl Repair<'_> {

@@ -1,14 +1,18 @@
-//! Opens the scans of a [`Storage`], and their engine views.
+//! Opens the scans of a [`Storage`], and their engine views. Refuses the old snapshots of a vacant hole.
+
+use std::sync::atomic::Ordering;
 
 use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ScanRequest, SnapshotPin};
 
 use super::Storage;
+use super::holes::vacant_since;
 use crate::cursor::Cursor;
 use crate::engine::paged::PageSample;
-use crate::engine::{KeyRange, Space};
+use crate::engine::{EngineError, KeyRange, Space};
 use crate::horizon::PinOwner;
+use crate::repair::Mutation;
 use crate::scan_snapshot::ScanSnapshot;
 use crate::slots::needed_for;
 
@@ -78,5 +82,29 @@ impl Storage {
     /// Drops the engine views of the scans that are not running. [`crate::Maintenance`] calls this.
     pub fn release_paused_scans(&self) {
         self.paused_scans.release();
+    }
+
+    /// An upper bound on [`Storage::complete_since`], also for the views that are open.
+    pub(crate) fn vacated_at(&self) -> Timestamp {
+        Timestamp(self.vacated_at.load(Ordering::Acquire))
+    }
+
+    /// The timestamp before which `range` may lack rows that were lost, and then dropped.
+    pub(crate) fn complete_since(&self, range: &KeyRange) -> Timestamp {
+        let holes = self.engine.as_paged().and_then(|pages| pages.holes());
+        holes.map_or(Timestamp::ZERO, |holes| vacant_since(holes.overlapping(range)))
+    }
+
+    /// Fails if a read at `tau` needs such rows. Call it after the read, and check the horizon after it.
+    #[inline]
+    pub(super) fn check_vacated<R: IntoIterator<Item = KeyRange>>(
+        &self,
+        tau: Timestamp,
+        ranges: impl FnOnce() -> R,
+    ) -> Result<(), ReadError> {
+        let is_missing = tau < self.vacated_at()
+            && ranges().into_iter().any(|range| tau < self.complete_since(&range))
+            && !Mutation::ReadsBeforeVacating.is_active();
+        if is_missing { Err(EngineError::lost().into()) } else { Ok(()) }
     }
 }

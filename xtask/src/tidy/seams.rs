@@ -26,6 +26,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             // These files measure the time of merges and of page loads, only if they have threads.
             "storage/src/buffer/merger.rs",
             "storage/src/engine/paged/read_pool.rs",
+            // This file remembers when a real file was last verified.
+            "storage/src/engine/disk/identity.rs",
             // This file reads the clock to measure its thread's idle time.
             "crossbar/src/driver.rs",
             // These paths read the clock to measure the latency of appends and messages. The
