@@ -171,8 +171,13 @@ impl Alone {
 
     fn run(mut self) -> Vec<String> {
         let flips = self.damage();
-        for _ in 0..5 {
+        for round in 0..5 {
             self.commit(12);
+            // The tombstones of the first rounds are then collected.
+            if round == 3 {
+                self.history.pass(1_000);
+                self.commit(1);
+            }
             self.catch_up();
             self.read();
             if self.random.random() {
