@@ -29,7 +29,7 @@ use crate::execution::sequences::{
 };
 use crate::execution::statistics_views;
 use crate::execution::xact_status::{current_xid, status_of_uuid, status_of_xid};
-use crate::services::advisory::{HeldLock, LockRequest, Mode, Quota, Waiter};
+use crate::services::advisory::{Blockers, HeldLock, LockRequest, Mode, Quota, Waiter};
 use crate::services::peers::{SessionFilter, Signal};
 use crate::transaction::notify;
 
@@ -237,7 +237,7 @@ impl SystemContext for StatementEnvironment {
 
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {
         [
-            self.services.shared.locks.blockers_of(process_id),
+            self.services.shared.locks.blockers(process_id, Blockers::Direct),
             lock_blockers(&self.services, process_id),
         ]
         .concat()

@@ -26,7 +26,7 @@ use types::{Oid, SqlError};
 use crate::logical::slots::record::CommitPosition;
 use crate::process::local_reads::PageRequest;
 use crate::services::Services;
-use crate::services::advisory::Quota;
+use crate::services::advisory::{Blockers, Quota};
 use crate::services::node::{LockIndex, ProcessorConfig};
 use crate::services::notifications::ListenAction;
 use crate::services::pressure::Pressure;
@@ -338,7 +338,7 @@ pub enum Request {
     Locks,
     /// Lists the sessions that block an advisory lock request of the session `process_id`.
     /// Response: `Vec<i32>`.
-    Blockers { process_id: i32 },
+    Blockers { process_id: i32, wanted: Blockers },
     /// Reserves at least one and at most `wanted` values of a sequence. The node first takes back
     /// the unused values in `left_over`. Response: `Result<ValueRange, WireError>`.
     NextValues {

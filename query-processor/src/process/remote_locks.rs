@@ -19,7 +19,7 @@ use crate::process::interrupts::{InterruptibleRequests, readable};
 use crate::process::messages::{AsyncRequest, Request, WireError, WireLock, WireLockRow};
 use crate::process::rpc::{NodeUnreachable, RpcClient};
 use crate::services::Services;
-use crate::services::advisory::{CommitTerms, LockRequest, LockService, Mode, Waiter};
+use crate::services::advisory::{Blockers, CommitTerms, LockRequest, LockService, Mode, Waiter};
 
 /// Forwards requests for row and table locks from a query processor child process to its node,
 /// which routes them.
@@ -127,8 +127,8 @@ impl LockService for RemoteLocks {
         shown(&self.rpc).iter().map(|lock| lock.process_id).collect()
     }
 
-    fn blockers_of(&self, process_id: i32) -> Vec<i32> {
-        self.rpc.call(&Request::Blockers { process_id }).unwrap_or_default()
+    fn blockers(&self, process_id: i32, wanted: Blockers) -> Vec<i32> {
+        self.rpc.call(&Request::Blockers { process_id, wanted }).unwrap_or_default()
     }
 
     /// Counts nothing in this process. The node adds the locks when it reports the usage of roles.

@@ -205,7 +205,9 @@ fn answer_shared(
         Request::NextXid => {
             respond(services, &services.shared.ids.xid(services).map_err(io::Error::other)?)
         }
-        Request::Blockers { process_id } => respond(services, &locks.blockers_of(process_id)),
+        Request::Blockers { process_id, wanted } => {
+            respond(services, &locks.blockers(process_id, wanted))
+        }
         Request::NextValues { sequence, name, definition, left_over, wanted } => {
             let sequence = Sequence { oid: sequence, name: &name, definition };
             let values = sequences.next_values(services, sequence, left_over, wanted);

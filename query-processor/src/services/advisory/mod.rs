@@ -32,7 +32,7 @@ use crate::services::Services;
 use crate::services::advisory::quotas::Quotas;
 use crate::services::advisory::report::pg_locks_rows;
 
-pub use coordination::advisory::{CommitTerms, is_fence, lost};
+pub use coordination::advisory::{Blockers, CommitTerms, is_fence, lost};
 pub use locks::advisory::Mode;
 pub use quotas::Quota;
 
@@ -92,9 +92,13 @@ pub trait LockService: Send + Sync {
     /// The process ids of the sessions that hold a lock or wait for one; an id may repeat.
     fn sessions(&self) -> Vec<i32>;
 
-    /// The process ids of the sessions that block this session's advisory lock request, for
-    /// `pg_blocking_pids`.
-    fn blockers_of(&self, process_id: i32) -> Vec<i32>;
+    /// The process ids of the sessions that block this session's advisory lock request.
+    fn blockers(&self, process_id: i32, wanted: Blockers) -> Vec<i32>;
+
+    /// The edges from this session in the wait-for graph.
+    fn blockers_of(&self, process_id: i32) -> Vec<i32> {
+        self.blockers(process_id, Blockers::Holders)
+    }
 
     /// The number of locks that the sessions of each role hold or wait for on this node.
     fn count_by_role(&self) -> Vec<(Oid, usize)>;
@@ -271,13 +275,18 @@ impl AdvisoryLocks {
         });
     }
 
-    fn blockers_in_cluster(&self, services: &Services, process_id: i32) -> Option<Vec<LockOwner>> {
+    fn blockers_in_cluster(
+        &self,
+        services: &Services,
+        process_id: i32,
+        wanted: Blockers,
+    ) -> Option<Vec<LockOwner>> {
         if services.registry.contains(process_id) {
-            return self.cluster.blockers_of(process_id).ok();
+            return self.cluster.blockers_of(process_id, wanted).ok();
         }
         self.cluster.list().ok()?.values().find_map(|lock| {
             let waiter = lock.waiters().iter().find(|one| one.owner.process_id == process_id)?;
-            Some(lock.blockers_of(waiter.owner))
+            Some(wanted.of(lock, waiter.owner))
         })
     }
 }
@@ -347,10 +356,12 @@ impl LockService for AdvisoryLocks {
         local.iter().map(|lock| lock.process_id).chain(self.cluster.sessions()).collect()
     }
 
-    fn blockers_of(&self, process_id: i32) -> Vec<i32> {
+    fn blockers(&self, process_id: i32, wanted: Blockers) -> Vec<i32> {
         let blockers = match self.in_cluster() {
-            Some(services) => self.blockers_in_cluster(&services, process_id).unwrap_or_default(),
-            None => self.local.blockers_of(process_id),
+            Some(services) => {
+                self.blockers_in_cluster(&services, process_id, wanted).unwrap_or_default()
+            }
+            None => self.local.blockers_of(process_id, wanted),
         };
         blockers.into_iter().map(|owner| owner.process_id).collect()
     }

@@ -199,6 +199,22 @@ async fn advisory_waits_end_without_harm_to_other_sessions() {
     let (one, failed) = first.await.expect("no panic");
     assert_eq!((failed, bystander.await.expect("no panic").1), (None, None));
 
+    // The session that waits for the row finds a deadlock through a row lock and an advisory lock.
+    one.batch_execute("create table t (a int primary key); insert into t values (1)")
+        .await
+        .expect("created");
+    two.batch_execute("select pg_advisory_lock(5)").await.expect("free");
+    let locks_row = "set quorate.concurrency = locking; commit; begin; select from t for update";
+    one.batch_execute(locks_row).await.expect("free");
+    let bystander = start(connect(&servers[2]).await, "select pg_advisory_xact_lock(5)");
+    until_queued(&observer, 1).await;
+    let first = start(one, "select pg_advisory_xact_lock(5); commit");
+    until_queued(&observer, 2).await;
+    assert_eq!(failure(&two, locks_row).await, "40P01");
+    two.batch_execute("rollback; select pg_advisory_unlock(5)").await.expect("ended");
+    let (one, failed) = first.await.expect("no panic");
+    assert_eq!((failed, bystander.await.expect("no panic").1), (None, None));
+
     // A request that is cancelled or times out has left the queue when its client gets the error.
     one.batch_execute("select pg_advisory_lock_shared(3)").await.expect("free");
     let is_unqueued = "select pg_try_advisory_xact_lock_shared(3)";

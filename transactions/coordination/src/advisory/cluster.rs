@@ -38,7 +38,7 @@ use crate::advisory::queues::Queues;
 use crate::advisory::renewal::terminate;
 use crate::advisory::sessions::{LeasedSession, LeasedSessions, Stake};
 use crate::advisory::{
-    Acquisition, Lock, LockName, LockOwner, Mutation, Requester, rows, unless_interrupted,
+    Acquisition, Blockers, Lock, LockName, LockOwner, Mutation, Requester, rows, unless_interrupted,
 };
 use crate::lock_rows::Host;
 
@@ -385,7 +385,7 @@ impl ClusterLocks {
     }
 
     /// The sessions that block the request of a session of this node.
-    pub fn blockers_of(&self, process_id: i32) -> SqlResult<Vec<LockOwner>> {
+    pub fn blockers_of(&self, process_id: i32, wanted: Blockers) -> SqlResult<Vec<LockOwner>> {
         let host = self.host()?;
         let awaited = |session: &LeasedSession| Some((session.epoch, session.awaited?));
         let Some((epoch, name)) = self.sessions.lock().get(process_id).and_then(awaited) else {
@@ -395,7 +395,7 @@ impl ClusterLocks {
         let tau = host.storage().watermark();
         let leases = Leases::read(&*host, tau)?;
         let lock = rows::LockRows::read(&*host, name, tau)?.lock(|owner| leases.covers(owner));
-        Ok(lock.blockers_of(owner))
+        Ok(wanted.of(&lock, owner))
     }
 
     /// Moves an in-memory advisory lock into the cluster's system rows. This node granted the lock

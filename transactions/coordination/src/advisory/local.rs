@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 use types::SqlResult;
 
 use crate::advisory::{
-    ALL_SCOPES, Acquisition, Lock, LockName, LockOwner, Requester, deadlock, unless_interrupted,
+    ALL_SCOPES, Acquisition, Blockers, Lock, LockName, LockOwner, Requester, deadlock,
+    unless_interrupted,
 };
 
 /// The longest time for which a runtime worker thread may block while it waits for the mutex.
@@ -199,9 +200,9 @@ impl LocalLocks {
         orphans.into_iter().for_each(|owner| state.release_scopes(owner, ALL_SCOPES));
     }
 
-    pub fn blockers_of(&self, process_id: i32) -> Vec<LockOwner> {
+    pub fn blockers_of(&self, process_id: i32, wanted: Blockers) -> Vec<LockOwner> {
         let (state, owner) = (self.lock(), owner_of(process_id));
-        state.awaited_by(owner).map(|(_, lock)| lock.blockers_of(owner)).unwrap_or_default()
+        state.awaited_by(owner).map(|(_, lock)| wanted.of(lock, owner)).unwrap_or_default()
     }
 
     pub fn list(&self) -> BTreeMap<LockName, Lock> {
@@ -304,6 +305,8 @@ mod tests {
         let (mut first, mut second, mut third) = (pin!(wait(0)), pin!(wait(1)), pin!(wait(2)));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         assert!(poll!(&mut third).is_pending());
+        assert_eq!(locks.blockers_of(2, Blockers::Direct), [0, 1, 9].map(owner_of));
+        assert_eq!(locks.blockers_of(2, Blockers::Holders), [owner_of(9)]);
         assert!(locks.release(wanted(9, 7, Exclusive)));
         assert!(!takes(&locks, wanted(8, 7, Shared)), "a new request does not overtake a waiter");
         statements[0].is_cancelled.set(true);

@@ -71,6 +71,29 @@ pub struct Acquisition {
     pub scope: Scope,
 }
 
+/// Which of the sessions that block a waiter are wanted.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Blockers {
+    /// The conflicting holders and the conflicting waiters ahead, as `pg_blocking_pids` shows them.
+    Direct,
+    /// The holders for which it waits, directly or through the queue. A search for deadlocks needs no
+    /// others, and so does not visit the whole queue.
+    Holders,
+}
+
+impl Blockers {
+    pub fn of(self, lock: &Lock, waiter: LockOwner) -> Vec<LockOwner> {
+        match self {
+            Blockers::Direct => lock.blockers_of(waiter),
+            Blockers::Holders if !lock.is_blocked(waiter) => Vec::new(),
+            Blockers::Holders => {
+                let holders = lock.holders().iter().map(|held| held.owner);
+                holders.filter(|holder| *holder != waiter).collect()
+            }
+        }
+    }
+}
+
 /// The statement that requests a lock.
 pub trait Requester {
     /// Fails if the statement was cancelled or has timed out.
