@@ -78,7 +78,7 @@ const BUGS: &[Bug] = &[
     },
     Bug {
         description: "a node does not verify that its waiters are still queued",
-        plan: "waits:storm",
+        plan: "waits:network",
         seed: 0,
         fault: "Liveness: the workload `waits`",
         inject: || locks::Mutation::TrustWakes.inject(),

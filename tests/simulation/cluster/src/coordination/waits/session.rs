@@ -29,6 +29,9 @@ const ROWS: u32 = 4;
 const TABLES: u32 = 2;
 /// Further rows for each epoch, for which hardly anybody waits.
 const QUIET_ROWS: u32 = 60;
+const RECENT_ROWS: usize = 6;
+/// A commit whose outcome its session has not awaited may keep its locks for this long.
+const UNKNOWN_COMMIT: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The ways of requesting a lock.
@@ -81,11 +84,17 @@ impl Session {
     /// Tries each row that this node leads as soon as a request for it has ended, as a client does
     /// that has heard of a commit from another one.
     pub async fn probe(&mut self) {
-        let (handle, mut seen) = (self.connect(), 0);
+        let (handle, mut seen) = (self.connect(), 0_usize);
         while matches!(self.recorder.setup.stage(), Stage::Forming | Stage::Running) {
             sleep(PROBE_INTERVAL).await;
-            let rows = self.recorder.history.lock().ended_rows[seen..].to_vec();
-            seen += rows.len();
+            // Some probes return to an earlier row, which a late request may have locked since.
+            let first = seen - if self.random.per_mille(150) { seen.min(RECENT_ROWS) } else { 0 };
+            let mut rows = self.recorder.history.lock().ended_rows[first..].to_vec();
+            let is_new = first + rows.len() > seen;
+            seen = first + rows.len();
+            if !is_new {
+                rows.truncate(self.random.index(RECENT_ROWS) + 1);
+            }
             let member = &self.node.member;
             let is_led = |row: &Bytes| {
                 let journal = JournalId(member.shards().shard_of(row).0);
@@ -172,10 +181,14 @@ impl Session {
         held.iter().for_each(|claim| self.recorder.update(*claim, |claim, now| claim.ending = now));
         let (horizon, awaited) = match commits && !held.is_empty() {
             true => self.commit(handle).await,
-            false => (Timestamp::ZERO, Awaited::Always),
+            false => (Some(Timestamp::ZERO), Awaited::Always),
         };
-        handle.release(0..handle.next_sequence(), horizon, awaited);
+        let latest = || self.node.member.clock().now().latest;
+        handle.release(0..handle.next_sequence(), horizon.unwrap_or_else(latest), awaited);
         handle.settled().await;
+        if horizon.is_none() && awaited == Awaited::IfNear {
+            sleep(UNKNOWN_COMMIT).await;
+        }
         held.iter().for_each(|claim| self.recorder.end(*claim));
     }
 
@@ -207,9 +220,9 @@ impl Session {
             });
             claims.len() - 1
         };
-        let patience = match self.random.below(10) {
-            0 => self.millis(0, 30),
-            1 => self.millis(0, 600),
+        let patience = match self.random.below(14) {
+            0 | 1 => self.millis(0, 30),
+            2 => self.millis(0, 600),
             _ => Duration::MAX,
         };
         let first = handle.next_sequence();
@@ -291,11 +304,11 @@ impl Session {
     }
 
     /// Commits a write, and returns the arguments for the release that follows. The client may
-    /// disconnect meanwhile.
-    async fn commit(&mut self, handle: &Arc<Handle>) -> (Timestamp, Awaited) {
+    /// disconnect meanwhile. The horizon is `None` unless the commit is acknowledged.
+    async fn commit(&mut self, handle: &Arc<Handle>) -> (Option<Timestamp>, Awaited) {
         let committer = self.node.committer.clone();
         let Ok(snapshot) = committer.fresh_snapshot(INITIAL_COMMIT).await else {
-            return (Timestamp::ZERO, Awaited::Always);
+            return (Some(Timestamp::ZERO), Awaited::Always);
         };
         let (id, has_regions) = (new_commit_id(snapshot), self.node.plan.regions.is_some());
         if has_regions {
@@ -310,7 +323,6 @@ impl Session {
             .submit(SessionCommit { session, request, scope: None, retries: true }, |_| {});
         let patience = if self.random.per_mille(50) { self.millis(0, 100) } else { Duration::MAX };
         let horizon = timeout(patience, outcome).await.ok().and_then(Result::ok);
-        let horizon = horizon.unwrap_or_else(|| self.node.member.clock().now().latest);
         (horizon, if has_regions { Awaited::IfNear } else { Awaited::Always })
     }
 }
