@@ -24,6 +24,9 @@ use crate::trace::Trace;
 
 /// How long a message, or a node's view of the leaders, may lag without an outage.
 const LAG: u64 = SECOND;
+/// The nodes run each tick one after another. So within a tick, a node can see what another has done at
+/// a time that its own clock has not reached.
+const TICK: u64 = 5 * MILLI;
 /// A failed request shows as an outage within this time.
 const TIMEOUT: u64 = 4 * SECOND;
 /// After this time, a request stops waiting for the commit of a lock's holder.
@@ -57,7 +60,7 @@ impl History {
     fn may_hold(&self, claim: &Claim, probe: &Claim) -> bool {
         let has_moved = self.has_leader_change(&around(claim.requested, probe.answered, LAG));
         claim.requested < probe.answered
-            && (claim.ended + if has_moved { LAG } else { 0 } > probe.requested
+            && (claim.ended + if has_moved { LAG } else { TICK } > probe.requested
                 || self.has_outage(Some(claim.node), &(claim.requested..claim.ended + LAG))
                 || has_moved
                     && self.has_outage(None, &around(claim.requested, probe.answered, TIMEOUT)))
