@@ -139,7 +139,12 @@ impl Elections {
                 answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
             }
-            if round.is_multiple_of(ROUNDS_PER_WARNING) {
+            if round.is_multiple_of(ROUNDS_PER_WARNING) && !has_lost_entries {
+                tracing::warn!(
+                    %journal, last = ?log.bounds(journal.0).1, needed = ?missing.up_to(),
+                    "this node votes only for a log with the entries that a peer had at its start; start all other nodes, or restart this one if its data directory is not an earlier copy"
+                );
+            } else if round.is_multiple_of(ROUNDS_PER_WARNING) {
                 tracing::warn!(
                     %journal, last = ?log.bounds(journal.0).1, needed = ?missing.up_to(),
                     "this node's log lacks entries, and it votes only for a node that has them; start all other nodes, or run quorate cluster recover if one is lost"

@@ -190,9 +190,9 @@ impl Block {
     }
 
     pub fn start_transaction(&mut self, transaction: Arc<Transaction>, catalog: Arc<Catalog>) {
-        // Under SERIALIZABLE, a rollback to an earlier savepoint must keep the snapshot and its reads,
-        // because the client has seen them. Upholds: I3
-        if self.state.is_serializable() {
+        // A rollback to an earlier savepoint must keep the snapshot and its reads, because the client
+        // has seen them. Upholds: I3
+        if !transaction.is_read_committed() {
             for Savepoint { mark, .. } in &mut self.savepoints {
                 mark.writes = Some(transaction.mark());
                 mark.session.catalog = Some(Arc::clone(&catalog));

@@ -262,6 +262,13 @@ pub async fn set_constraints(
     }
     // The setting also applies to the rest of a pipeline's implicit transaction.
     session.ensure_block();
+    // Nothing is deferred before the first query, and the isolation level may still change.
+    if let Some(block) = session.block.get().filter(|block| block.transaction().is_none())
+        && set.constraints.is_none()
+    {
+        block.state().set_constraint_timing(&[(0, set.deferred)]);
+        return tag("SET CONSTRAINTS");
+    }
     let environment = statement_environment(session).await?;
     let mut chosen = Vec::new();
     match &set.constraints {

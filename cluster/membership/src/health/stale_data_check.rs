@@ -34,13 +34,12 @@ use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::member::Context;
+use crate::table::view;
 use crate::transfer::trimming::Trimmer;
 use crate::{FailureSignal, Identity, Membership, NodeError, NodeState, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The membership view follows storage within this time.
-const ADMISSION_DELAY: Duration = Duration::from_millis(100);
 /// An unchanged report is repeated after this many intervals, for the peers that have restarted.
 const ROUNDS_PER_REPEAT: u32 = 5;
 
@@ -174,9 +173,10 @@ pub async fn exit_if_unknown_member_calls(context: Arc<Context>, failure: Failur
             continue;
         }
         // The caller's admission may not have been applied yet.
-        let is_current = storage.wait_for(context.clock.now().latest).await.is_ok();
-        tokio::time::sleep(ADMISSION_DELAY).await;
-        if is_current && membership.get(caller).is_none() && context.journal_ids().all(votes_alone)
+        let now = context.clock.now().latest;
+        let table = storage.wait_for(now).await.and_then(|()| view::read(&**storage, now));
+        if table.is_ok_and(|table| table.nodes.iter().all(|record| record.node != caller))
+            && context.journal_ids().all(votes_alone)
         {
             let message = format!(
                 "this data directory is an earlier copy of node {own}: it does not know node {caller}, which is a \

@@ -161,7 +161,7 @@ impl Query {
             own.modes.set_may_commit(false);
             if fetching == Fetching::ByCursor {
                 own.interrupts.set_statement_timeout(None);
-                if own.role.is_fixed() && !plan.routines.is_empty() {
+                if own.role.is_fixed() {
                     own.calls.cursor_settings = Some(CursorSettings::of(&own.session));
                 }
             }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::Routine;
+use parking_lot::Mutex;
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
@@ -109,11 +110,13 @@ impl Drop for SettingOverrides<'_> {
 /// The settings under which a SECURITY DEFINER function has opened a cursor. The functions in its query
 /// run as the owner, so they must not run under the `search_path` of whoever fetches from it.
 pub struct CursorSettings {
-    values: BTreeMap<String, String>,
+    /// They include the changes that those functions have made.
+    values: Mutex<BTreeMap<String, String>>,
 }
 
 /// Restores the session's own settings when it is dropped.
 pub struct AppliedCursorSettings<'a> {
+    own: &'a CursorSettings,
     session: &'a SessionCell,
     before: Vec<(String, Option<String>)>,
     mark: usize,
@@ -121,27 +124,41 @@ pub struct AppliedCursorSettings<'a> {
 
 impl CursorSettings {
     pub fn of(session: &SessionCell) -> CursorSettings {
-        CursorSettings { values: session.with_settings(|settings| settings.values().clone()) }
+        CursorSettings {
+            values: session.with_settings(|settings| settings.values().clone()).into(),
+        }
     }
 
-    pub fn apply<'a>(&self, session: &'a SessionCell) -> AppliedCursorSettings<'a> {
+    pub fn apply<'a>(&'a self, session: &'a SessionCell) -> AppliedCursorSettings<'a> {
+        let values = self.values.lock();
         let changed: Vec<String> = session.with_settings(|settings| {
             let now = settings.values();
-            let added = now.keys().filter(|name| !self.values.contains_key(*name));
-            let names = self.values.keys().chain(added);
-            names.filter(|name| now.get(*name) != self.values.get(*name)).cloned().collect()
+            let added = now.keys().filter(|name| !values.contains_key(*name));
+            let names = values.keys().chain(added);
+            names.filter(|name| now.get(*name) != values.get(*name)).cloned().collect()
         });
         let put = |name: String| {
-            let before = session.put_setting(&name, self.values.get(&name).cloned());
+            let before = session.put_setting(&name, values.get(&name).cloned());
             (name, before)
         };
         let mark = session.setting_mark();
-        AppliedCursorSettings { session, before: changed.into_iter().map(put).collect(), mark }
+        AppliedCursorSettings {
+            own: self,
+            session,
+            before: changed.into_iter().map(put).collect(),
+            mark,
+        }
     }
 }
 
 impl Drop for AppliedCursorSettings<'_> {
     fn drop(&mut self) {
+        let mut values = self.own.values.lock();
+        self.session.with_settings(|settings| {
+            if *values != *settings.values() {
+                values.clone_from(settings.values());
+            }
+        });
         for (name, before) in self.before.drain(..) {
             self.session.restore_setting(&name, before, self.mark);
         }

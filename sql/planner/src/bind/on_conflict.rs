@@ -152,10 +152,10 @@ fn match_older_indexes<'e>(
     let has_older = bound::stored_in_relation(&target.relation).iter().any(|stored| {
         matches!(stored.site, bound::Site::Index(_)) && !bound::inherits_collations(stored.text)
     });
-    let mut stored = target.indexes.iter().flat_map(|one| one.keys.iter().chain(&one.predicate));
-    let has_bare_addresses = stored.any(|expr| omits_netmasks(catalog, expr));
+    let stored = || target.indexes.iter().flat_map(|one| one.keys.iter().chain(&one.predicate));
+    let has_bare_addresses = stored().any(|expr| omits_netmasks(catalog, expr));
     let written = written.map(|expr| {
-        if has_bare_addresses {
+        if has_bare_addresses && !stored().any(|newer| walk::same_text(newer, expr)) {
             remove_address_casts(catalog, expr);
         }
         expr

@@ -35,8 +35,13 @@ pub(super) fn joined_with_writes(root: &mut Bound, columns: &mut Columns) -> BTr
         return BTreeSet::new();
     }
     let mut search = Search { subqueries, ctes: Vec::new(), found: BTreeSet::new() };
+    let has_several_writers = ctes.iter().filter(|cte| cte.modifies).count() > 1;
     for (id, cte) in ctes.iter_mut().enumerate() {
         let mut reads = search.visit(cte.bound.input_mut());
+        // Another writer may run first, as when one query archives the rows that the other deletes.
+        if cte.modifies && has_several_writers {
+            search.found.extend(&reads.locking);
+        }
         if cte.modifies || reads.writes {
             reads = Reads { writes: true, ..Reads::default() };
         } else if std::mem::take(&mut reads.has_lock) {

@@ -157,3 +157,51 @@ async fn locking_query_that_is_joined_with_an_update_has_all_old_rows() {
         }
     }
 }
+
+#[tokio::test]
+async fn locking_with_query_gives_its_old_rows_to_another_writer_and_under_a_limit() {
+    let cases = [
+        (
+            "with old as (select * from item where id = 1 for update),
+                  new as (update item set v = 7 where id = 1 returning *)
+             select o.v || '>' || new.v from (select * from old limit 1) o join new using (id)",
+            "0>7",
+        ),
+        (
+            "with old as (select * from item for update), gone as (delete from item),
+                  kept as (insert into done select id from old)
+             select 1",
+            "1",
+        ),
+        ("select count(*) from done", "4"),
+    ];
+    for mode in ["optimistic", "locking"] {
+        check(mode, &cases).await;
+    }
+}
+
+#[tokio::test]
+async fn cursor_of_a_definer_keeps_its_search_path_and_the_settings_of_its_functions() {
+    let setup = "
+        create schema own; create schema other;
+        create function own.place() returns bool language sql as 'select true';
+        create function other.place() returns bool language sql as 'select false';
+        create function is_own() returns bool language plpgsql as 'begin return place(); end';
+        create domain checked as int check (is_own());
+        create function counted() returns text language plpgsql as
+          $$begin return set_config('app.n', (current_setting('app.n')::int + 1)::text, true); end$$;
+        create function opened(query text) returns refcursor security definer
+          set search_path = own, public language plpgsql
+          as $$declare c refcursor := 'c'; begin open c for execute query; return c; end$$;
+        begin; set local app.n = 0; set local search_path = other, public";
+    check(
+        "optimistic",
+        &[
+            (setup, ""),
+            ("select opened('select counted() from item'); move 3 in c; fetch c", "4"),
+            ("close c; select opened($$select ('{' || id || '}')::checked[] from item$$)", "c"),
+            ("fetch c", "{1}"),
+        ],
+    )
+    .await;
+}

@@ -237,6 +237,8 @@ fn set_constraints_applies_to_the_rest_of_its_pipeline() {
     let parent = "insert into t values (9, 9)";
     let answer = wire.exchange(&[run(immediate), run(orphan), run(parent), sync()]);
     assert_eq!((kinds(&answer).as_str(), errors(&answer).as_str()), ("12NC12EZ", "23503"));
+    let strict = run("set transaction isolation level serializable");
+    assert_eq!(errors(&wire.exchange(&[run(immediate), strict, sync()])), "");
     wire.run(immediate);
     assert_eq!(errors(&wire.exchange(&[run(orphan), run(parent), sync()])), "");
 }
