@@ -139,9 +139,8 @@ features! {
         ReadReservations: "A transaction that keeps failing can reserve the rows on which it failed.",
     }
     V6 {
-        WokenWaiters: "A lock request waits at its server until it is granted or cancelled.",
-        ReleaseTimes: "A grant tells when each lock was last released by a commit.",
-        ExpiringNotifications: "Notifications are stored by time, and expire by range.",
+        WokenWaiters: "A lock request waits at its server until it is granted or cancelled, and all nodes choose the same deadlock victim.",
+        ExpiringNotifications: "A commit carries its notifications as deletions, which expire with the row versions of their time.",
         OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
     }

@@ -36,7 +36,7 @@ pub struct Write {
     /// The new value; `None` deletes the key.
     pub value: Option<Bytes>,
     /// `None` skips the conflict check. For example, an entry of a non-unique index needs none,
-    /// because the key of its row is checked.
+    /// because the key of its row is checked. SERIALIZABLE still sees it in the ranges that it has read.
     pub class: Option<ConflictClass>,
 }
 
