@@ -1,6 +1,6 @@
 //! Damages synced bytes of the WAL: on a single node, on a majority, and against storage.
 //!
-//! Checks: D1
+//! Checks: D1, R1
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,12 +10,15 @@ use protocol::journal::{JournalError, Position};
 use protocol::{JournalId, Timestamp};
 use runtime::files::{Files, SimulatedFiles};
 
-use crate::log::EntryId;
 use crate::log::end::EndFile;
+use crate::log::{EntryId, Log, LogEntry};
 use crate::node_tests::{FIRST, Sink, ceiling, config, journal, open, until, within};
 use crate::recovery::tests::commits;
 use crate::reset::Reset;
-use crate::{InProcessTransport, JournalConfig, LogFailure, Node, OpenError, StoredCommits};
+use crate::{
+    InProcessTransport, JournalConfig, LogFailure, Mutation, Node, OpenError, ReadError,
+    StoredCommits,
+};
 
 const END_FILE: &str = "/log.end";
 /// The entries of these tests carry timestamps above this one, by which they are found in the files.
@@ -62,6 +65,13 @@ fn damage(files: &SimulatedFiles, kind: Damage, number: u64) {
     done.expect("damaged");
 }
 
+/// Leaves the disk as after a crash before the first checkpoint of storage.
+fn remove_outlines(files: &SimulatedFiles, node: u64) {
+    let config = config(node).log_config(2);
+    let record = EndFile::read(files, &config).expect("read").0.expect("intact");
+    EndFile::create(files, &config, &record, &Default::default()).expect("written");
+}
+
 /// A single node's disk with the commits 1 to 10. The even ones are in journal 0, the others in 1.
 async fn ten_commits() -> SimulatedFiles {
     let files = SimulatedFiles::new();
@@ -88,7 +98,7 @@ fn with_storage(watermark: u64, head: Option<u64>) -> JournalConfig {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_node_refuses_a_wal_without_its_last_commit_and_changes_nothing() {
-    for kind in DAMAGES {
+    for kind in [Damage::Flip, Damage::ZeroRest, Damage::Cut, Damage::Remove] {
         let files = ten_commits().await;
         damage(&files, kind, 10);
         let before = files.used();
@@ -174,7 +184,7 @@ async fn reset_keeps_the_intact_commits_that_depend_on_no_lost_one() {
         damage(&files, kind, 8);
         let reset = plan();
         let found = (reset.is_needed, reset.kept_until.0 - BASE, reset.dropped_commits);
-        assert_eq!(found, (true, kept, dropped), "{kind:?}");
+        assert_eq!(found, (kept < 10, kept, dropped), "{kind:?}");
         reset.apply(&files).expect("applied");
         let (node, _) = open(&files, config.clone(), &[(0, 2), (1, 2)]).await.expect("opens");
         let mut last = Timestamp::ZERO;
@@ -245,6 +255,27 @@ impl Cluster {
         cluster
     }
 
+    /// Like `wait_for`, for nodes that run in the order of their ids. Restarts those that ask for it.
+    async fn heal(&mut self, stored: u64, last: u64) {
+        let asks = |(node, _): &(Node, Arc<Sink>)| {
+            matches!(*node.failure().borrow(), Some(LogFailure::Restart { .. }))
+        };
+        loop {
+            let is_whole = |(node, sink): &(Node, Arc<Sink>)| {
+                (stored == last || sink.of(FIRST).last() == Some(&(last, BASE + last)))
+                    && node.missing_index(FIRST).is_none()
+                    && !node.has_holes(FIRST)
+            };
+            let nodes = &self.running;
+            until("the logs are repaired", || nodes.iter().any(asks) || nodes.iter().all(is_whole))
+                .await;
+            let Some(at) = nodes.iter().position(asks) else { return };
+            self.running[at].0.shutdown().await;
+            self.start(at as u64 + 1, stored).await;
+            self.running.swap_remove(at);
+        }
+    }
+
     async fn wait_for(&self, last: u64) {
         let is_whole = |(node, sink): &(Node, Arc<Sink>)| {
             sink.of(FIRST).last() == Some(&(last, BASE + last))
@@ -260,7 +291,10 @@ async fn two_damaged_nodes_elect_nobody_and_are_repaired_by_the_third() {
     let run = |kind| async move {
         let mut cluster = Cluster::with_twenty_entries().await;
         cluster.stop().await;
-        cluster.disks[..2].iter().for_each(|disk| damage(disk, kind, 15));
+        for (number, disk) in (1..).zip(&cluster.disks[..2]) {
+            remove_outlines(disk, number);
+            damage(disk, kind, 15);
+        }
         for _ in 0..2 {
             cluster.stop().await;
             cluster.start(1, 0).await;
@@ -272,7 +306,7 @@ async fn two_damaged_nodes_elect_nobody_and_are_repaired_by_the_third() {
             }
         }
         cluster.start(3, 0).await;
-        cluster.wait_for(20).await;
+        cluster.heal(0, 20).await;
         cluster.stop().await;
     };
     futures::future::join_all(DAMAGES.map(run)).await;
@@ -283,10 +317,11 @@ async fn doubt_about_the_last_write_lasts_until_the_absent_voter_is_declared_los
     let mut cluster = Cluster::with_twenty_entries().await;
     cluster.stop().await;
     let (disk, peer) = (cluster.disks[1].clone(), config(2).log_config(1));
-    let mut record = EndFile::read(&disk, &peer).expect("read").expect("intact");
+    let (record, outlines) = EndFile::read(&disk, &peer).expect("read");
+    let mut record = record.expect("intact");
     let last = record.end.last[&0];
     record.missing.entry(0).or_default().in_doubt = Some(EntryId { index: last.index + 1, ..last });
-    EndFile::create(&disk, &peer, &record).expect("written");
+    EndFile::create(&disk, &peer, &record, &outlines).expect("written");
     cluster.start(2, 0).await;
     cluster.start(3, 0).await;
     // Longer than an election takes.
@@ -323,12 +358,13 @@ async fn power_loss_at_any_step_of_a_repair_forgets_no_missing_entry() {
         [Damage::Flip, Damage::Cut].into_iter().flat_map(|kind| (0..50).map(move |at| (kind, at)))
     {
         let files = ten_commits().await;
+        remove_outlines(&files, 1);
         damage(&files, kind, 8);
         files.open(&segments(&files)[0].0).and_then(|file| file.sync_all()).expect("synced");
         let config = JournalConfig { peers: vec![2, 3], may_repair: true, ..config(1) };
-        let open = || crate::log::Log::open(Arc::new(files.clone()), config.log_config(2));
+        let open = || Log::open(Arc::new(files.clone()), config.log_config(2));
         files.lose_power_after(operations);
-        open().iter().for_each(crate::log::Log::close);
+        open().iter().for_each(Log::close);
         files.crash(operations);
         let log = open().expect("opens");
         let indexes = [log.bounds(0).1, log.missing(0).and_then(|one| one.lost)];
@@ -400,4 +436,111 @@ async fn node_stops_if_the_leader_has_replaced_its_committed_entries() {
     let failure = cluster.running[2].0.failure();
     until("the node stops", || matches!(*failure.borrow(), Some(LogFailure::Mismatch(_)))).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_starts_without_a_stored_entry_and_only_its_readers_fail() {
+    for kind in DAMAGES {
+        let files = ten_commits().await;
+        damage(&files, kind, 6);
+        for end in 5..7 {
+            let opened = open(&files, with_storage(10, Some(10)), &[(0, 5), (1, 5)]).await;
+            let (node, _) = opened.unwrap_or_else(|error| panic!("{kind:?}: {error}"));
+            let leadership = within(journal(&node, FIRST).lead()).await.expect("leads");
+            assert_eq!((leadership.position.0, leadership.last_commit.0), (end, BASE + 10));
+            let read = async |after| {
+                let entries = within(node.read_committed(FIRST, Position(after))).await?;
+                Ok::<_, ReadError>(
+                    entries.iter().map(|(position, _)| position.0).collect::<Vec<_>>(),
+                )
+            };
+            if matches!(kind, Damage::Flip) {
+                assert_eq!(read(2).await, Err(ReadError::Trimmed));
+                assert_eq!(read(3).await, Ok((4..=end).collect()));
+                assert_eq!(read(1).await, Ok(vec![2]));
+            }
+            within(journal(&node, FIRST).append(ceiling(BASE + 100))).await.expect("appended");
+            node.shutdown().await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hole_that_storage_lacks_is_refused_by_a_single_node() {
+    let files = ten_commits().await;
+    damage(&files, Damage::Flip, 6);
+    let open =
+        || Log::open(Arc::new(files.clone()), config(1).log_config(2)).map(|log| log.close());
+    assert!(matches!(open(), Err(OpenError::Corrupt { .. })));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            Mutation::PassUnstoredHole.inject();
+            assert!(open().is_ok());
+        });
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_all_lack_another_entry_repair_each_other() {
+    let run = |(stored, is_outlined): (u64, bool)| async move {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        cluster.stop().await;
+        for (number, disk) in (1..).zip(&cluster.disks) {
+            if !is_outlined {
+                remove_outlines(disk, number);
+            }
+            damage(disk, Damage::Flip, 5 * number);
+        }
+        for _ in 0..2 {
+            cluster.stop().await;
+            for number in 1..=3 {
+                cluster.start(number, stored).await;
+            }
+        }
+        cluster.heal(stored, 20).await;
+        for (node, _) in &cluster.running {
+            until("all is applied", || node.end(FIRST) == Some(Position(20))).await;
+            let read = node.read_after(FIRST, Position(0)).expect("readable").expect("retained");
+            assert_eq!(read.len(), 20);
+        }
+        cluster.stop().await;
+    };
+    futures::future::join_all([(0, false), (0, true), (20, true)].map(run)).await;
+}
+
+/// Entries 1 and 2 of term 1 were replaced by those of term 2. The truncation and the new entry 1 are gone.
+#[test]
+fn entries_of_different_leaders_are_neither_joined_nor_confused() {
+    let (id, files) = (|term, index| EntryId { term, index }, SimulatedFiles::new());
+    let config = JournalConfig { peers: vec![2, 3], may_repair: true, ..config(1) };
+    let open = || Log::open(Arc::new(files.clone()), config.log_config(1)).expect("opens");
+    let entries = |ids: &[EntryId]| {
+        let entry = |&id| LogEntry { id, payload: "x".into(), decoded: None, reservation: None };
+        ids.iter().map(entry).collect()
+    };
+    let log = open();
+    log.append(0, entries(&[id(1, 0), id(1, 1), id(1, 2)]), Box::new(drop));
+    log.truncate(0, Some(id(1, 0))).expect("truncated");
+    log.append(0, entries(&[id(2, 1), id(2, 2), id(2, 3)]), Box::new(drop));
+    log.close();
+    let (path, bytes) = segments(&files).remove(0);
+    let places = crate::log::record_places(&path, &bytes);
+    let at = places.iter().position(|it| it.entry == Some((0, id(2, 1)))).expect("written");
+    for place in &places[at - 1..=at] {
+        files.flip_bit(&path, place.bytes.start as u64, 0);
+    }
+    let log = open();
+    assert_eq!(log.bounds(0).1, Some(id(1, 1)));
+    assert_eq!(log.wanted_for(0, id(2, 3)), Some(vec![id(2, 2), id(2, 1), id(2, 0)]));
+    let known = |ids: &[EntryId]| log.copies(0, ids).iter().map(|it| it.id).collect::<Vec<_>>();
+    assert_eq!(known(&[id(2, 1), id(2, 3)]), [id(2, 3)]);
+    Mutation::HideKeptEntries.inject();
+    assert!(known(&[id(2, 3)]).is_empty());
+    Mutation::CopyByIndex.inject();
+    assert_eq!(known(&[id(2, 1)]), [id(2, 1)]);
+    log.close();
+    Mutation::JoinAnyEntry.inject();
+    let log = open();
+    assert_eq!(log.bounds(0).1, Some(id(2, 3)));
+    log.close();
 }

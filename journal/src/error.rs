@@ -74,6 +74,9 @@ pub enum LogFailure {
     Consensus { journal: u32, reason: String },
     #[error(transparent)]
     Mismatch(Mismatch),
+    /// The node must start again, so that recovery rebuilds a log.
+    #[error("this node {reason} in journal {journal}, and restarts")]
+    Restart { journal: u32, reason: &'static str },
     /// A thread or task of the journals has panicked.
     #[error("{part} has panicked")]
     Panicked { part: &'static str },

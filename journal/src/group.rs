@@ -14,6 +14,7 @@
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
 //! | [`forwarding`] | lets a learner fetch its entries within its region |
 //! | `elections` | keeps a node that has lost entries from electing a shorter log |
+//! | [`repair`] | fetches damaged entries from any node |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
 //! | `lost_voters` | restores a quorum after half of the voters are lost |
 
@@ -27,6 +28,7 @@ mod heartbeats;
 pub(crate) mod lost_voters;
 pub mod network;
 pub(crate) mod pacing;
+pub mod repair;
 pub(crate) mod state_machine;
 pub(crate) mod storage;
 mod tasks;

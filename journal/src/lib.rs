@@ -18,6 +18,7 @@
 //! - [`following`] serves a node that is outside a group and receives its entries by stream.
 //! - [`membership`] changes voters and learners, and [`recovery`] rewrites the log after a quorum
 //!   is lost.
+//! - `damage` is what the caller must do so that a damaged entry stays a mere hole.
 //! - `agreement` checks the log against storage, and [`reset`] replaces a WAL that no peer can repair.
 //!
 //! Upholds: D1 (an append is acknowledged after fsync on a quorum), D2 (an entry is one checksummed
@@ -25,6 +26,7 @@
 //! the effect of each failure.
 
 mod agreement;
+mod damage;
 #[cfg(test)]
 mod damage_tests;
 pub mod error;

@@ -21,7 +21,8 @@
 //! - A completion with `Ok` means that the request is durable, as are all earlier requests of every
 //!   group.
 //! - A read returns a group's entries in order and verified by checksum, or an error that names the
-//!   damaged bytes.
+//!   damaged bytes. Such an entry is a [hole](holes) until a copy replaces it.
+//! - A segment is removed only when all its entries are purged, whether or not it is damaged.
 //! - After a failed write or fsync the contents of the disk are unknown. The WAL is then
 //!   *poisoned*: it acknowledges nothing more, and the process must exit and run recovery.
 //!
@@ -39,13 +40,16 @@
 
 pub(crate) mod end;
 pub(crate) mod format;
+pub(crate) mod holes;
 mod housekeeper;
 pub(crate) mod inventory;
 mod missing;
+pub(crate) mod outline;
 pub(crate) mod preflight;
 mod progress;
 pub(crate) mod recovery;
 pub(crate) mod repair;
+pub(crate) mod replace;
 mod retention;
 pub(crate) mod salvage;
 mod scrub;
@@ -63,6 +67,7 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -71,24 +76,27 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use protocol::journal::JournalEntry;
+use protocol::version::ActiveVersion;
 use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
 pub use self::end::end_file;
 pub use self::progress::LogProgress;
-pub use self::recovery::last_batch_offset;
+pub use self::recovery::{RecordPlace, last_batch_offset, record_places};
 pub use self::repair::Peers;
 pub use self::state::{Completion, EntryId, LogEntry, StoredVote};
 pub use self::task::DiskLatency;
 
-use self::end::{EndFile, EndRecord};
+use self::end::EndFile;
 use self::format::{RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, checksum};
+use self::outline::OutlineFile;
 use self::preflight::Expected;
 use self::progress::WriterProgress;
 use self::recovery::Recovered;
+use self::repair::Repaired;
 use self::state::{Cached, Group, LiveSegment, Request, Slot, Space, State};
 use self::task::WriterSignal;
-use self::writer::{Writer, WrittenSegment};
+use self::writer::{Record, Writer, WrittenSegment};
 use crate::error::{LogFailure, Mismatch, OpenError};
 
 /// The location and sizes of a WAL.
@@ -106,6 +114,8 @@ pub struct LogConfig {
     /// The number of groups for which the end file needs room.
     pub groups: usize,
     pub peers: Peers,
+    /// `None` stands for the latest.
+    pub version: Option<ActiveVersion>,
 }
 
 /// The upper limit on the space that each segment keeps free for votes, purge positions and
@@ -153,6 +163,11 @@ pub(crate) struct Shared {
     /// Notified when reserved space is released, and after each attempt to prepare a spare segment.
     pub space_changed: Notify,
     pub progress: WriterProgress,
+    /// Notified when a log gets a hole.
+    pub damage_found: Notify,
+    /// Makes the next record begin a new segment.
+    pub must_rotate: AtomicBool,
+    pub outlines: Mutex<OutlineFile>,
     pub failure: watch::Sender<Option<LogFailure>>,
 }
 
@@ -163,7 +178,9 @@ impl Shared {
 
     /// Stops the WAL permanently. All queued and future requests fail.
     pub fn poison(&self, failure: LogFailure) {
-        tracing::error!(%failure, "the WAL has stopped; no further commits are acknowledged");
+        if !matches!(failure, LogFailure::Restart { .. }) {
+            tracing::error!(%failure, "the WAL has stopped; no further commits are acknowledged");
+        }
         let queue = {
             let mut state = self.state.lock();
             state.failure = Some(failure.clone());
@@ -175,6 +192,7 @@ impl Shared {
                 Request::Append { done, .. }
                 | Request::Vote { done, .. }
                 | Request::Purge { done, .. }
+                | Request::Records { done, .. }
                 | Request::Snapshot { done, .. } => done(Err(failure.clone())),
                 Request::Truncate { .. } => {}
             }
@@ -230,21 +248,23 @@ impl Log {
             .segment_bytes
             .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
             .next_multiple_of(DATA_ALIGNMENT);
-        let (recovered, record) = repair::recover_or_repair(&*files, &config, expected)?;
-        Self::begin(files, config, recovered, record, latency)
+        let repaired = repair::recover_or_repair(&*files, &config, expected)?;
+        Self::begin(files, config, repaired, latency)
     }
 
     /// Makes the last recovered records durable, and starts a new segment after them.
     fn begin(
         files: Arc<dyn Files>,
         config: LogConfig,
-        recovered: Recovered,
-        mut record: EndRecord,
+        repaired: Repaired,
         latency: Option<DiskLatency>,
     ) -> Result<Log, OpenError> {
         let directory = &config.directory;
-        let (mut sequence, mut previous_end) = (0, 0);
-        if let Some(last) = recovered.segments.last() {
+        let Repaired { recovered, mut record, outlines, sequence, is_salvaged } = repaired;
+        let mut previous_end = 0;
+        if recovered.is_end_damaged {
+            previous_end = format::END_UNKNOWN;
+        } else if let Some(last) = recovered.segments.last() {
             let batch = &recovered.last_batch;
             last.file
                 .write_at(batch, last.end - batch.len() as u64)
@@ -255,15 +275,17 @@ impl Log {
                 .set_len(last.end)
                 .and_then(|()| last.file.sync_all())
                 .map_err(OpenError::files(&last.path, "shorten"))?;
-            (sequence, previous_end) = (last.sequence, last.end);
+            previous_end = last.end;
         }
-        let end_file = EndFile::create(&*files, &config, &record)
+        let end_file = EndFile::create(&*files, &config, &record, &outlines)
             .map_err(OpenError::files(end_file(directory), "write"))?;
         let groups = recovered.groups.iter();
         record.end.last =
             groups.filter_map(|(group, found)| Some((*group, found.last()?))).collect();
         record.end.has_losses = record.missing.values().any(|missing| missing.is_damage);
-        record.end.begin_segment(sequence + 1);
+        record.end.begin_segment(sequence);
+        let salvaged = recovered.groups.iter().filter(|_| is_salvaged);
+        let cuts = salvaged.map(|(group, found)| Record::cut(*group, found.last())).collect();
         let path = segment::spare_path(directory, 1);
         let metadata: BTreeMap<u32, state::GroupMetadata> = recovered
             .groups
@@ -276,11 +298,11 @@ impl Log {
         let least = snapshot_bytes + SEGMENT_BYTES_MIN;
         let spare = segment::prepare_first(&*files, &path, first.max(least), least)
             .map_err(OpenError::files(&path, "prepare"))?;
-        let header =
-            SegmentHeader { identity: config.identity, sequence: sequence + 1, previous_end };
+        let header = SegmentHeader { identity: config.identity, sequence, previous_end };
         let path = segment::activate(&*files, &config, &spare, header, &record.end)
             .map_err(OpenError::files(&path, "start"))?;
-        let (shared, written) = Self::shared(files, config, recovered, latency.is_some());
+        let outlines = end_file.outline_file(outlines);
+        let (shared, written) = Self::shared(files, config, recovered, outlines, latency.is_some());
         shared.state.lock().missing.clone_from(&record.missing);
         let mut writer = Writer {
             shared: shared.clone(),
@@ -299,7 +321,7 @@ impl Log {
             header_copy: 0,
         };
         writer.adopt_first(spare.file, path.clone(), header.sequence);
-        writer.write_checkpoint_now().map_err(|failure| match failure {
+        writer.write_checkpoint_now(cuts).map_err(|failure| match failure {
             LogFailure::Files { file, doing, error } => {
                 OpenError::Files { path: file, doing, error: io::Error::other(error) }
             }
@@ -318,12 +340,14 @@ impl Log {
         files: Arc<dyn Files>,
         config: LogConfig,
         recovered: Recovered,
+        outlines: OutlineFile,
         runs_as_task: bool,
     ) -> (Arc<Shared>, Vec<WrittenSegment>) {
         let mut segments = BTreeMap::new();
         let mut written = Vec::new();
         for segment in recovered.segments {
-            let live = LiveSegment { path: segment.path, file: segment.file, end: segment.end };
+            let (path, file, is_damaged) = (segment.path, segment.file, segment.is_damaged);
+            let live = LiveSegment { path, file, end: segment.end, is_damaged };
             segments.insert(segment.sequence, live);
             written.push(WrittenSegment {
                 sequence: segment.sequence,
@@ -332,8 +356,8 @@ impl Log {
             });
         }
         let groups = recovered.groups.into_iter().map(|(number, found)| {
-            let group = Group { metadata: found.metadata, first: found.first, slots: found.slots };
-            (number, group)
+            let recovery::RecoveredGroup { metadata, first, slots, holes, kept, .. } = found;
+            (number, Group { metadata, first, slots, holes, kept, blocked_at: None })
         });
         let state = State {
             groups: groups.collect(),
@@ -364,6 +388,9 @@ impl Log {
             ended: Condvar::new(),
             space_changed: Notify::new(),
             progress: WriterProgress::default(),
+            damage_found: Notify::new(),
+            must_rotate: AtomicBool::new(false),
+            outlines: Mutex::new(outlines),
             failure: watch::Sender::new(None),
         };
         (Arc::new(shared), written)
@@ -423,6 +450,8 @@ impl Log {
         let next = keep.map_or(0, |keep| keep.index + 1);
         let count = next.saturating_sub(target.first).min(target.slots.len() as u64);
         let dropped: Vec<Slot> = target.slots.drain(count as usize..).collect();
+        target.holes.split_off(&next);
+        target.kept.split_off(&next);
         state.uncache(dropped);
         state.queue.push_back(Request::Truncate { group, keep });
         drop(guard);
@@ -459,6 +488,8 @@ impl Log {
             target.first = target.first.max(upto.index + 1);
         }
         target.metadata.purged = target.metadata.purged.max(Some(upto));
+        target.holes = target.holes.split_off(&target.first);
+        target.kept = target.kept.split_off(&target.first);
         state.uncache(dropped);
         drop(guard);
         self.request(group, done, |_, done| Request::Purge { group, upto, done });
@@ -519,34 +550,66 @@ impl Log {
         end: u64,
         bytes_max: u64,
     ) -> io::Result<Vec<LogEntry>> {
-        let mut found = Vec::new();
+        let (entries, error) = self.read_prefix(group, start..end, bytes_max);
+        error.map_or(Ok(entries), Err)
+    }
+
+    /// Like [`Log::read`], but stops before a damaged entry. Fails only if that is the first one.
+    pub(crate) fn read_intact(
+        &self,
+        group: u32,
+        indexes: Range<u64>,
+        bytes_max: u64,
+    ) -> io::Result<Vec<LogEntry>> {
+        let (entries, error) = self.read_prefix(group, indexes, bytes_max);
+        error.filter(|_| entries.is_empty()).map_or(Ok(entries), Err)
+    }
+
+    fn read_prefix(
+        &self,
+        group: u32,
+        indexes: Range<u64>,
+        bytes_max: u64,
+    ) -> (Vec<LogEntry>, Option<io::Error>) {
+        let (mut found, mut failed) = (Vec::new(), None);
         {
             let state = self.shared.state.lock();
-            let Some(target) = state.groups.get(&group) else { return Ok(Vec::new()) };
+            let Some(target) = state.groups.get(&group) else { return (Vec::new(), None) };
             let mut bytes = 0;
-            for index in start.max(target.first)..end.min(target.next()) {
+            for index in indexes.start.max(target.first)..indexes.end.min(target.next()) {
                 let slot = &target.slots[(index - target.first) as usize];
                 bytes += u64::from(slot.payload_bytes);
                 if bytes > bytes_max && !found.is_empty() {
                     break;
                 }
-                let id = EntryId { term: slot.term, index };
-                found.push(match (&slot.cached, state.segments.get(&slot.segment)) {
-                    (Some(cached), _) => EntryLocation::Cached(id, cached.clone()),
-                    (None, Some(segment)) => EntryLocation::Stored {
-                        id,
-                        file: segment.file.clone(),
-                        segment: slot.segment,
-                        offset: slot.offset,
-                        payload_bytes: slot.payload_bytes,
-                    },
-                    (None, None) => {
-                        return Err(io::Error::other("the entry's log segment is missing"));
-                    }
-                });
+                let Some(location) = state.locate(index, slot) else {
+                    let problem = format!("entry {index} of the WAL is damaged");
+                    failed = Some(io::Error::new(io::ErrorKind::InvalidData, problem));
+                    break;
+                };
+                found.push(location);
             }
         }
-        found.into_iter().map(|found| load(group, found)).collect()
+        let mut entries = Vec::with_capacity(found.len());
+        for location in found {
+            match self.load_or_note(group, location) {
+                Ok(entry) => entries.push(entry),
+                Err(error) => return (entries, Some(error)),
+            }
+        }
+        (entries, failed)
+    }
+
+    /// Loads an entry, and makes it a hole if it is damaged.
+    fn load_or_note(&self, group: u32, location: EntryLocation) -> io::Result<LogEntry> {
+        let EntryLocation::Stored { id, segment, offset, .. } = location else {
+            return load(group, location);
+        };
+        load(group, location).inspect_err(|error| {
+            if holes::is_damaged(error) {
+                self.note_hole(group, id, (segment, offset));
+            }
+        })
     }
 
     /// A watch channel whose value becomes `Some` when the WAL has failed permanently.
@@ -603,6 +666,17 @@ impl Log {
 const DATA_ALIGNMENT: u64 = 4096;
 
 impl State {
+    /// Where the entry at `index` is; `None` for a hole that recovery has found.
+    fn locate(&self, index: u64, slot: &Slot) -> Option<EntryLocation> {
+        let Slot { term, segment, offset, payload_bytes, .. } = *slot;
+        let id = EntryId { term, index };
+        if let Some(cached) = &slot.cached {
+            return Some(EntryLocation::Cached(id, cached.clone()));
+        }
+        let file = self.segments.get(&segment).filter(|_| offset != 0)?.file.clone();
+        Some(EntryLocation::Stored { id, file, segment, offset, payload_bytes })
+    }
+
     fn refusal(&self) -> Option<LogFailure> {
         match &self.failure {
             Some(failure) => Some(failure.clone()),
@@ -615,7 +689,7 @@ impl State {
 impl Writer {
     /// Registers the segment that was created at startup.
     fn adopt_first(&mut self, file: Arc<dyn File>, path: PathBuf, sequence: u64) {
-        let live = LiveSegment { path, file, end: format::DATA_START };
+        let live = LiveSegment { path, file, end: format::DATA_START, is_damaged: false };
         self.shared.state.lock().segments.insert(sequence, live);
         let highest = BTreeMap::new();
         self.segments.push(WrittenSegment { sequence, has_checkpoint: false, highest });
@@ -657,7 +731,7 @@ fn load(group: u32, found: EntryLocation) -> io::Result<LogEntry> {
             let count = file.read_at(&mut bytes, u64::from(offset))?;
             let header = RecordHeader::decode(segment, &bytes).filter(|header| {
                 count == bytes.len()
-                    && header.kind == RecordKind::Entry
+                    && matches!(header.kind, RecordKind::Entry | RecordKind::Copy)
                     && (header.group, header.term, header.index) == (group, id.term, id.index)
                     && header.payload_crc == checksum(segment, &bytes[RECORD_HEADER_BYTES..])
             });

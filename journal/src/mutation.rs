@@ -15,6 +15,17 @@ pub enum Mutation {
     DoubtForever,
     SkipStorageCheck,
     CountLearner,
+    IgnoreOutline,
+    JoinAnyEntry,
+    DiscardKeptEntries,
+    HideKeptEntries,
+    CopyByIndex,
+    LeaveHoles,
+    PassUnstoredHole,
+    WaitForLeader,
+    WaitForUncommitted,
+    GiveUpLostEntries,
+    NeverAbandon,
 }
 
 thread_local! {

@@ -15,6 +15,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{Journal, JournalSink, Position};
+use protocol::version::ActiveVersion;
 use runtime::files::Files;
 use tokio::sync::watch;
 
@@ -29,6 +30,7 @@ use crate::group::forwarding::Forwarding;
 use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
 use crate::group::pacing::{self, Pace, Responses};
+use crate::group::repair::{Repair, Search};
 use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
@@ -79,6 +81,7 @@ pub struct JournalConfig {
     /// The latest entry of each journal that a peer has [reported](Node::entry_for) at this start. This
     /// node helps to elect no shorter log, unless a leader or all voters prove the entry uncommitted.
     pub peer_entries: BTreeMap<JournalId, EntryId>,
+    pub version: ActiveVersion,
     /// The journals stop if their commits differ from these.
     pub stored: StoredCommits,
     pub segment_bytes: u64,
@@ -125,6 +128,7 @@ impl JournalConfig {
             peers: Vec::new(),
             may_repair: false,
             peer_entries: BTreeMap::new(),
+            version: ActiveVersion::latest(),
             stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
             cache_bytes: 16 << 20,
@@ -148,8 +152,8 @@ impl JournalConfig {
             (false, false) => Peers::CannotRepair,
             (false, true) => Peers::CanRepair,
         };
-        let directory = self.directory.clone();
-        LogConfig { directory, identity, segment_bytes, cache_bytes, node, groups, peers }
+        let (directory, version) = (self.directory.clone(), Some(self.version.clone()));
+        LogConfig { directory, identity, segment_bytes, cache_bytes, node, groups, peers, version }
     }
 }
 
@@ -163,6 +167,7 @@ pub(crate) struct RunningGroup {
     handle: Arc<JournalHandle>,
     pub elections: Arc<Elections>,
     pub stored: StoredPrefix,
+    pub search: watch::Receiver<Search>,
 }
 
 /// The journals of a node.
@@ -258,6 +263,7 @@ impl Node {
         let network = GroupNetwork {
             transport: transport.clone(),
             journal,
+            log: self.log.clone(),
             lost_voters: lost_voters.clone(),
             reading_nodes: config.reading_nodes.clone(),
             responses: Arc::new(Responses::new(self.pace.clone())),
@@ -286,6 +292,17 @@ impl Node {
             config.candidacy,
             elections.clone(),
         ));
+        let repair = Repair {
+            raft: raft.clone(),
+            log: self.log.clone(),
+            journal,
+            transport: transport.clone(),
+            machine: shared.clone(),
+            peers: config.peers.clone(),
+            search: watch::Sender::default(),
+        };
+        let search = repair.search.subscribe();
+        runtime::spawn(repair.run(self.closing.subscribe()));
         let notices =
             EarlyCommit::start(raft.clone(), journal, self.log.clone(), transport, config);
         self.receiver.notices.lock().insert(journal, notices);
@@ -303,6 +320,7 @@ impl Node {
             handle: Arc::new(handle),
             elections,
             stored,
+            search,
         };
         self.running.insert(journal, running);
         Ok(())
@@ -421,8 +439,12 @@ impl Node {
             // An error means that the group has already stopped.
             let _ = raft.shutdown().await;
         }
-        let log = self.log.clone();
-        let _ = runtime::spawn_blocking(move || log.close()).await;
+        let (log, outlines) = (self.log.clone(), self.outlines());
+        let close = move || {
+            log.close();
+            crate::damage::save_outlines(&log, outlines, true);
+        };
+        let _ = runtime::spawn_blocking(close).await;
     }
 }
 

@@ -11,7 +11,9 @@ use protocol::journal::{BoxFuture, JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::group::repair::Search;
 use crate::group::types::from_log_entry;
+use crate::log::holes::is_damaged;
 use crate::node::Node;
 
 /// The maximum number of bytes that one read returns. A read returns at least one entry, even if
@@ -76,6 +78,13 @@ impl PositionIndex {
         }
     }
 
+    /// The indexes of Raft's own entries after `index`.
+    pub fn own_after(&self, index: u64) -> Vec<u64> {
+        let indexes =
+            self.offsets.iter().map(|(position, offset)| position.0.wrapping_add(*offset));
+        indexes.filter(|own| *own > index).collect()
+    }
+
     pub fn end(&self) -> Position {
         Position(self.offsets.back().map_or(0, |(_, offset)| self.last_index.wrapping_sub(*offset)))
     }
@@ -118,7 +127,7 @@ impl Node {
             position.max(delivered).0
         ));
         if position < end {
-            match self.read_after(journal, position) {
+            match self.read_repaired(journal, position).await {
                 Ok(Some(entries)) => return Ok(entries),
                 Ok(None) => missing = ReadError::Trimmed,
                 Err(error) => {
@@ -136,6 +145,38 @@ impl Node {
                 Ok(entries)
             }
             Some(_) | None => Err(missing),
+        }
+    }
+
+    /// Like [`Node::read_after`], but waits while the members are searched for a damaged entry. One that
+    /// none of them has counts as trimmed.
+    async fn read_repaired(
+        &self,
+        journal: JournalId,
+        position: Position,
+    ) -> io::Result<Option<Entries>> {
+        let error = match self.read_after(journal, position) {
+            Err(error) if is_damaged(&error) && self.log.may_copy() => error,
+            read => return read,
+        };
+        let Some(mut search) = self.running.get(&journal).map(|it| it.search.clone()) else {
+            return Err(error);
+        };
+        // The round that is running may have begun before the damage was found.
+        let awaited = search.borrow_and_update().round + 2;
+        loop {
+            let Search { round, is_exhausted } = *search.borrow_and_update();
+            match self.read_after(journal, position) {
+                Err(error) if round >= awaited && is_exhausted => {
+                    tracing::error!(
+                        %journal, position = position.0 + 1, %error,
+                        "a backup, a standby or a replication slot needs an entry of which no node has an intact copy"
+                    );
+                    return Ok(None);
+                }
+                Err(error) if round < awaited => search.changed().await.map_err(|_| error)?,
+                read => return read,
+            }
         }
     }
 
@@ -163,7 +204,8 @@ impl Node {
     pub fn block_on<T>(&self, read: impl Future<Output = T>) -> T {
         let mut read = std::pin::pin!(read);
         read.as_mut().now_or_never().unwrap_or_else(|| {
-            let runtime = self.remote.get().expect("only a remote read waits").runtime();
+            let runtime =
+                self.remote.get().expect("only a remote read or a repair waits").runtime();
             tokio::task::block_in_place(|| runtime.block_on(read))
         })
     }
@@ -177,7 +219,7 @@ impl Node {
     ) -> io::Result<Option<Entries>> {
         let running = self.running.get(&journal).ok_or(io::ErrorKind::NotFound)?;
         let Some(indexes) = running.machine.indexes_after(position) else { return Ok(None) };
-        let read = self.log.read(journal.0, indexes.start, indexes.end, READ_BYTES)?;
+        let read = self.log.read_intact(journal.0, indexes.clone(), READ_BYTES)?;
         if !indexes.is_empty() && read.first().map(|entry| entry.id.index) != Some(indexes.start) {
             return Ok(None);
         }

@@ -33,7 +33,7 @@ use crate::error::{LogFailure, OpenError};
 use crate::group::state_machine::MachineState;
 use crate::group::types::{Entry, Proposal, from_log_entry, log_id, to_log_entry};
 use crate::log::inventory::Inventory;
-use crate::log::recovery::recover;
+use crate::log::salvage::Salvaged;
 use crate::log::{Completion, EntryId, Log, LogEntry, StoredVote};
 use crate::node::{JournalConfig, Node};
 
@@ -220,7 +220,8 @@ pub fn trimmed_positions(
     files: &dyn Files,
     config: &JournalConfig,
 ) -> Result<BTreeMap<JournalId, Position>, OpenError> {
-    let groups = recover(&Inventory::read(files, &config.log_config(0))?)?.groups.into_iter();
+    let inventory = Inventory::read(files, &config.log_config(0))?;
+    let groups = Salvaged::read(&inventory)?.recovered.groups.into_iter();
     let positions = groups.filter_map(|(group, found)| {
         Some((JournalId(group), MachineState::decode(&found.metadata.snapshot?).ok()?.position))
     });
@@ -293,6 +294,8 @@ impl StoppedLog {
         };
         entries.push(to_log_entry(configuration).map_err(io::Error::other)?);
         let vote = StoredVote { term: takeover.term, node: takeover.voter, committed: false };
+        // The outline has the last commit of the unedited entries.
+        log.update_outlines(|outlines| drop(outlines.groups.remove(&group)))?;
         durably(|done| log.save_vote(group, vote, done))?;
         log.truncate(group, after)?;
         durably(|done| log.append(group, entries, done))

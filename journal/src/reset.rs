@@ -18,7 +18,9 @@ use crate::group::state_machine::MachineState;
 use crate::group::types::{StoredMembership, from_log_entry, log_id};
 use crate::log::end::{EndFile, EndRecord};
 use crate::log::inventory::Inventory;
-use crate::log::salvage::{Salvaged, replace_wal};
+use crate::log::outline::{Outline, Outlines};
+use crate::log::replace::replace_wal;
+use crate::log::salvage::Salvaged;
 use crate::log::state::GroupMetadata;
 use crate::log::{EntryId, LogConfig, LogEntry, Peers, StoredVote, recovery, repair};
 use crate::recovery::{Extent, cut_entry};
@@ -36,11 +38,17 @@ struct Continuation {
     /// Whether the log overlaps storage and has the same commits.
     agrees: bool,
     is_short: bool,
+    /// Whether the entries end at a hole that storage lacks.
+    has_lost_entry: bool,
 }
 
 impl Continuation {
-    fn read(salvaged: &Salvaged, stored: StoredPrefix) -> io::Result<Continuation> {
-        let group = salvaged.groups.get(&stored.journal.0);
+    fn read(
+        salvaged: &Salvaged,
+        outline: Option<&Outline>,
+        stored: StoredPrefix,
+    ) -> io::Result<Continuation> {
+        let group = salvaged.recovered.groups.get(&stored.journal.0);
         let snapshot = group.and_then(|group| group.metadata.snapshot.as_deref());
         let state = snapshot.map(MachineState::decode).transpose()?.unwrap_or_default();
         let MachineState { mut position, mut ceiling, mut last_commit, .. } = state;
@@ -48,16 +56,30 @@ impl Continuation {
         let mut agrees =
             position <= stored.position && stored.check_commit(position, last_commit).is_ok();
         let (mut entries, mut commits, mut last_stored) = (Vec::new(), Vec::new(), last_commit);
-        for entry in salvaged.entries(stored.journal.0) {
-            let entry = entry?;
+        // The last commit is unknown after a hole.
+        let (mut is_last_known, mut has_lost_entry) = (true, false);
+        for read in salvaged.recovered.entries(stored.journal.0, 0) {
+            let (index, entry) = read?;
+            let Some(entry) = entry else {
+                let outline = outline.expect("only an outlined entry is a hole");
+                if outline.position_at(index) > stored.position {
+                    has_lost_entry = true;
+                    break;
+                }
+                (position, is_last_known) = (outline.position_at(index), false);
+                ceiling = ceiling.max(outline.applied.ceiling);
+                continue;
+            };
             let decoded = from_log_entry(entry.clone()).map_err(io::Error::other)?;
             let EntryPayload::Normal(proposal) = decoded.payload else { continue };
             position.0 += 1;
-            agrees &= stored.check_entry(position, &proposal.entry, Some(last_commit)).is_ok();
+            let previous = Some(last_commit).filter(|_| is_last_known);
+            agrees &= stored.check_entry(position, &proposal.entry, previous).is_ok();
             match &*proposal.entry {
                 JournalEntry::Ceiling(new) => ceiling = ceiling.max(*new),
                 JournalEntry::Transactions(all) => {
                     last_commit = all.last().map_or(last_commit, |last| last.tau_commit);
+                    is_last_known |= !all.is_empty();
                     let times = all.iter().map(|one| one.tau_commit);
                     commits.extend(times.filter(|tau| agrees && *tau > stored.watermark));
                 }
@@ -67,6 +89,9 @@ impl Continuation {
             } else if agrees {
                 entries.push(entry);
             }
+        }
+        if !is_last_known {
+            last_commit = last_commit.max(stored.head.unwrap_or_default());
         }
         let extent = Extent { end: position, last_committed: last_commit, uncommitted: Vec::new() };
         let is_short = stored.check_end(&extent).is_err();
@@ -81,6 +106,7 @@ impl Continuation {
             commits,
             agrees,
             is_short,
+            has_lost_entry,
         })
     }
 }
@@ -112,8 +138,9 @@ impl Reset {
         let inventory = Inventory::read(files, &config)?;
         let (recovered, salvaged) =
             (recovery::recover(&inventory).ok(), Salvaged::read(&inventory)?);
-        let read =
-            journals.iter().map(|(id, at)| Continuation::read(&salvaged, stored.of(*id, *at)));
+        let prefixes: Vec<_> = journals.iter().map(|(id, at)| stored.of(*id, *at)).collect();
+        let outline = |one: &StoredPrefix| inventory.outlines.groups.get(&one.journal.0);
+        let read = prefixes.iter().map(|one| Continuation::read(&salvaged, outline(one), *one));
         let journals: Vec<Continuation> =
             read.collect::<io::Result<_>>().map_err(OpenError::files(&config.directory, "read"))?;
         if stored.watermark == Timestamp::ZERO {
@@ -121,23 +148,27 @@ impl Reset {
             journals.iter().try_for_each(|one| one.stored.check_start(one.trimmed))?;
         }
         let record = inventory.ends.file.clone().unwrap_or_default();
-        let end = inventory.ends.confirmed().filter(|end| end.written >= salvaged.end);
+        let end = inventory.ends.confirmed().filter(|end| end.written >= salvaged.recovered.end());
         let is_incomplete = |one: &&Continuation| {
             let group = one.stored.journal.0;
             let has_all =
                 end.is_some_and(|end| salvaged.last(group) >= end.last.get(&group).copied());
-            !one.agrees || config.peers != Peers::None || recovered.is_none() && !has_all
+            !one.agrees
+                || one.has_lost_entry && recovered.is_none()
+                || config.peers != Peers::None
+                || recovered.is_none() && !has_all
         };
         let complete_until = |one: &Continuation| *one.commits.last().unwrap_or(&stored.watermark);
         let cut = journals.iter().filter(is_incomplete).map(complete_until).min();
         let is_needed = cut.is_some()
             || journals.iter().any(|one| one.is_short)
-            || recovered.is_none_or(|found| repair::check_end(&inventory, &found).is_err());
+            || repair::recover_whole(&inventory).is_err()
+                && !repair::is_harmless(&inventory, &salvaged, &prefixes);
         let cut = cut.unwrap_or(Timestamp::MAX);
         let commits = journals.iter().flat_map(|one| one.commits.iter().copied());
         let dropped_commits = commits.clone().filter(|tau| *tau > cut).count();
         let kept_until = commits.filter(|tau| *tau <= cut).fold(stored.watermark, Ord::max);
-        let votes = salvaged.groups.values().filter_map(|group| group.metadata.vote);
+        let votes = salvaged.recovered.groups.values().filter_map(|group| group.metadata.vote);
         let term =
             votes.chain(record.votes.into_values()).fold(0, |most, vote| vote.term.max(most));
         let term = term + 1;
@@ -167,7 +198,7 @@ impl Reset {
                 entries.push((group, cut_entry(entry, cut)?));
             }
         }
-        replace_wal(files, &config, &inventory, &metadata, entries.into_iter().map(Ok), false)?;
-        EndFile::create(files, &config, &EndRecord::default()).map(drop)
+        replace_wal(files, &config, &inventory, &metadata, entries)?;
+        EndFile::create(files, &config, &EndRecord::default(), &Outlines::default()).map(drop)
     }
 }

@@ -435,6 +435,9 @@ impl Member {
                     let platform = &*self.context.platform;
                     startup::open_failed(&found.clone().into(), self.membership(), platform)
                 }
+                Ok(Some(reason @ journal::LogFailure::Restart { .. })) => {
+                    NodeError::Restart(reason.to_string())
+                }
                 Ok(Some(reason)) => NodeError::Failed(format!("the journal failed: {reason}")),
                 _ => NodeError::Failed("the journal has stopped".to_owned()),
             },

@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::Arc;
 
-use openraft::{EntryPayload, RaftLogReader};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
@@ -87,6 +87,25 @@ impl Feed {
         }
     }
 
+    /// Like [`Feed::push`], for an entry that is a hole. The backlog waits for its repair.
+    pub fn push_hole(self: &Arc<Feed>, index: u64, position: Position) {
+        let state = &mut *self.state.lock();
+        match &mut state.backlog {
+            _ if position <= state.delivered => {}
+            Some(backlog) => backlog.last = index,
+            None => {
+                state.backlog = Some(Backlog { first: index, last: index });
+                runtime::spawn(self.clone().catch_up());
+            }
+        }
+    }
+
+    /// Whether the next entry to deliver is a hole.
+    pub fn is_blocked(&self) -> bool {
+        let backlog = self.state.lock().backlog;
+        backlog.is_some_and(|backlog| self.log.log.is_hole(self.log.group, backlog.first))
+    }
+
     /// Delivers consecutive entries from a stream. Returns `false` and delivers nothing if the local
     /// log has the next entries, or if entries are missing before these.
     pub fn push_streamed(&self, mut entries: Entries) -> bool {
@@ -121,14 +140,15 @@ impl Feed {
 
     async fn catch_up(self: Arc<Feed>) {
         let _guard = self.log.log.stop_on_panic("the delivery of a journal's backlog");
-        let mut log = self.log.clone();
+        let log = &self.log;
         loop {
             match self.sink.back_pressure(self.journal) {
                 Some(drained) => drained.await,
                 None => tokio::task::yield_now().await,
             }
             let Some(backlog) = self.state.lock().backlog else { return };
-            let read = log.limited_get_log_entries(backlog.first, backlog.last + 1).await;
+            let read = log.read_or_wait(backlog.first, backlog.last + 1).await;
+            let Some(read) = read.transpose() else { continue };
             if let Err(error) = self.deliver_backlog(backlog.first, read) {
                 let (journal, reason) = (self.journal.0, error.to_string());
                 return log.log.stop(LogFailure::Consensus { journal, reason });

@@ -9,13 +9,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use openraft::base::{BoxFuture as RaftFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::{EntryPayload, OptionalSend, Raft};
@@ -33,11 +33,13 @@ use super::forwarding::{Forwarding, Omitted, Outgoing};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
 use super::pacing::Responses;
+use super::repair::LogStatus;
 use super::state_machine::StateMachine;
-use super::types::{Entry, JournalTypes, SnapshotMeta, Vote};
+use super::types::{Entry, JournalTypes, SnapshotMeta, Vote, is_placeholder, log_id};
 use crate::error::Mismatch;
-use crate::log::Log;
+use crate::log::holes::EntryCopy;
 use crate::log::space::Reservation;
+use crate::log::{EntryId, Log};
 
 /// The delay before reporting a node as unreachable. openraft retries immediately, and would
 /// otherwise spin.
@@ -60,6 +62,10 @@ pub enum GroupRequest {
     Transfer(TransferLeaderRequest<JournalTypes>),
     /// A learner asks a member in its region for the entries that the leader has left out.
     Fetch(Omitted),
+    /// Needs `Feature::WalHoles`.
+    Status,
+    /// Asks for the entries that the sender's log lacks. Needs `Feature::WalHoles`.
+    Copies(Vec<EntryId>),
 }
 
 /// The response to a [`GroupRequest`].
@@ -71,6 +77,8 @@ pub enum GroupResponse {
     Snapshot(SnapshotResponse<JournalTypes>),
     Transfer(TransferLeaderResponse<JournalTypes>),
     Fetched(Vec<Entry>),
+    Status(LogStatus),
+    Copies(Vec<EntryCopy>),
 }
 
 /// Why an RPC got no response. The target may still have executed it.
@@ -159,7 +167,10 @@ impl Receiver {
                 // A pre-vote changes nothing, and returns this node's vote and last entry.
                 let own =
                     raft.pre_vote(request).await.map_err(|error| failed(error.to_string()))?;
-                Ok(GroupResponse::Vote(VoteResponse::new(own.vote, own.last_log_id, false)))
+                // A peer must not give up an entry in doubt that this node is known to have had.
+                let lost = self.log.missing(journal.0).and_then(|missing| missing.lost);
+                let last = own.last_log_id.max(lost.map(log_id));
+                Ok(GroupResponse::Vote(VoteResponse::new(own.vote, last, false)))
             }
             GroupRequest::Transfer(_) if !may_lead(&self.log, journal) => {
                 Err(failed("this node's log lacks entries".to_owned()))
@@ -184,6 +195,15 @@ impl Receiver {
             GroupRequest::Fetch(omitted) => {
                 let read = omitted.read(&self.log, journal, &raft).await;
                 read.map(GroupResponse::Fetched).ok_or_else(|| failed("no such entries".to_owned()))
+            }
+            GroupRequest::Status => {
+                // openraft publishes its configuration before it answers its first request.
+                raft.is_initialized().await.map_err(|error| failed(error.to_string()))?;
+                Ok(GroupResponse::Status(LogStatus::of(&raft, &self.log, journal)))
+            }
+            GroupRequest::Copies(ids) => {
+                runtime::inline::hand_off().await;
+                Ok(GroupResponse::Copies(self.log.copies(journal.0, &ids)))
             }
         }
     }
@@ -305,6 +325,7 @@ pub(crate) type AppendResponses<'s> = RaftFuture<
 pub(crate) struct GroupNetwork {
     pub transport: Arc<dyn Transport>,
     pub journal: JournalId,
+    pub log: Log,
     pub lost_voters: LostVoters,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     pub forwarding: Arc<Forwarding>,
@@ -361,6 +382,17 @@ impl GroupPeer {
             _ => Err(unexpected().into()),
         }
     }
+}
+
+/// Turns an append of holes into the question whether the follower has them. If it does, replication
+/// goes on after them.
+fn ask_for_holes(
+    mut append: AppendEntriesRequest<JournalTypes>,
+) -> AppendEntriesRequest<JournalTypes> {
+    if append.entries.first().is_some_and(is_placeholder) {
+        append.prev_log_id = std::mem::take(&mut append.entries).pop().map(|last| last.log_id);
+    }
+    append
 }
 
 fn unexpected() -> Unreachable<JournalTypes> {
@@ -436,11 +468,32 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        let GroupNetwork { transport, journal, lost_voters, reading_nodes, forwarding, .. } =
-            &self.network;
-        if self.heartbeats.is_some() || lost_voters.includes(self.target) {
+        if self.heartbeats.is_some() || self.network.lost_voters.includes(self.target) {
             return stream_append_sequential(self, input, option);
         }
+        let (log, group) = (self.network.log.clone(), self.network.journal.0);
+        let opening = self.open_stream(input.map(ask_for_holes), option);
+        Box::pin(async move {
+            let responses = opening.await?.map(move |response| {
+                if let Ok(Err(StreamAppendError::Conflict(id))) = &response
+                    && log.is_hole(group, id.index)
+                {
+                    log.note_blocked(group, id.index);
+                }
+                response
+            });
+            let responses: BoxStream<'s, _> = Box::pin(responses);
+            Ok(responses)
+        })
+    }
+}
+
+impl GroupPeer {
+    fn open_stream<'s, S>(&'s mut self, input: S, option: RPCOption) -> AppendResponses<'s>
+    where
+        S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
+    {
+        let GroupNetwork { transport, journal, reading_nodes, forwarding, .. } = &self.network;
         let (reading_nodes, forwarding) = (reading_nodes.clone(), forwarding.clone());
         match transport.open_appends(self.target, *journal, option.soft_ttl()) {
             None => stream_append_sequential(self, input, option),

@@ -32,8 +32,11 @@ use tokio::sync::{Notify, watch};
 
 use super::feed::{Committed, Feed};
 use super::storage::GroupLog;
-use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership};
+use super::types::{CommittedLeader, JournalTypes, LogId, SnapshotMeta, StoredMembership, log_id};
+use crate::Mutation;
 use crate::agreement::StoredPrefix;
+use crate::log::EntryId;
+use crate::log::outline::Outline;
 use crate::reader::PositionIndex;
 
 /// The maximum number of trim points, the saved states up to which the log can be trimmed. When
@@ -113,15 +116,19 @@ struct TrimPoints {
     /// it.
     limit: Option<Position>,
     positions: PositionIndex,
-    /// The last applied configuration.
-    membership: StoredMembership,
+    /// The state after the last applied entry.
+    latest: MachineState,
+    /// Whether the next state becomes a trim point, whatever its distance from the last one.
+    is_due: bool,
+    /// The first trim point after a hole that is given up.
+    abandoned: Option<MachineState>,
 }
 
 impl StateMachineShared {
     /// Makes a Raft snapshot durable, unless a newer one is durable already. A newer one can exist
     /// because the state machine keeps running while a snapshot is built. In that time it may
     /// install the leader's snapshot and purge the log up to it.
-    async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
+    pub async fn save(&self, log: &GroupLog, state: &MachineState) -> Result<(), io::Error> {
         let mut saved = self.saved.lock().await;
         if state.applied >= *saved {
             log.save_snapshot(state.encode()?.into()).await?;
@@ -136,9 +143,11 @@ impl StateMachineShared {
     pub fn trim(&self, position: Position) -> Option<u64> {
         let trim_points = &mut *self.trim_points.lock();
         trim_points.requested = trim_points.requested.max(position);
-        let allowed = trim_points
-            .limit
-            .map_or(trim_points.requested, |limit| limit.min(trim_points.requested));
+        let (requested, abandoned) = (trim_points.requested, trim_points.abandoned.as_ref());
+        // A reader that needs an abandoned entry must not hold up a member.
+        let abandoned = abandoned.map(|state| state.position).filter(|at| *at <= requested);
+        let limit = trim_points.limit.map(|limit| limit.max(abandoned.unwrap_or_default()));
+        let allowed = limit.map_or(requested, |limit| limit.min(requested));
         trim_points.trim = trim_points.trim.max(allowed);
         let &MachineState { applied, position, .. } = trim_points.trimmable()?;
         trim_points.positions.forget_before(position);
@@ -166,20 +175,50 @@ impl StateMachineShared {
 
     /// The last applied configuration. Unlike the effective one, it is never rolled back.
     pub fn membership(&self) -> StoredMembership {
-        self.trim_points.lock().membership.clone()
+        self.trim_points.lock().latest.membership.clone()
     }
 
     /// Whether `node` votes in the last applied configuration.
     pub fn is_voter(&self, node: u64) -> bool {
-        let membership = &self.trim_points.lock().membership;
+        let membership = &self.trim_points.lock().latest.membership;
         membership.get_joint_config().iter().any(|voters| voters.contains(&node))
     }
 
     /// The log index of the applied configuration, if that has `node` as a voter or learner.
     pub fn member_since(&self, node: u64) -> Option<u64> {
-        let membership = &self.trim_points.lock().membership;
+        let membership = &self.trim_points.lock().latest.membership;
         membership.membership().get_node(&node)?;
         membership.log_id().as_ref().map(|id| id.index)
+    }
+
+    /// Gives up the entry at `hole`, or none. Returns `false` if it has not been applied.
+    pub fn abandon(&self, hole: Option<u64>) -> bool {
+        let trim_points = &mut *self.trim_points.lock();
+        trim_points.abandoned = None;
+        let Some(hole) = hole.filter(|_| !Mutation::NeverAbandon.is_active()) else { return true };
+        let is_past = |state: &&MachineState| state.applied.is_some_and(|id| id.index >= hole);
+        if !trim_points.states.iter().any(|state| is_past(&state)) && is_past(&&trim_points.latest)
+        {
+            trim_points.states.push_back(trim_points.latest.clone());
+        }
+        trim_points.abandoned = trim_points.states.iter().find(is_past).cloned();
+        trim_points.abandoned.is_some()
+    }
+
+    pub fn abandoned(&self) -> Option<MachineState> {
+        self.trim_points.lock().abandoned.clone()
+    }
+
+    /// The outline of the applied entries; `None` if the log does not have them all.
+    pub fn outline(&self, log: &GroupLog) -> Option<Outline> {
+        let (base, applied, own) = {
+            let trim_points = self.trim_points.lock();
+            let base = trim_points.states.front().filter(|it| it.position <= trim_points.trim)?;
+            let own = trim_points.positions.own_after(base.applied?.index);
+            (base.clone(), trim_points.latest.clone(), own)
+        };
+        let terms = log.log.terms(log.group, base.applied?.index, applied.applied?.index)?;
+        Some(Outline { base, applied, terms, own })
     }
 
     pub fn trim_limit(&self) -> Option<Position> {
@@ -230,10 +269,13 @@ impl TrimPoints {
         if let Some(id) = state.applied {
             self.positions.applied(state.position, id.index);
         }
-        if self.membership.log_id() != state.membership.log_id() {
-            self.membership.clone_from(&state.membership);
+        let latest = &mut self.latest;
+        (latest.applied, latest.position) = (state.applied, state.position);
+        (latest.ceiling, latest.last_commit) = (state.ceiling, state.last_commit);
+        if latest.membership.log_id() != state.membership.log_id() {
+            latest.membership.clone_from(&state.membership);
         }
-        let is_new_segment = segment > self.segment;
+        let is_due = std::mem::take(&mut self.is_due) || segment > self.segment;
         self.segment = self.segment.max(segment);
         let last = self.states.back().map_or(0, |last| last.position.0);
         assert!(last <= state.position.0, "trim points are in position order");
@@ -245,7 +287,7 @@ impl TrimPoints {
                 point.clone_from(state);
                 return;
             }
-            Some(_) if !is_new_segment && state.position.0 < last + self.stride => return,
+            Some(_) if !is_due && state.position.0 < last + self.stride => return,
             _ => {}
         }
         self.states.push_back(state.clone());
@@ -260,6 +302,13 @@ impl TrimPoints {
     }
 }
 
+/// The parts of the state that a hole may have changed, and that no later entry has set.
+#[derive(Default)]
+struct Unknown {
+    last_commit: bool,
+    membership: bool,
+}
+
 pub(crate) struct StateMachine {
     log: GroupLog,
     pub feed: Arc<Feed>,
@@ -268,6 +317,7 @@ pub(crate) struct StateMachine {
     /// is applied, and kept here until it is published in `shared.leadership`.
     term_start: Option<Leadership>,
     state: MachineState,
+    unknown: Unknown,
     pub shared: Arc<StateMachineShared>,
 }
 
@@ -299,22 +349,68 @@ impl StateMachine {
             applied: Notify::new(),
         };
         let feed = Feed::new(stored.journal, log.clone(), sink, stored.position);
-        Ok(StateMachine { log, feed, stored, term_start: None, state, shared: Arc::new(shared) })
+        let (shared, unknown) = (Arc::new(shared), Unknown::default());
+        Ok(StateMachine { log, feed, stored, term_start: None, state, unknown, shared })
     }
 
     /// Applies the entries that were committed before a restart. openraft could replay them itself,
     /// but it reads 64 entries at a time regardless of their size, which could use too much memory.
     pub async fn replay(&mut self) -> Result<(), io::Error> {
+        let GroupLog { log, group } = self.log.clone();
+        let Some(committed) = log.committed(group) else { return Ok(()) };
+        let holes = log.holes(group, 0, usize::MAX);
+        if let Some(outline) = log.outline(group).filter(|_| !holes.is_empty()) {
+            for hole in holes {
+                self.replay_before(hole.index).await?;
+                self.pass_hole(hole, &outline);
+            }
+            self.replay_before(outline.last().map_or(0, |id| id.index + 1)).await?;
+            (self.state, self.unknown) = (outline.applied, Unknown::default());
+            self.note_applied(None);
+        }
+        self.replay_before(committed.index + 1).await
+    }
+
+    async fn replay_before(&mut self, end: u64) -> Result<(), io::Error> {
         let mut log = self.log.clone();
-        let Some(committed) = log.log.committed(log.group) else { return Ok(()) };
         let first = self.state.applied.map_or(0, |id| id.index + 1);
         if log.log.segment_of(log.group, first).is_none() {
             // There is nothing to replay: either no entry follows the snapshot, or the log has a
             // gap after it, which openraft reports.
             return Ok(());
         }
-        let entries = log.entries_stream(first..=committed.index).await;
+        let entries = log.entries_stream(first..end).await;
         self.apply(Box::pin(entries.map_ok(|entry| (entry, None)))).await
+    }
+
+    /// Advances the state over an entry that cannot be read.
+    fn pass_hole(&mut self, id: EntryId, outline: &Outline) {
+        let (position, later) = (outline.position_at(id.index), &outline.applied);
+        if position > self.state.position {
+            // A higher ceiling only makes a new leader start later.
+            self.state.ceiling = self.state.ceiling.max(later.ceiling);
+            self.unknown.last_commit = true;
+            self.feed.push_hole(id.index, position);
+        } else {
+            self.unknown.membership =
+                later.membership.log_id().is_some_and(|it| it.index > id.index);
+            if !self.unknown.membership {
+                self.state.membership.clone_from(&later.membership);
+            }
+        }
+        (self.state.applied, self.state.position) = (Some(log_id(id)), position);
+        self.note_applied(None);
+    }
+
+    /// Records the last applied entry. A state with unknown parts cannot be a trim point.
+    fn note_applied(&self, segment: Option<u64>) {
+        let trim_points = &mut *self.shared.trim_points.lock();
+        if !self.unknown.last_commit && !self.unknown.membership {
+            trim_points.add(&self.state, segment);
+        } else if let Some(id) = self.state.applied {
+            trim_points.positions.applied(self.state.position, id.index);
+            trim_points.is_due = true;
+        }
     }
 
     /// Applies one Raft entry to the state. Returns the journal entry with its position, or `None`
@@ -342,6 +438,7 @@ impl StateMachine {
             EntryPayload::Blank => None,
             EntryPayload::Membership(membership) => {
                 self.state.membership = StoredMembership::new(Some(id), membership.clone());
+                self.unknown.membership = false;
                 None
             }
             EntryPayload::Normal(proposal) => {
@@ -353,6 +450,7 @@ impl StateMachine {
                     JournalEntry::Transactions(transactions) => {
                         let last = transactions.last().map_or(Timestamp::ZERO, |t| t.tau_commit);
                         self.state.last_commit = self.state.last_commit.max(last);
+                        self.unknown.last_commit &= transactions.is_empty();
                     }
                 }
                 let (position, entry) = (self.state.position, proposal.entry.clone());
@@ -393,13 +491,15 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.encoded.len();
                     let position = Position(self.state.position.0 + 1);
+                    let previous =
+                        Some(self.state.last_commit).filter(|_| !self.unknown.last_commit);
                     self.stored
-                        .check_entry(position, &proposal.entry, Some(self.state.last_commit))
+                        .check_entry(position, &proposal.entry, previous)
                         .map_err(|found| self.log.log.stop_for(found))?;
                 }
                 deliveries.extend(self.apply_entry(entry.log_id, &entry.payload));
                 let segment = self.log.log.segment_of(self.log.group, entry.log_id.index);
-                self.shared.trim_points.lock().add(&self.state, segment);
+                self.note_applied(segment);
                 responses.extend(responder.map(|responder| (responder, self.state.position)));
                 is_full = deliveries.len() >= DELIVERY_MAX || bytes >= DELIVERY_BYTES_MAX;
                 if !is_full {

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
@@ -13,14 +15,17 @@ use openraft::{EntryPayload, Membership, OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
 use super::types::{
-    Entry, JournalTypes, LogId, Vote, entry_id, from_log_entry, log_id, stored_vote, to_log_entry,
-    vote,
+    Entry, JournalTypes, LogId, Vote, entry_id, from_log_entry, log_id, placeholder, stored_vote,
+    to_log_entry, vote,
 };
 use crate::error::LogFailure;
-use crate::log::{Completion, Log};
+use crate::log::holes::is_damaged;
+use crate::log::{Completion, Log, LogEntry};
 
 /// The approximate maximum size of one read from the WAL.
 const READ_BYTES_MAX: u64 = 4 << 20;
+/// The pause after a read has met a hole.
+const HOLE_PAUSE: Duration = Duration::from_millis(50);
 
 /// One group's view of the shared WAL.
 #[derive(Clone)]
@@ -70,13 +75,35 @@ impl GroupLog {
         slot.is_some_and(|slot| slot.cached.is_none())
     }
 
-    fn entries(&self, start: u64, end: u64, bytes_max: u64) -> Result<Vec<Entry>, io::Error> {
-        let found = self.log.read(self.group, start, end, bytes_max)?;
-        let decoded = found.into_iter().map(from_log_entry);
-        decoded
-            .collect::<Result<_, _>>()
-            .map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
+    /// Reads entries from `start` on. If that one is a hole, returns `None` after a pause.
+    async fn read_or_pause(&self, start: u64, end: u64) -> io::Result<Option<Vec<Entry>>> {
+        let log = &self.log;
+        self.prepare_read(start).await;
+        let error = match log.read_intact(self.group, start..end, READ_BYTES_MAX) {
+            Ok(found) => return decode(found).map(Some),
+            Err(error) => error,
+        };
+        let may_repair = log.may_copy() && log.shared.has_peers.load(Ordering::Relaxed);
+        if !may_repair || !is_damaged(&error) || log.refusal().is_some() {
+            return Err(error);
+        }
+        tokio::time::sleep(HOLE_PAUSE).await;
+        Ok(None)
     }
+
+    /// Like `read_or_pause`, for a caller that cannot go on without the entry.
+    pub async fn read_or_wait(&self, start: u64, end: u64) -> io::Result<Option<Vec<Entry>>> {
+        let read = self.read_or_pause(start, end).await?;
+        if read.is_none() {
+            self.log.note_blocked(self.group, start);
+        }
+        Ok(read)
+    }
+}
+
+fn decode(found: Vec<LogEntry>) -> io::Result<Vec<Entry>> {
+    let decoded: Result<_, _> = found.into_iter().map(from_log_entry).collect();
+    decoded.map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
 }
 
 fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
@@ -99,8 +126,17 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         let (start, end) = bounds(range);
+        // At its start, openraft reads single applied entries for their ids.
+        let committed = self.log.committed(self.group);
+        if end.checked_sub(start) == Some(1)
+            && committed.is_some_and(|id| start <= id.index)
+            && let Some(id) = self.log.holes(self.group, start, 1).pop()
+            && id.index == start
+        {
+            return Ok(vec![placeholder(id)]);
+        }
         self.prepare_read(start).await;
-        self.entries(start, end, u64::MAX)
+        decode(self.log.read(self.group, start, end, u64::MAX)?)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -112,8 +148,18 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.prepare_read(start).await;
-        self.entries(start, end, READ_BYTES_MAX)
+        loop {
+            if let Some(entries) = self.read_or_pause(start, end).await? {
+                return Ok(entries);
+            }
+            // Only replication calls this, and the network sends no placeholder.
+            let holes = self.log.holes(self.group, start, (end - start) as usize);
+            let run = holes.into_iter().zip(start..).take_while(|(id, index)| id.index == *index);
+            let placeholders: Vec<Entry> = run.map(|(id, _)| placeholder(id)).collect();
+            if !placeholders.is_empty() {
+                return Ok(placeholders);
+            }
+        }
     }
 
     async fn entries_stream<RB>(
@@ -124,20 +170,23 @@ impl RaftLogReader<JournalTypes> for GroupLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(range);
-        self.prepare_read(start).await;
-        let reader = self.clone();
         // Read in chunks, because a long range may not fit in memory.
-        let pieces = futures::stream::unfold(start, move |start| {
-            let piece = match reader.entries(start, end, READ_BYTES_MAX) {
-                Ok(entries) if entries.is_empty() => None,
-                Ok(entries) => {
-                    let next = start + entries.len() as u64;
-                    Some((entries.into_iter().map(Ok).collect::<Vec<_>>(), next))
+        let pieces =
+            futures::stream::unfold((self.clone(), start), move |(log, start)| async move {
+                if start >= end {
+                    return None;
                 }
-                Err(error) => Some((vec![Err(error)], end)),
-            };
-            std::future::ready(piece)
-        });
+                let (piece, next) = match log.read_or_wait(start, end).await {
+                    Ok(Some(entries)) if entries.is_empty() => return None,
+                    Ok(entries) => {
+                        let entries = entries.unwrap_or_default();
+                        let next = start + entries.len() as u64;
+                        (entries.into_iter().map(Ok).collect(), next)
+                    }
+                    Err(error) => (vec![Err(error)], end),
+                };
+                Some((piece, (log, next)))
+            });
         Box::pin(futures::StreamExt::flat_map(pieces, futures::stream::iter))
     }
 }

@@ -131,6 +131,17 @@ impl<T: Send + 'static> Responder<JournalTypes, T> for Callback<T> {
     }
 }
 
+/// Stands for an entry that cannot be read. No node can decode it.
+pub(crate) fn placeholder(id: EntryId) -> Entry {
+    let entry = Arc::new(JournalEntry::Transactions(Vec::new()));
+    let proposal = Proposal { entry, encoded: Bytes::new(), reservation: None };
+    Entry { log_id: log_id(id), payload: EntryPayload::Normal(proposal) }
+}
+
+pub(crate) fn is_placeholder(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.encoded.is_empty())
+}
+
 pub(crate) fn entry_id(id: &LogId) -> EntryId {
     EntryId { term: id.leader_id.term, index: id.index }
 }

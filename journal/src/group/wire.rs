@@ -99,7 +99,7 @@ fn class(request: &GroupRequest) -> Class {
     match request {
         GroupRequest::Append(append) if !append.entries.is_empty() => Class::Journal,
         GroupRequest::Fetch(_) => Class::Journal,
-        GroupRequest::Snapshot { .. } => Class::Bulk,
+        GroupRequest::Snapshot { .. } | GroupRequest::Copies(_) => Class::Bulk,
         _ => Class::Control,
     }
 }

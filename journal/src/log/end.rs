@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use super::LogConfig;
 use super::format::{DATA_START, checksum};
 use super::missing::Missing;
+use super::outline::{OutlineFile, Outlines};
 use super::segment::read_around_errors;
 use super::state::{EntryId, StoredVote};
 
@@ -43,6 +44,8 @@ const UNSYNCED_COPY: usize = 2;
 /// The room for each group in a copy of the end file.
 const GROUP_BYTES: usize = 96;
 const VERSION: u8 = 1;
+/// Takes the place of the version in the [outlines](super::outline), which follow the last copy.
+const OUTLINES: u8 = 2;
 
 /// A place in the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -82,23 +85,31 @@ fn owner(config: &LogConfig) -> u64 {
 }
 
 fn encode(config: &LogConfig, contents: &impl Serialize) -> Vec<u8> {
+    encode_as(VERSION, config, contents)
+}
+
+pub(super) fn encode_outlines(config: &LogConfig, outlines: &Outlines) -> Vec<u8> {
+    encode_as(OUTLINES, config, outlines)
+}
+
+fn encode_as(version: u8, config: &LogConfig, contents: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.resize(8, 0);
-    let mut bytes = postcard::to_extend(&(VERSION, contents), bytes).expect("plain data");
+    let mut bytes = postcard::to_extend(&(version, contents), bytes).expect("plain data");
     let (prefix, contents) = bytes.split_at_mut(8);
     prefix[..4].copy_from_slice(&checksum(owner(config), contents).to_le_bytes());
     prefix[4..].copy_from_slice(&(contents.len() as u32).to_le_bytes());
     bytes
 }
 
-fn decode<T: DeserializeOwned>(config: &LogConfig, bytes: &[u8]) -> Option<T> {
+fn decode<T: DeserializeOwned>(version: u8, config: &LogConfig, bytes: &[u8]) -> Option<T> {
     let (crc, rest) = bytes.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let contents = rest.get(..u32::from_le_bytes(*length) as usize)?;
     if checksum(owner(config), contents) != u32::from_le_bytes(*crc) {
         return None;
     }
-    postcard::from_bytes(contents.strip_prefix(&[VERSION])?).ok()
+    postcard::from_bytes(contents.strip_prefix(&[version])?).ok()
 }
 
 impl End {
@@ -117,7 +128,8 @@ impl End {
 
     /// The intact copies in the header of the segment `sequence`.
     pub fn in_header(config: &LogConfig, sequence: u64, header: &[u8]) -> Vec<End> {
-        let copies = HEADER_COPIES.iter().filter_map(|at| decode(config, header.get(*at..)?));
+        let copies =
+            HEADER_COPIES.iter().filter_map(|at| decode(VERSION, config, header.get(*at..)?));
         copies.filter(|end: &End| end.written.segment == sequence).collect()
     }
 }
@@ -131,16 +143,20 @@ pub(crate) struct EndFile {
 }
 
 impl EndFile {
-    /// The newest intact copy; `None` if there is none.
-    pub fn read(files: &dyn Files, config: &LogConfig) -> io::Result<Option<EndRecord>> {
+    /// The newest intact copy; `None` if there is none. Also returns the outlines.
+    pub fn read(
+        files: &dyn Files,
+        config: &LogConfig,
+    ) -> io::Result<(Option<EndRecord>, Outlines)> {
         let file = match files.open(&end_file(&config.directory)) {
-            Err(error) if super::segment::is_damage(&error) => return Ok(None),
+            Err(error) if super::segment::is_damage(&error) => return Ok(Default::default()),
             opened => opened?,
         };
         let (bytes, _) = read_around_errors(&*file, u64::MAX)?;
         let blocks = (0..bytes.len()).step_by(super::DATA_ALIGNMENT as usize);
-        let copies = blocks.filter_map(|at| decode::<EndRecord>(config, &bytes[at..]));
-        Ok(copies.max_by_key(|record| record.end.written))
+        let outlines = blocks.clone().find_map(|at| decode(OUTLINES, config, &bytes[at..]));
+        let copies = blocks.filter_map(|at| decode::<EndRecord>(VERSION, config, &bytes[at..]));
+        Ok((copies.max_by_key(|record| record.end.written), outlines.unwrap_or_default()))
     }
 
     /// Replaces the file, atomically and durably.
@@ -148,6 +164,7 @@ impl EndFile {
         files: &dyn Files,
         config: &LogConfig,
         record: &EndRecord,
+        outlines: &Outlines,
     ) -> io::Result<EndFile> {
         let path = end_file(&config.directory);
         let draft = path.with_extension("end-new");
@@ -159,11 +176,20 @@ impl EndFile {
         let wanted = copy.len() + GROUP_BYTES * (config.groups.max(record.votes.len()) + 1);
         copy.resize(wanted.next_multiple_of(super::DATA_ALIGNMENT as usize), 0);
         let file = files.create(&draft)?;
-        file.write_at(&copy.repeat(FILE_COPIES), 0)?;
+        let mut contents = copy.repeat(FILE_COPIES);
+        if !outlines.groups.is_empty() {
+            contents.extend(encode_outlines(config, outlines));
+        }
+        file.write_at(&contents, 0)?;
         file.sync_all()?;
         files.rename(&draft, &path)?;
         files.sync_directory(path.parent().unwrap_or(&path))?;
         Ok(EndFile { file, copy_bytes: copy.len(), next_synced: 0 })
+    }
+
+    pub fn outline_file(&self, stored: Outlines) -> OutlineFile {
+        let offset = (FILE_COPIES * self.copy_bytes) as u64;
+        OutlineFile { file: self.file.clone(), offset, stored }
     }
 
     /// Stores `record`. If `will_sync`, the caller must then call [`EndFile::sync`].

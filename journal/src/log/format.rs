@@ -21,6 +21,8 @@
 pub const VERSION: u32 = 1;
 /// The offset of a segment's first record.
 pub const DATA_START: u64 = 4096;
+/// The `previous_end` of a segment that follows a damaged end of the WAL.
+pub const END_UNKNOWN: u64 = u32::MAX as u64;
 pub const RECORD_HEADER_BYTES: usize = 40;
 /// The largest payload of a WAL record. It must hold the largest transaction, which writes 64 MiB
 /// (`docs/reference/limits.md`), plus that transaction's keys and framing.
@@ -34,7 +36,8 @@ const MAGIC: [u8; 8] = *b"QUORATEJ";
 pub enum RecordKind {
     /// An entry of the group's log.
     Entry = 1,
-    /// Removes the group's entries after `index`, or all of them if `index` is [`KEEP_NONE`].
+    /// Removes the group's entries after `index`, or all of them if `index` is [`KEEP_NONE`]. With a
+    /// payload it is a *cut*: recovery has ended the log there, and keeps the later entries.
     Truncate = 2,
     /// The group's vote. The payload has the candidate's id and whether the vote is committed.
     Vote = 3,
@@ -47,6 +50,10 @@ pub enum RecordKind {
     /// Marks the end of a checkpoint. A checkpoint is written at the start of a segment, and
     /// repeats every Raft group's vote, purge position and snapshot.
     Checkpoint = 7,
+    /// The contents of an entry that is [damaged or missing](super::holes). Needs `Feature::WalHoles`.
+    Copy = 8,
+    /// The payload is the term of the entry before this one. Needs `Feature::WalHoles`.
+    Link = 9,
 }
 
 impl RecordKind {
@@ -59,6 +66,8 @@ impl RecordKind {
             5 => RecordKind::Committed,
             6 => RecordKind::Snapshot,
             7 => RecordKind::Checkpoint,
+            8 => RecordKind::Copy,
+            9 => RecordKind::Link,
             _ => return None,
         })
     }
@@ -91,6 +100,10 @@ pub fn checksum(sequence: u64, bytes: &[u8]) -> u32 {
 }
 
 impl RecordHeader {
+    pub fn is_cut(&self) -> bool {
+        self.kind == RecordKind::Truncate && self.payload_bytes > 0
+    }
+
     pub fn encode(&self, sequence: u64) -> [u8; RECORD_HEADER_BYTES] {
         let mut bytes = [0; RECORD_HEADER_BYTES];
         bytes[4..8].copy_from_slice(&self.payload_bytes.to_le_bytes());

@@ -132,7 +132,7 @@ fn remove(shared: &Shared, sequence: u64, segment: LiveSegment) {
         state.space.spare.is_none()
     };
     let size = segment.file.size().unwrap_or(0);
-    let reuse = wants_spare && size == shared.config.segment_bytes;
+    let reuse = wants_spare && !segment.is_damaged && size == shared.config.segment_bytes;
     let result = (|| {
         if reuse {
             let path = next_spare(shared);

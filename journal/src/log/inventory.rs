@@ -10,6 +10,7 @@ use super::LogConfig;
 use super::end::{End, EndFile, end_file};
 use super::format::{DATA_START, HeaderError, SegmentHeader, VERSION};
 use super::missing::RecordedEnds;
+use super::outline::Outlines;
 use super::segment::{is_damage, is_spare_name, parse_segment_name, read_around_errors};
 use crate::error::OpenError;
 
@@ -27,6 +28,7 @@ pub(crate) struct Inventory {
     /// Oldest first.
     pub segments: Vec<FoundSegment>,
     pub ends: RecordedEnds,
+    pub outlines: Outlines,
     /// Spare segments, and the segments of a WAL that has been replaced.
     unused: Vec<PathBuf>,
 }
@@ -40,7 +42,7 @@ impl Inventory {
             listed => listed.map_err(OpenError::files(&directory, "list"))?,
         };
         let file = EndFile::read(files, config);
-        let file = file.map_err(OpenError::files(end_file(&directory), "read"))?;
+        let (file, outlines) = file.map_err(OpenError::files(end_file(&directory), "read"))?;
         let mut ends = RecordedEnds { file, header: Vec::new() };
         let (mut segments, mut unused, mut has_first) = (Vec::new(), Vec::new(), false);
         for name in names.iter().rev() {
@@ -70,7 +72,7 @@ impl Inventory {
             segments.push(FoundSegment { sequence, path, file, header });
         }
         segments.reverse();
-        Ok(Inventory { directory, segments, ends, unused })
+        Ok(Inventory { directory, segments, ends, outlines, unused })
     }
 
     /// Where the records of a segment end, according to the header of the next one.

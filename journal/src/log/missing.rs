@@ -73,11 +73,13 @@ impl RecordedEnds {
         self.header.iter().max_by_key(|end| end.written)
     }
 
-    /// What each group lacks. `last` is its last intact entry. `is_damage` says whether durable
-    /// records are gone, and `is_torn` whether the batch in flight is incomplete.
+    /// What each group lacks. `last` is its last intact entry. `newest_seen` has the last one that a
+    /// damaged WAL shows it to have had. `is_damage` says whether durable records are gone, and `is_torn`
+    /// whether the batch in flight is incomplete.
     pub fn missing(
         &self,
         last: impl Fn(u32) -> Option<EntryId>,
+        newest_seen: &BTreeMap<u32, EntryId>,
         is_damage: bool,
         is_torn: bool,
     ) -> BTreeMap<u32, Missing> {
@@ -99,8 +101,9 @@ impl RecordedEnds {
             let before = file.missing.get(&group).and_then(|before| before.after(last(group)));
             let before = before.filter(|_| !Mutation::ForgetMissingEntries.is_active());
             let before = before.unwrap_or_default();
+            let recorded = confirmed.and_then(|end| end.last.get(&group));
             let missing = Missing {
-                lost: before.lost.max(confirmed.and_then(|end| end.last.get(&group).copied())),
+                lost: before.lost.max(recorded.max(newest_seen.get(&group)).copied()),
                 in_doubt: before.in_doubt.max(in_doubt(group)),
                 is_damage: before.is_damage || is_damage,
             };
@@ -133,6 +136,14 @@ impl Log {
         }
         let missing = missing.unwrap_or_default();
         Some(Missing { in_doubt: missing.in_doubt.max(Some(of_peers)), ..missing })
+    }
+
+    /// Records that no entry after `bound` is committed.
+    pub(crate) fn limit_missing(&self, group: u32, bound: EntryId) {
+        if let Some(missing) = self.shared.state.lock().missing.get_mut(&group) {
+            missing.lost = missing.lost.min(Some(bound));
+        }
+        self.limit_doubt(group, Some(bound));
     }
 
     /// Records that no entry in doubt after `bound` needs to be waited for.

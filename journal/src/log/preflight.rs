@@ -9,13 +9,13 @@ use openraft::EntryPayload;
 use protocol::journal::JournalEntry;
 
 use super::missing::Missing;
+use super::outline::{Outline, Outlines};
 use super::recovery::{Recovered, RecoveredGroup};
-use super::state::Slot;
-use super::{EntryId, EntryLocation, LogConfig, Peers, load};
+use super::{LogConfig, Peers};
 use crate::agreement::StoredPrefix;
 use crate::error::OpenError;
 use crate::group::state_machine::MachineState;
-use crate::group::types::{Entry, from_log_entry};
+use crate::group::types::from_log_entry;
 use crate::recovery::Extent;
 
 /// What a starting node knows without its WAL.
@@ -31,13 +31,15 @@ impl Expected {
         &self,
         config: &LogConfig,
         recovered: &Recovered,
+        outlines: &Outlines,
         missing: &BTreeMap<u32, Missing>,
     ) -> Result<(), OpenError> {
         for stored in &self.stored {
             let is_whole = !missing.contains_key(&stored.journal.0);
             let group = recovered.groups.get(&stored.journal.0);
             if let Some(group) = group {
-                check_group(config, recovered, group, *stored, is_whole)?;
+                let outline = outlines.groups.get(&stored.journal.0);
+                check_group(config, recovered, (group, outline), *stored, is_whole)?;
             }
             let is_new = group.is_none_or(|it| it.last().is_none() && it.metadata.vote.is_none());
             if is_new && is_whole && self.is_first_voter {
@@ -51,7 +53,7 @@ impl Expected {
 fn check_group(
     config: &LogConfig,
     recovered: &Recovered,
-    group: &RecoveredGroup,
+    (group, outline): (&RecoveredGroup, Option<&Outline>),
     stored: StoredPrefix,
     is_whole: bool,
 ) -> Result<(), OpenError> {
@@ -69,18 +71,27 @@ fn check_group(
     let mut votes_alone = state.membership.voter_ids().eq([config.node]);
     // A leader may replace the entries that are not committed, unless this node is the only voter.
     let mut uncommitted = Ok(());
-    for (index, slot) in (group.first..).zip(&group.slots).filter(|(index, _)| *index >= first) {
+    // The last commit is unknown after a hole.
+    let mut is_last_known = true;
+    for read in recovered.entries(journal, first) {
         if uncommitted.is_ok() && end >= stored.position && last_committed > stored.watermark {
             return Ok(());
         }
-        match read(recovered, journal, index, slot).map_err(failed)?.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Membership(members) => {
+        let (index, entry) = read.map_err(failed)?;
+        let entry = entry.map(from_log_entry).transpose().map_err(io::Error::other);
+        match entry.map_err(failed)?.map(|entry| entry.payload) {
+            None => {
+                end = outline.expect("only an outlined entry is a hole").position_at(index);
+                is_last_known = false;
+            }
+            Some(EntryPayload::Blank) => {}
+            Some(EntryPayload::Membership(members)) => {
                 votes_alone = members.voter_ids().eq([config.node])
             }
-            EntryPayload::Normal(proposal) => {
+            Some(EntryPayload::Normal(proposal)) => {
                 end.0 += 1;
-                let checked = stored.check_entry(end, &proposal.entry, Some(last_committed));
+                let previous = Some(last_committed).filter(|_| is_last_known);
+                let checked = stored.check_entry(end, &proposal.entry, previous);
                 match group.metadata.committed.is_some_and(|id| index <= id.index) {
                     true => checked?,
                     false => uncommitted = uncommitted.and(checked),
@@ -88,9 +99,14 @@ fn check_group(
                 if let JournalEntry::Transactions(all) = &*proposal.entry
                     && let Some(last) = all.last()
                 {
-                    last_committed = last_committed.max(last.tau_commit);
+                    (last_committed, is_last_known) = (last_committed.max(last.tau_commit), true);
                 }
             }
+        }
+        let is_at_end = |outline: &&Outline| outline.last().is_some_and(|id| id.index == index);
+        if let Some(Outline { applied, .. }) = outline.filter(is_at_end) {
+            (last_committed, is_last_known) = (applied.last_commit, true);
+            votes_alone = applied.membership.voter_ids().eq([config.node]);
         }
     }
     if votes_alone && is_whole {
@@ -98,12 +114,4 @@ fn check_group(
         uncommitted?;
     }
     Ok(())
-}
-
-fn read(recovered: &Recovered, group: u32, index: u64, slot: &Slot) -> io::Result<Entry> {
-    let Slot { term, segment, offset, payload_bytes, .. } = *slot;
-    let at = recovered.segments.partition_point(|one| one.sequence < segment);
-    let (id, file) = (EntryId { term, index }, recovered.segments[at].file.clone());
-    let stored = load(group, EntryLocation::Stored { id, file, segment, offset, payload_bytes })?;
-    from_log_entry(stored).map_err(io::Error::other)
 }

@@ -11,7 +11,8 @@
 //! that no later fsync will write to disk. The WAL stops at such a failure, so only the last batch
 //! can be affected. Recovery returns that batch for the caller to write again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,10 +24,15 @@ use super::end::{Address, End};
 use super::format::{
     DATA_START, KEEP_NONE, RECORD_HEADER_BYTES, RecordHeader, RecordKind, checksum, record_bytes,
 };
+use super::holes::Kept;
 use super::inventory::Inventory;
 use super::segment::{parse_segment_name, read_around_errors, segment_path};
-use super::state::{EntryId, GroupMetadata, Slot, StoredVote};
+use super::state::{EntryId, GroupMetadata, LogEntry, Slot, StoredVote};
+use super::{EntryLocation, load};
 use crate::error::OpenError;
+
+/// Only [`super::salvage`] reads the records of a repair.
+const REPAIRED: &str = "earlier damage was repaired here";
 
 /// A segment that recovery has read.
 pub(crate) struct RecoveredSegment {
@@ -38,6 +44,24 @@ pub(crate) struct RecoveredSegment {
     pub has_checkpoint: bool,
     /// For each group, the highest entry index in this segment.
     pub highest: BTreeMap<u32, u64>,
+    pub is_damaged: bool,
+}
+
+impl RecoveredSegment {
+    pub fn new(sequence: u64, path: PathBuf, file: Arc<dyn File>) -> RecoveredSegment {
+        let (end, highest) = (DATA_START, BTreeMap::new());
+        let (has_checkpoint, is_damaged) = (false, false);
+        RecoveredSegment { sequence, path, file, end, has_checkpoint, highest, is_damaged }
+    }
+
+    /// Records what decides when the segment may be removed.
+    pub fn note(&mut self, header: RecordHeader) {
+        self.has_checkpoint |= header.kind == RecordKind::Checkpoint;
+        if matches!(header.kind, RecordKind::Entry | RecordKind::Copy | RecordKind::Link) {
+            let highest = self.highest.entry(header.group).or_insert(0);
+            *highest = (*highest).max(header.index);
+        }
+    }
 }
 
 /// The recovered state of one group.
@@ -49,6 +73,8 @@ pub(crate) struct RecoveredGroup {
     pub slots: VecDeque<Slot>,
     /// The address of the last record that truncates the log.
     pub truncated_at: Option<Address>,
+    pub holes: BTreeSet<u64>,
+    pub kept: BTreeMap<u64, Kept>,
 }
 
 #[derive(Default)]
@@ -60,6 +86,8 @@ pub(crate) struct Recovered {
     /// The valid records of the last write batch in the last segment. They end at that segment's
     /// `end` offset.
     pub last_batch: Vec<u8>,
+    /// Whether durable records may have followed the last valid one.
+    pub is_end_damaged: bool,
 }
 
 impl RecoveredGroup {
@@ -73,6 +101,26 @@ impl RecoveredGroup {
 }
 
 impl Recovered {
+    /// Reads the group's entries from `start` on. A hole is `None`.
+    pub fn entries(
+        &self,
+        group: u32,
+        start: u64,
+    ) -> impl Iterator<Item = io::Result<(u64, Option<LogEntry>)>> {
+        let found = self.groups.get(&group).into_iter();
+        let slots = found.flat_map(|found| (found.first..).zip(&found.slots));
+        slots.filter(move |(index, _)| *index >= start).map(move |(index, slot)| {
+            let Slot { term, segment, offset, payload_bytes, .. } = *slot;
+            if offset == 0 {
+                return Ok((index, None));
+            }
+            let at = self.segments.partition_point(|one| one.sequence < segment);
+            let (id, file) = (EntryId { term, index }, self.segments[at].file.clone());
+            let location = EntryLocation::Stored { id, file, segment, offset, payload_bytes };
+            Ok((index, Some(load(group, location)?)))
+        })
+    }
+
     /// The end of the valid records.
     pub fn end(&self) -> Address {
         let last = self.segments.last();
@@ -136,14 +184,7 @@ fn read_segment(
     if let Some(offset) = unreadable {
         return Err(corrupt(offset, "the block is unreadable".into()));
     }
-    let mut segment = RecoveredSegment {
-        sequence,
-        path: path.clone(),
-        file,
-        end: DATA_START,
-        has_checkpoint: false,
-        highest: BTreeMap::new(),
-    };
+    let mut segment = RecoveredSegment::new(sequence, path.clone(), file);
     let (mut offset, mut batch_start) = (DATA_START, DATA_START);
     while expected_end != Some(offset) {
         let Some((header, payload)) = record_at(sequence, &bytes, offset, batch_start) else {
@@ -184,7 +225,7 @@ fn read_segment(
 
 /// The valid record at `offset`, if there is one. A record that neither starts a batch nor continues
 /// the one at `batch_start` is in a misplaced block.
-pub(super) fn record_at(
+fn record_at(
     sequence: u64,
     bytes: &[u8],
     offset: u64,
@@ -210,10 +251,40 @@ pub fn last_batch_offset(path: &Path, bytes: &[u8]) -> Option<u64> {
     batch_start
 }
 
+/// A valid record in the contents of a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordPlace {
+    pub bytes: std::ops::Range<usize>,
+    /// The group and the id, if the record has the contents of an entry.
+    pub entry: Option<(u32, EntryId)>,
+}
+
+/// All valid records in the contents of a segment. For tests that damage it.
+pub fn record_places(path: &Path, bytes: &[u8]) -> Vec<RecordPlace> {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let Some(sequence) = name.and_then(parse_segment_name) else { return Vec::new() };
+    let (mut places, mut offset) = (Vec::new(), DATA_START as usize);
+    while offset < bytes.len() {
+        let header = RecordHeader::decode(sequence, &bytes[offset..]);
+        let valid =
+            |it: RecordHeader| record_at(sequence, bytes, offset as u64, it.batch_start.into());
+        let Some((header, payload)) = header.and_then(valid) else {
+            offset += 8;
+            continue;
+        };
+        let id = EntryId { term: header.term, index: header.index };
+        let is_entry = matches!(header.kind, RecordKind::Entry | RecordKind::Copy);
+        let bytes = offset..offset + RECORD_HEADER_BYTES + payload.len();
+        places.push(RecordPlace { bytes, entry: is_entry.then_some((header.group, id)) });
+        offset += record_bytes(payload.len()) as usize;
+    }
+    places
+}
+
 /// Searches for a valid record that belongs to a later write batch than the damaged record at
 /// offset `damaged`. Returns the offset of the valid record. If one exists, the damaged record had
 /// already been durable, so the damage is not a torn write.
-fn later_batch(sequence: u64, bytes: &[u8], damaged: u64) -> Option<u64> {
+pub(super) fn later_batch(sequence: u64, bytes: &[u8], damaged: u64) -> Option<u64> {
     let mut offset = damaged + 8;
     while let Some(rest) = bytes.get(offset as usize..) {
         if rest.len() < RECORD_HEADER_BYTES {
@@ -237,8 +308,8 @@ fn replay(
     payload: &[u8],
 ) -> Result<(), String> {
     let id = EntryId { term: header.term, index: header.index };
+    segment.note(header);
     if header.kind == RecordKind::Checkpoint {
-        segment.has_checkpoint = true;
         return Ok(());
     }
     let group = recovered.groups.entry(header.group).or_default();
@@ -262,15 +333,18 @@ fn replay(
                 group.first = id.index;
             }
             group.slots.push_back(Slot::stored(at, header));
-            let highest = segment.highest.entry(header.group).or_insert(0);
-            *highest = (*highest).max(id.index);
         }
         RecordKind::Truncate => {
             let keep = if id.index == KEEP_NONE { 0 } else { id.index + 1 };
             let count = keep.saturating_sub(group.first).min(group.slots.len() as u64);
-            group.slots.truncate(count as usize);
-            group.truncated_at = Some(at);
+            if !header.is_cut() {
+                group.slots.truncate(count as usize);
+                group.truncated_at = Some(at);
+            } else if count < group.slots.len() as u64 {
+                return Err(REPAIRED.to_owned());
+            }
         }
+        RecordKind::Copy | RecordKind::Link => return Err(REPAIRED.to_owned()),
         RecordKind::Vote => {
             let vote = StoredVote::decode(id.term, payload);
             group.metadata.vote = Some(vote.ok_or("unreadable vote record")?);

@@ -3,26 +3,31 @@
 //! | finding | with [`Peers::CanRepair`] and an intact end file | otherwise |
 //! | --- | --- | --- |
 //! | nothing durable is gone | start | start |
-//! | the last segment ends too early | start with [missing](super::missing) entries | refuse |
-//! | any other damage | [salvage](super::salvage), and start with missing entries | refuse |
+//! | only trimmed entries, repeated records, or [holes](super::holes) that storage has stored | start | start |
+//! | other holes | start, and fetch them | refuse |
+//! | a log ends too early | start with [missing](super::missing) entries | refuse |
 //!
-//! A refusal changes no file. The missing entries and the votes are durable in the end file before
-//! a new segment hides the damage.
+//! A refusal changes no file, and a start changes no damaged segment. The missing entries and the votes
+//! are durable in the end file before a new segment records shorter logs.
+//!
+//! Upholds: D1, R1
+
+use std::collections::BTreeMap;
 
 use runtime::files::Files;
 
 use super::LogConfig;
-use super::end::{EndFile, EndRecord, end_file};
+use super::end::{EndRecord, end_file};
 use super::inventory::Inventory;
+use super::missing::Missing;
+use super::outline::Outlines;
 use super::preflight::Expected;
 use super::recovery::{Recovered, recover};
-use super::salvage::{Salvaged, replace_wal};
+use super::salvage::Salvaged;
 use super::segment::segment_path;
 use crate::Mutation;
+use crate::agreement::StoredPrefix;
 use crate::error::OpenError;
-
-/// The most that a repair copies into its new segment, which recovery reads into memory.
-const SALVAGE_BYTES_MAX: u64 = 256 << 20;
 
 /// What other nodes can do for a WAL that lacks entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,38 +39,56 @@ pub enum Peers {
     CanRepair,
 }
 
-/// Recovers the WAL, and returns it with the contents for its new end file.
+/// A recovered WAL, and the contents for its new end file.
+pub(super) struct Repaired {
+    pub recovered: Recovered,
+    pub record: EndRecord,
+    pub outlines: Outlines,
+    /// The sequence number of the next segment.
+    pub sequence: u64,
+    pub is_salvaged: bool,
+}
+
 pub(super) fn recover_or_repair(
     files: &dyn Files,
     config: &LogConfig,
     expected: &Expected,
-) -> Result<(Recovered, EndRecord), OpenError> {
-    let mut inventory = Inventory::read(files, config)?;
-    let may_repair = config.peers == Peers::CanRepair && inventory.ends.file.is_some();
-    let mut recovered = match recover(&inventory) {
-        Err(damage @ OpenError::Corrupt { .. }) if may_repair => {
-            salvage(files, config, &inventory, damage)?;
-            inventory = Inventory::read(files, config)?;
-            recover(&inventory)?
+) -> Result<Repaired, OpenError> {
+    let inventory = Inventory::read(files, config)?;
+    let (mut newest, mut is_damage) = (Default::default(), false);
+    let (mut recovered, damage) = match recover_whole(&inventory) {
+        Ok(recovered) => (recovered, None),
+        Err(damage @ OpenError::Corrupt { .. }) => {
+            let salvaged = Salvaged::read(&inventory)?;
+            let may_repair = config.peers == Peers::CanRepair && inventory.ends.file.is_some();
+            if !may_repair && !is_harmless(&inventory, &salvaged, &expected.stored) {
+                return Err(damage);
+            }
+            is_damage = !salvaged.is_whole(&inventory);
+            newest = salvaged.newest;
+            (salvaged.recovered, Some(damage))
         }
-        recovered => recovered?,
-    };
-    let is_damage = match check_end(&inventory, &recovered) {
-        Ok(()) => false,
-        Err(damage) if may_repair => {
-            report(&damage);
-            true
-        }
-        Err(damage) => return Err(damage),
+        Err(error) => return Err(error),
     };
     let ends = &inventory.ends;
     let is_torn = ends.newest_in_header().is_some_and(|end| end.written > recovered.end());
-    if (is_torn || recovered.torn) && !is_damage {
+    if (is_torn || recovered.torn) && !recovered.is_end_damaged {
         tracing::warn!("the last write to the WAL is incomplete, as after a power loss");
     }
     let last = |group| recovered.groups.get(&group)?.last();
-    let missing = ends.missing(last, is_damage, is_torn && config.peers != Peers::None);
-    expected.check(config, &recovered, &missing)?;
+    let missing = ends.missing(last, &newest, is_damage, is_torn && config.peers != Peers::None);
+    expected.check(config, &recovered, &inventory.outlines, &missing)?;
+    let is_complete = missing.is_empty() && recovered.groups.values().all(|it| it.holes.is_empty());
+    match &damage {
+        None => {}
+        Some(damage) if is_complete || config.peers == Peers::None => {
+            tracing::warn!(%damage, "the WAL is damaged, but no commit is lost; check the disk");
+        }
+        Some(damage) => {
+            tracing::error!(%damage, "the WAL is damaged, and is repaired from the other nodes; check the disk");
+        }
+    }
+    retain_damaged(&mut recovered, &missing);
     let recorded = ends.file.iter().filter(|_| !Mutation::ForgetLostVote.is_active());
     for (group, vote) in recorded.flat_map(|record| &record.votes) {
         let own = &mut recovered.groups.entry(*group).or_default().metadata.vote;
@@ -80,16 +103,43 @@ pub(super) fn recover_or_repair(
     }
     let groups = recovered.groups.iter();
     let votes = groups.filter_map(|(group, found)| Some((*group, found.metadata.vote?))).collect();
+    // Trimming never sees a segment that does not open.
+    let mut unopened = inventory.segments.iter().take_while(|it| is_complete && it.file.is_none());
     files
         .create_directory(&config.directory)
         .and_then(|()| inventory.remove_unused(files))
+        .and_then(|()| unopened.try_for_each(|segment| files.remove(&segment.path)))
         .map_err(OpenError::files(&config.directory, "prepare the directory"))?;
     let end = ends.file.as_ref().map(|record| record.end.clone()).unwrap_or_default();
-    Ok((recovered, EndRecord { end, votes, missing }))
+    Ok(Repaired {
+        recovered,
+        record: EndRecord { end, votes, missing },
+        sequence: inventory.next_sequence(),
+        outlines: Outlines { is_final: false, ..inventory.outlines },
+        is_salvaged: damage.is_some(),
+    })
 }
 
-/// Fails if the intact records end before durable ones did.
-pub(crate) fn check_end(inventory: &Inventory, recovered: &Recovered) -> Result<(), OpenError> {
+/// Keeps the damaged segments from being removed until the entries that they may have held are purged.
+fn retain_damaged(recovered: &mut Recovered, missing: &BTreeMap<u32, Missing>) {
+    let Recovered { segments, groups, is_end_damaged, .. } = recovered;
+    if let Some(last) = segments.last_mut() {
+        last.is_damaged |= *is_end_damaged;
+    }
+    // Segments are removed in order.
+    let Some(first) = segments.iter_mut().find(|segment| segment.is_damaged) else { return };
+    for (group, found) in groups.iter() {
+        let lost = missing.get(group).and_then(|missing| missing.lost).map(|id| id.index);
+        if let Some(index) = lost.max(found.holes.last().copied()) {
+            let highest = first.highest.entry(*group).or_insert(0);
+            *highest = index.max(*highest);
+        }
+    }
+}
+
+/// Recovers a WAL in which nothing durable is gone.
+pub(crate) fn recover_whole(inventory: &Inventory) -> Result<Recovered, OpenError> {
+    let recovered = recover(inventory)?;
     let (ends, end) = (&inventory.ends, recovered.end());
     if end < ends.durable() {
         return Err(OpenError::Corrupt {
@@ -98,41 +148,38 @@ pub(crate) fn check_end(inventory: &Inventory, recovered: &Recovered) -> Result<
             problem: format!("the records up to byte {} were durable", ends.durable().offset),
         });
     }
-    if ends.file.is_none() && ends.newest_in_header().is_some_and(|end| end.has_losses) {
+    if has_lost_its_losses(inventory) {
         let problem = "the file is lost, and a repair of the log needs it".to_owned();
-        return Err(OpenError::Corrupt {
-            file: end_file(&inventory.directory),
-            offset: 0,
-            problem,
-        });
+        let file = end_file(&inventory.directory);
+        return Err(OpenError::Corrupt { file, offset: 0, problem });
     }
-    Ok(())
+    Ok(recovered)
 }
 
-fn report(damage: &OpenError) {
-    tracing::error!(%damage, "the WAL is damaged, and is repaired from the other nodes; check the disk");
+fn has_lost_its_losses(inventory: &Inventory) -> bool {
+    let ends = &inventory.ends;
+    ends.file.is_none() && ends.newest_in_header().is_some_and(|end| end.has_losses)
 }
 
-fn salvage(
-    files: &dyn Files,
-    config: &LogConfig,
+/// Whether a node with this storage needs nothing of what the damaged records had.
+pub(crate) fn is_harmless(
     inventory: &Inventory,
-    damage: OpenError,
-) -> Result<(), OpenError> {
-    let salvaged = Salvaged::read(inventory)?;
-    if salvaged.bytes() > SALVAGE_BYTES_MAX {
-        return Err(damage);
-    }
-    report(&damage);
-    let missing = inventory.ends.missing(|group| salvaged.last(group), true, false);
-    let has_losses = !missing.is_empty();
-    let record = EndRecord { missing, ..inventory.ends.file.clone().unwrap_or_default() };
-    let groups = salvaged.groups.iter();
-    let metadata = groups.map(|(group, found)| (*group, found.metadata.clone())).collect();
-    let entries = salvaged.groups.keys().flat_map(|group| {
-        salvaged.entries(*group).map(move |read| read.map(|entry| (*group, entry)))
-    });
-    EndFile::create(files, config, &record)
-        .and_then(|_| replace_wal(files, config, inventory, &metadata, entries, has_losses))
-        .map_err(OpenError::files(&config.directory, "repair"))
+    salvaged: &Salvaged,
+    stored: &[StoredPrefix],
+) -> bool {
+    let recovered = &salvaged.recovered;
+    let is_stored = |group: &u32, hole: u64| {
+        let outline = inventory.outlines.groups.get(group);
+        let stored = stored.iter().find(|one| one.journal.0 == *group);
+        outline.zip(stored).is_some_and(|(outline, it)| outline.position_at(hole) <= it.position)
+            || Mutation::PassUnstoredHole.is_active()
+    };
+    // Without the end file, only the last segment has the latest votes.
+    let has_votes = inventory.ends.file.is_some()
+        || recovered.segments.last().is_some_and(|last| last.has_checkpoint && !last.is_damaged);
+    let mut groups = recovered.groups.iter();
+    salvaged.is_whole(inventory)
+        && has_votes
+        && !has_lost_its_losses(inventory)
+        && groups.all(|(group, found)| found.holes.last().is_none_or(|at| is_stored(group, *at)))
 }

@@ -1,16 +1,23 @@
 //! Verifies the durable records of an open WAL, so that damage is found before a start needs them.
+//!
+//! The damaged entries become [holes](super::holes), and a new segment repeats the other records. From
+//! then on only the entries of the damaged segment are verified.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use runtime::files::File;
 
-use super::Log;
 use super::format::{
-    DATA_START, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader, checksum, record_bytes,
+    DATA_START, RECORD_HEADER_BYTES, RecordHeader, RecordKind, SegmentHeader, checksum,
+    record_bytes,
 };
 use super::segment::is_damage;
+use super::state::{EntryId, Request};
+use super::writer::Record;
+use super::{EntryLocation, Log};
 use crate::error::OpenError;
 
 const READ_BYTES: usize = 1 << 20;
@@ -37,15 +44,17 @@ impl Read for Paced<'_> {
 }
 
 impl Log {
-    /// Fails with [`OpenError::Corrupt`] at the first damaged record. `proceed` gets the size of each
-    /// read, and can end the pass.
+    /// Fails with [`OpenError::Corrupt`] if it finds new damage, or if a log has a hole. `proceed` gets the
+    /// size of each read, and can end the pass.
     pub(crate) fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), OpenError> {
         let live = |sequence: u64| {
-            self.shared.state.lock().segments.get(&sequence).map(|it| (it.path.clone(), it.end))
+            let state = self.shared.state.lock();
+            state.segments.get(&sequence).map(|it| (it.path.clone(), it.end, it.is_damaged))
         };
         let sequences: Vec<u64> = self.shared.state.lock().segments.keys().copied().collect();
+        let mut found = None;
         for sequence in sequences {
-            let Some((file, end)) = live(sequence) else { continue };
+            let Some((file, end, is_damaged)) = live(sequence) else { continue };
             let mut offset = 0;
             let Err(error) = self.verify_segment(&file, (sequence, end), &mut offset, proceed)
             else {
@@ -60,9 +69,64 @@ impl Log {
                 _ if is_damage(&error) => error.to_string(),
                 _ => return Err(OpenError::files(file, "read")(error)),
             };
-            return Err(OpenError::Corrupt { file, offset, problem });
+            let has_holes = self.may_copy() && {
+                self.leave_damaged(sequence);
+                self.find_holes(sequence, &file, proceed)
+            };
+            if has_holes || !is_damaged || !self.may_copy() {
+                found.get_or_insert(OpenError::Corrupt { file, offset, problem });
+            }
         }
-        Ok(())
+        let state = self.shared.state.lock();
+        let hole = state.groups.iter().find_map(|(group, it)| Some((*group, *it.holes.first()?)));
+        let hole = hole.map(|(group, index)| OpenError::Corrupt {
+            file: self.shared.config.directory.clone(),
+            offset: 0,
+            problem: format!("entry {index} of journal {group} is damaged"),
+        });
+        found.or(hole).map_or(Ok(()), Err)
+    }
+
+    /// Marks a segment as damaged. The first time, makes the writer begin a new one.
+    fn leave_damaged(&self, sequence: u64) {
+        let mut state = self.shared.state.lock();
+        // The writer would wait for space for the new segment.
+        if state.space.last_error.is_some() || state.refusal().is_some() {
+            return;
+        }
+        let Some(segment) = state.segments.get_mut(&sequence) else { return };
+        if !std::mem::replace(&mut segment.is_damaged, true) {
+            self.shared.must_rotate.store(true, Ordering::Relaxed);
+            let any =
+                Record::new(0, RecordKind::Checkpoint, EntryId::default(), Default::default());
+            state.queue.push_back(Request::Records { records: vec![any], done: Box::new(drop) });
+            drop(state);
+            self.shared.wake_writer();
+        }
+    }
+
+    /// Reads each entry that a segment holds. Returns whether any is damaged.
+    fn find_holes(&self, segment: u64, path: &Path, proceed: &mut dyn FnMut(u64) -> bool) -> bool {
+        let mut entries = Vec::new();
+        for (number, group) in &self.shared.state.lock().groups {
+            let slots = (group.first..).zip(&group.slots);
+            let stored = slots.filter(|(_, slot)| slot.segment == segment && slot.offset != 0);
+            entries.extend(stored.map(|(index, slot)| {
+                (*number, EntryId { term: slot.term, index }, slot.offset, slot.payload_bytes)
+            }));
+        }
+        let (file, mut has_holes) = (self.shared.files.open(path).ok(), false);
+        for (group, id, offset, payload_bytes) in entries {
+            let at = |file| EntryLocation::Stored { id, file, segment, offset, payload_bytes };
+            if file.clone().is_none_or(|file| super::load(group, at(file)).is_err()) {
+                self.note_hole(group, id, (segment, offset));
+                has_holes = true;
+            }
+            if !proceed(payload_bytes.into()) {
+                break;
+            }
+        }
+        has_holes
     }
 
     /// Advances `offset` over the intact records.

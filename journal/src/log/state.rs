@@ -1,7 +1,7 @@
 //! The WAL's in-memory state: each group's index, the request queue, free space and the entry
 //! cache.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::end::Address;
 use super::format::RecordHeader;
+use super::holes::Kept;
 use super::missing::Missing;
 use super::segment::{Fill, Spare};
+use super::writer::Record;
 use crate::error::LogFailure;
 
 /// An entry's identity within its group.
@@ -73,6 +75,7 @@ pub(crate) struct Slot {
     pub serial: u64,
     /// The segment's sequence number; zero until the entry is written.
     pub segment: u64,
+    /// Zero for a hole that recovery has found.
     pub offset: u32,
     pub payload_bytes: u32,
     /// The entry's contents in memory. Always set until the entry is written, and afterwards until
@@ -87,6 +90,13 @@ impl Slot {
         let (segment, offset) = (at.segment, at.offset as u32);
         Slot { term, serial: 0, segment, offset, payload_bytes, cached: None }
     }
+
+    /// An entry of which recovery has found no intact record. It counts as part of the segment of the
+    /// `previous` one.
+    pub fn hole(term: u64, previous: Option<&Slot>) -> Slot {
+        let segment = previous.map_or(1, |slot| slot.segment);
+        Slot { term, serial: 0, segment, offset: 0, payload_bytes: 0, cached: None }
+    }
 }
 
 pub(crate) struct Cached {
@@ -99,11 +109,20 @@ pub(crate) struct Group {
     pub metadata: GroupMetadata,
     pub first: u64,
     pub slots: VecDeque<Slot>,
+    /// The indexes of the slots whose record is damaged.
+    pub holes: BTreeSet<u64>,
+    pub kept: BTreeMap<u64, Kept>,
+    /// See [`super::Log::note_blocked`].
+    pub blocked_at: Option<u64>,
 }
 
 impl Group {
     pub fn next(&self) -> u64 {
         self.first + self.slots.len() as u64
+    }
+
+    pub fn slot(&self, index: u64) -> Option<&Slot> {
+        self.slots.get(index.checked_sub(self.first)? as usize)
     }
 
     pub fn slot_mut(&mut self, index: u64) -> Option<&mut Slot> {
@@ -136,6 +155,7 @@ pub(crate) enum Request {
     Vote { group: u32, vote: StoredVote, done: Completion },
     Purge { group: u32, upto: EntryId, done: Completion },
     Snapshot { group: u32, payload: Bytes, done: Completion },
+    Records { records: Vec<Record>, done: Completion },
 }
 
 pub(crate) struct LiveSegment {
@@ -143,6 +163,8 @@ pub(crate) struct LiveSegment {
     pub file: Arc<dyn File>,
     /// The offset at which its durable records end.
     pub end: u64,
+    /// Whether recovery or a scrub has found damage in it.
+    pub is_damaged: bool,
 }
 
 /// Accounting of free and reserved WAL space.

@@ -261,18 +261,35 @@ async fn wal_reservation_is_released_on_drop_and_on_write() {
     assert_eq!(read_all(&open(&files).expect("opens"), 1).len(), 1);
 }
 
-/// Checks: D1. A flipped bit in bytes known to be durable fails recovery and is never truncated.
-#[test]
-fn recovery_reports_file_and_offset_of_corruption() {
+fn two_hundred_entries() -> SimulatedFiles {
     let files = SimulatedFiles::new();
     let log = open(&files).expect("opens");
     for index in 0..200 {
         append(&log, 1, vec![entry(1, 1, index, 300)]).expect("appended");
     }
     log.close();
+    files
+}
+
+/// Checks: R1
+#[test]
+fn recovery_keeps_all_entries_after_damage_in_a_header_or_a_checkpoint() {
+    for (position, offset) in [(0, 40), (1, 4096)] {
+        let files = two_hundred_entries();
+        files.flip_bit(&segment_files(&files)[position], offset, 3);
+        let log = open(&files).expect("opens");
+        assert_eq!(read_all(&log, 1).len(), 200);
+        log.close();
+    }
+}
+
+/// Checks: D1. A flipped bit in a durable entry fails recovery and is never truncated.
+#[test]
+fn recovery_reports_file_and_offset_of_corruption() {
+    let files = two_hundred_entries();
     let segments = segment_files(&files);
     assert!(segments.len() > 2);
-    for (position, offset) in [(0, 40), (0, 5000), (1, 4096), (1, 20_000), (2, 4200)] {
+    for (position, offset) in [(0, 5000), (1, 20_000), (2, 4200)] {
         files.flip_bit(&segments[position], offset, 3);
         match open(&files).err() {
             Some(OpenError::Corrupt { file, offset: at, .. }) => {

@@ -31,7 +31,7 @@ use super::format::{
 };
 use super::segment::{Fill, Spare, activate};
 use super::state::{
-    Completion, EntryId, GroupMetadata, LiveSegment, LogEntry, Placed, Request, StoredVote,
+    Completion, EntryId, GroupMetadata, LiveSegment, LogEntry, Placed, Request, Slot, StoredVote,
 };
 use super::writer_metrics::WriterMetrics;
 use super::{DATA_ALIGNMENT, Shared};
@@ -89,7 +89,7 @@ pub(crate) struct Writer {
 }
 
 /// A record to be written.
-pub(super) struct Record {
+pub(crate) struct Record {
     pub group: u32,
     pub kind: RecordKind,
     pub id: EntryId,
@@ -98,6 +98,21 @@ pub(super) struct Record {
 }
 
 impl Record {
+    pub fn new(group: u32, kind: RecordKind, id: EntryId, payload: Bytes) -> Record {
+        Record { group, kind, id, payload, serial: 0 }
+    }
+
+    pub fn link(group: u32, id: EntryId, previous_term: u64) -> Record {
+        let payload = Bytes::copy_from_slice(&previous_term.to_le_bytes());
+        Record::new(group, RecordKind::Link, id, payload)
+    }
+
+    /// Says that recovery has ended the group's log with `last`.
+    pub fn cut(group: u32, last: Option<EntryId>) -> Record {
+        let id = last.unwrap_or(EntryId { term: 0, index: KEEP_NONE });
+        Record::new(group, RecordKind::Truncate, id, Bytes::from_static(&[1]))
+    }
+
     pub fn entry(group: u32, entry: LogEntry, serial: u64) -> Record {
         Record { group, kind: RecordKind::Entry, id: entry.id, payload: entry.payload, serial }
     }
@@ -113,6 +128,7 @@ struct Work {
 enum Records {
     Entries { group: u32, entries: std::vec::IntoIter<(LogEntry, u64)> },
     One(Option<Record>),
+    Several(std::vec::IntoIter<Record>),
 }
 
 impl Iterator for Records {
@@ -128,6 +144,7 @@ impl Iterator for Records {
                 Some((Record::entry(*group, entry, serial), reserved_bytes))
             }
             Records::One(record) => Some((record.take()?, 0)),
+            Records::Several(records) => Some((records.next()?, 0)),
         }
     }
 }
@@ -141,6 +158,7 @@ pub(crate) struct Batch {
     /// not copied into it.
     pieces: Vec<Piece>,
     placed: Vec<Placed>,
+    copies: Vec<(Address, RecordHeader)>,
     pub bytes: u64,
     records: u64,
 }
@@ -157,6 +175,7 @@ impl Batch {
         self.arena.shrink_to(KEPT_ARENA_BYTES);
         self.pieces.clear();
         self.placed.clear();
+        self.copies.clear();
         (self.bytes, self.records) = (0, 0);
     }
 
@@ -193,6 +212,8 @@ impl Batch {
                 serial: record.serial,
                 offset: offset as u32,
             });
+        } else if record.kind == RecordKind::Copy {
+            self.copies.push((Address { segment: sequence, offset }, header));
         }
         self.bytes += size;
         self.records += 1;
@@ -280,6 +301,7 @@ impl Writer {
         work: VecDeque<Request>,
         commit_indexes: HashMap<u32, EntryId>,
     ) -> Result<(), (LogFailure, Vec<Completion>)> {
+        let mut must_rotate = self.shared.must_rotate.swap(false, Ordering::Relaxed);
         let mut batch = std::mem::take(&mut self.batch);
         let mut completions = Vec::with_capacity(work.len());
         let mut reserved_bytes = 0;
@@ -288,8 +310,9 @@ impl Writer {
         while let Some(mut item) = work.next() {
             while let Some((record, reserved)) = item.records.next() {
                 let size = record_bytes(record.payload.len());
-                let segment_full =
-                    self.end + batch.bytes + size > self.bytes || fires(Site::LogSegmentCut);
+                let segment_full = self.end + batch.bytes + size > self.bytes
+                    || std::mem::take(&mut must_rotate)
+                    || fires(Site::LogSegmentCut);
                 if segment_full || batch.bytes >= BATCH_BYTES_MAX {
                     let mut written = self.write_batch(
                         &batch,
@@ -344,8 +367,10 @@ impl Writer {
     /// record updates its group's metadata.
     fn track_record(&mut self, record: &Record) {
         let last = &mut self.record.end.last;
-        if record.kind == RecordKind::Entry {
-            last.insert(record.group, record.id);
+        if matches!(record.kind, RecordKind::Entry | RecordKind::Copy | RecordKind::Link) {
+            if record.kind == RecordKind::Entry {
+                last.insert(record.group, record.id);
+            }
             if let Some(segment) = self.segments.last_mut() {
                 let highest = segment.highest.entry(record.group).or_insert(0);
                 *highest = (*highest).max(record.id.index);
@@ -354,7 +379,7 @@ impl Writer {
         }
         let metadata = self.metadata.entry(record.group).or_default();
         match record.kind {
-            RecordKind::Entry => {}
+            RecordKind::Entry | RecordKind::Copy | RecordKind::Link => {}
             RecordKind::Vote => {
                 let vote = StoredVote::decode(record.id.term, &record.payload);
                 let choice = |vote: StoredVote| (vote.term, vote.node);
@@ -404,6 +429,10 @@ impl Writer {
             let mut state = self.shared.state.lock();
             state.segments.entry(sequence).and_modify(|segment| segment.end = self.end);
             state.written(&batch.placed, sequence, self.shared.config.cache_bytes);
+            for &(at, header) in &batch.copies {
+                let group = state.groups.entry(header.group).or_default();
+                group.place_copy(header.index, Slot::stored(at, header));
+            }
             let reserved = state.space.reserved.checked_sub(reserved_bytes);
             state.space.reserved = reserved.expect("a reservation is released once");
             state.space.current_left = self.bytes - self.end;
@@ -530,7 +559,8 @@ impl Writer {
 
     /// Makes a segment that was just added to the WAL the one that the writer appends to.
     fn adopt(&mut self, spare: Spare, path: PathBuf, sequence: u64) {
-        let segment = LiveSegment { path: path.clone(), file: spare.file.clone(), end: DATA_START };
+        let file = spare.file.clone();
+        let segment = LiveSegment { path: path.clone(), file, end: DATA_START, is_damaged: false };
         let replaced = self.shared.state.lock().segments.insert(sequence, segment);
         assert!(replaced.is_none(), "a segment's sequence number is used once");
         self.file = spare.file;
@@ -543,9 +573,9 @@ impl Writer {
     }
 
     /// Writes every group's metadata at the start of the current segment, so that older segments
-    /// can be removed.
-    pub fn write_checkpoint_now(&mut self) -> Result<(), LogFailure> {
-        let checkpoint = checkpoint_records(&self.metadata);
+    /// can be removed. `cuts` precede it.
+    pub fn write_checkpoint_now(&mut self, cuts: Vec<Record>) -> Result<(), LogFailure> {
+        let checkpoint = cuts.into_iter().chain(checkpoint_records(&self.metadata)).collect();
         self.write_checkpoint(checkpoint)
     }
 
@@ -646,7 +676,7 @@ impl Writer {
         let kept = self.segments.get(obsolete).expect("the current segment is kept").sequence;
         let mut oldest = state.groups.values().filter_map(|group| group.slots.front());
         assert!(
-            oldest.all(|slot| slot.segment == 0 || slot.segment >= kept),
+            oldest.all(|slot| slot.offset == 0 || slot.segment >= kept),
             "a segment is removed only after all its entries are purged"
         );
         for segment in self.segments.drain(..obsolete) {
@@ -706,6 +736,9 @@ impl Work {
             Request::Append { group, entries, done } => {
                 let entries = entries.into_iter();
                 Work { records: Records::Entries { group, entries }, done: Some(done) }
+            }
+            Request::Records { records, done } => {
+                Work { records: Records::Several(records.into_iter()), done: Some(done) }
             }
             Request::Truncate { group, keep } => {
                 let id = keep.unwrap_or(EntryId { term: 0, index: KEEP_NONE });

@@ -143,6 +143,7 @@ features! {
         ExpiringNotifications: "A commit carries its notifications as deletions, which expire with the row versions of their time.",
         OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
+        WalHoles: "A node fetches a damaged WAL entry from any peer, and starts without one that storage has.",
     }
 }
 

@@ -65,7 +65,7 @@ fn read_error(error: archive::Error) -> SqlError {
         archive::Error::Trimmed => {
             let message = "this node does not have the journal entries that the slot needs";
             SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(
-                "The node may have joined after the slot's position. Connect to another node.",
+                "The node may have joined after the slot's position, or its WAL may be damaged. Connect to another node.",
             )
         }
         archive::Error::NotReady(reason) => SqlError::new(sqlstate::CANNOT_CONNECT_NOW, reason),

@@ -1,4 +1,4 @@
-//! Damages the WAL of a stopped node.
+//! Damages the WAL of a node.
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -24,6 +24,19 @@ pub fn zero_end(server: &Server, count: usize) {
     let start = end.saturating_sub(count).max(HEADER_BYTES);
     let file = std::fs::OpenOptions::new().write(true).open(path).expect("writable");
     file.write_all_at(&vec![0; end.saturating_sub(start)], start as u64).expect("written");
+}
+
+/// Flips a bit of the first occurrence of `text`. Returns `false` if there is none.
+pub fn flip(server: &Server, text: &str) -> bool {
+    segments(server).into_iter().any(|path| {
+        let bytes = std::fs::read(&path).unwrap_or_default();
+        let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) else {
+            return false;
+        };
+        let file = std::fs::OpenOptions::new().write(true).open(path).expect("writable");
+        file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("written");
+        true
+    })
 }
 
 pub fn remove(server: &Server) {

@@ -42,6 +42,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "journal/src/group/forwarding.rs",
             "journal/src/group/heartbeats.rs",
             "journal/src/group/pacing.rs",
+            "journal/src/group/repair.rs",
             "journal/src/group/wire.rs",
             "transactions/commit/",
             "transactions/coordination/",

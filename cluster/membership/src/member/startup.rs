@@ -305,6 +305,7 @@ impl Startup {
             peers,
             peer_entries,
             may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
+            version: self.membership.version().clone(),
             stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),

@@ -1,8 +1,8 @@
-//! Verifies the WAL of a running node, and restarts the node to repair it.
+//! Verifies the WAL of a running node, and reports damage until it is repaired or trimmed.
 //!
-//! A repair discards the entries after the damage, which the running node can still use. So the node
-//! restarts only if a majority of each journal's voters have just verified their own WALs: one of them
-//! then has every committed entry. Otherwise it reports the damage until that segment is trimmed.
+//! From cluster version 6 on, the journals fetch the damaged entries while the node runs. Before, only a
+//! leader can repair a log, which a restart ends at the damage. So the node restarts if a majority of each
+//! journal's voters have just verified their own WALs: one of them then has every committed entry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl Member {
         self.context.wal_damage.borrow().clone()
     }
 
-    /// Waits until the WAL is damaged and can be repaired, and then stops the node for a restart.
+    /// Verifies a damaged WAL again until it is repaired. Stops the node if that needs a restart.
     pub async fn repair_wal(&self) {
         let (mut found, mut pause) = (self.context.wal_damage.subscribe(), PAUSE_MIN);
         while found.wait_for(Option::is_some).await.is_ok() {
@@ -90,7 +90,8 @@ impl Member {
 
     async fn has_intact_quorum(&self) -> bool {
         let membership = self.membership();
-        if !membership.version().has(Feature::WalRepair) {
+        let version = membership.version();
+        if !version.has(Feature::WalRepair) || version.has(Feature::WalHoles) {
             return false;
         }
         let ask = |node| async move { has_intact_wal(membership, node).await.then_some(node) };

@@ -192,7 +192,8 @@ impl Trimmer {
                 self.send(report, has_news);
             }
             // A node with a full disk does not flush, and must still give up its peers' entries.
-            if self.is_low_on_space() {
+            let is_abandoned = |journal| self.context.journals.abandoned(journal).is_some();
+            if self.is_low_on_space() || self.context.journal_ids().any(is_abandoned) {
                 self.record(membership.node_id().into(), report.clone(), &self.limits());
             }
         }
@@ -224,8 +225,15 @@ impl Trimmer {
             let mut others: BTreeSet<u64> = members.chain(peers.iter().copied()).collect();
             others.remove(&own);
             let others: Vec<Progress> = others.into_iter().map(progress).collect();
-            let position =
-                retention::trim_position(&progress(own), &others, limit(&limits.size), may_gain);
+            // An entry that is lost is treated like one beyond the size limit.
+            let (own, abandoned) = (progress(own), journals.abandoned(journal));
+            if let Some(record) = own.record.as_ref().filter(|_| abandoned.is_some()) {
+                let copyable = retention::copyable_position(record, &own, &others, may_gain);
+                let journals = journals.clone();
+                self.runtime.spawn(async move { journals.skip_abandoned(journal, copyable).await });
+            }
+            let at_limit = limit(&limits.size).max(abandoned.unwrap_or_default());
+            let position = retention::trim_position(&own, &others, at_limit, may_gain);
             if position > Position::default() {
                 hooks.observe(Event::Trimmed { journal, position });
                 journals.trim(journal, position);
@@ -243,6 +251,7 @@ impl MaintenanceEvents for StorageEvents {
     fn durable(&self, applied: &Applied) {
         let trimmer = &self.0;
         let _entered = trimmer.runtime.enter();
+        trimmer.context.journals.note_checkpoint();
         let mut sent = trimmer.sent.lock();
         let report = Report { durable: applied.positions.clone(), retained: trimmer.retained() };
         trimmer.send(&report, true);

@@ -366,30 +366,28 @@ async fn nodes_that_all_lack_a_file_name_it_and_keep_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_wal_is_reported_and_repaired_once_a_majority_is_intact() {
+async fn damaged_wals_are_repaired_while_the_nodes_run() {
     let mut fixture = Fixture::new().await;
     fixture.start("1s");
-    let flip = |server: &Server| {
-        let path = wal::segments(server).pop().expect("a segment");
-        let (file, mut byte) = (File::options().read(true).write(true).open(path), [0]);
-        let file = file.expect("opened");
-        file.read_exact_at(&mut byte, 4100).expect("read");
-        file.write_all_at(&[byte[0] ^ 1], 4100).expect("written");
-    };
-    let (first, second) = (&fixture.servers[0], &fixture.servers[1]);
-    fixture.servers[..2].iter().for_each(flip);
-    for server in [first, second] {
-        wait_for(server, "found", |it| it["messages"].to_string().contains("The WAL is damaged"));
-        assert_eq!(check(server, &[])["problems"][0]["object"], "write-ahead log");
-        assert_eq!(metric(server, "quorate_storage_corrupt"), Some(1.0));
+    let client = tests::bank::connect_soon(&fixture.servers[0]).await;
+    let slot = "select pg_create_logical_replication_slot('feed', 'test_decoding')";
+    tests::connect::rows(&client, slot).await;
+    client.batch_execute("create table notes (note text)").await.expect("created");
+    let note = |number| format!("note-{number}-of-the-scrub");
+    for number in 0..3 {
+        let insert = format!("insert into notes values ('{}')", note(number));
+        client.batch_execute(&insert).await.expect("inserted");
     }
-    fixture.assert_rows().await;
-    let has_repaired = |server: &Server| server.log().contains("repaired from the other nodes");
-    assert!(!has_repaired(first));
-    flip(second);
-    poll(LIMIT, || has_repaired(first).then_some(())).expect("it restarts");
-    wait_for(first, "ready", |status| status["state"] == "ready");
+    for (number, server) in fixture.servers.iter().enumerate() {
+        poll(LIMIT, || wal::flip(server, &note(number)).then_some(())).expect("it has the entry");
+    }
+    for server in &fixture.servers {
+        let is_repaired = || server.log().contains("replaced damaged entries").then_some(());
+        poll(LIMIT, is_repaired).expect("it is repaired");
+        assert!(server.log().contains("found damage in the WAL"), "{}", server.log());
+        wait_for(server, "intact", |it| !it["messages"].to_string().contains("The WAL is damaged"));
+    }
+    assert_eq!(tests::connect::rows(&client, "select count(*) from notes").await, ["3"]);
     fixture.assert_rows().await;
     fixture.assert_equal();
-    assert!(!has_repaired(second));
 }

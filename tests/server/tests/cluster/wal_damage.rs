@@ -1,7 +1,7 @@
 //! Members repair a damaged WAL from each other. Without an intact copy, `quorate node reset-wal`
 //! continues as a new database.
 //!
-//! Checks: D1
+//! Checks: D1, R1
 
 use tests::bank::connect_soon;
 use tests::command::{assert_intact, run};
@@ -51,6 +51,75 @@ async fn one_intact_wal_repairs_two_members_and_none_leaves_the_reset() {
     assert_eq!(rows(&connect(first).await, COUNT).await, ["25"]);
 }
 
+const SLOT: &str = "select pg_create_logical_replication_slot('feed', 'test_decoding')";
+const CHANGES: &str = "select count(*) from pg_logical_slot_peek_changes('feed', null, null) where data like '%note-%'";
+
+fn note(number: usize) -> String {
+    format!("note-{number:02}-in-the-wal")
+}
+
+async fn insert_notes(server: &Server, numbers: std::ops::Range<usize>) {
+    let client = connect_soon(server).await;
+    for number in numbers {
+        let insert = format!("insert into t values ('{}')", note(number));
+        client.batch_execute(&insert).await.expect("inserted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_wals_that_lack_different_commits_repair_each_other_and_a_lagging_node() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(1));
+    insert(&servers[0], 0).await;
+    servers[2].kill();
+    insert_notes(&servers[0], 0..30).await;
+    servers[..2].iter_mut().for_each(Server::kill);
+    assert!(wal::flip(&servers[0], &note(10)) && wal::flip(&servers[1], &note(20)));
+    servers.iter_mut().for_each(Server::spawn);
+    for server in &servers {
+        assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["30"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_gets_every_change_after_damage_in_the_stored_entries_of_all_nodes() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(1));
+    insert(&servers[0], 0).await;
+    rows(&connect(&servers[0]).await, SLOT).await;
+    insert_notes(&servers[0], 0..10).await;
+    for server in &servers {
+        assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["10"]);
+    }
+    for (number, server) in servers.iter_mut().enumerate() {
+        server.stop();
+        assert!(wal::flip(server, &note(number)));
+    }
+    servers.iter_mut().for_each(Server::spawn);
+    for server in &servers {
+        assert_eq!(rows(&connect_soon(server).await, CHANGES).await, ["10"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_starts_without_a_stored_entry_and_fails_only_the_slot_that_needs_it() {
+    let mut server = Server::start(Options::adjudicators(2));
+    insert(&server, 0).await;
+    rows(&connect(&server).await, &SLOT.replace("feed", "behind")).await;
+    insert_notes(&server, 0..5).await;
+    rows(&connect(&server).await, SLOT).await;
+    insert_notes(&server, 5..10).await;
+    server.stop();
+    assert!(wal::flip(&server, &note(2)));
+    reset_wal(&server, &[], 1);
+    server.restart();
+    insert_notes(&server, 10..11).await;
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    assert_eq!(rows(&client, COUNT).await, ["11"]);
+    assert_eq!(rows(&client, CHANGES).await, ["6"]);
+    assert_eq!(failure(&client, &CHANGES.replace("feed", "behind")).await, "55000");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     let archive = tempfile::tempdir().expect("a temporary directory");
@@ -58,12 +127,13 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     let archived = options.clone().with(&["--archive", &archive.path().display().to_string()]);
     let mut server = Server::start(archived);
     let standby = global::standby(&server, options.clone());
-    let slot = "select pg_create_logical_replication_slot('feed', 'test_decoding')";
-    rows(&connect(&server).await, slot).await;
+    rows(&connect(&server).await, SLOT).await;
     insert(&server, 20).await;
     assert_eq!(global::converge(&server, &standby, COUNT).await, ["20"]);
     server.stop();
     reset_wal(&server, &[], 1);
+    server.restart();
+    server.kill();
     wal::zero_end(&server, 3000);
     reset_wal(&server, &["--dry-run"], 0);
     server.spawn();

@@ -4,11 +4,20 @@
 //! holder, the *victim*, then stops and its WAL is damaged. The other holders usually stop too, and
 //! return last. The next round waits until no log lacks entries, so every commit keeps an intact copy.
 //!
-//! A single node must instead refuse to start. It then gets its files back.
+//! Other rounds damage [`several`] nodes, or a running one.
+//!
+//! A single node must start without an entry that storage has, and refuse to start without its last
+//! write. It then gets its files back.
+//!
+//! Checks: D1, R1
 
-use std::collections::BTreeMap;
+mod oracle;
+mod several;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use journal::LogFailure;
 use journal::log::{end_file, last_batch_offset};
 use runtime::files::{Files, SimulatedFiles};
 use simulation_core::plan::MILLI;
@@ -20,6 +29,8 @@ use crate::world::World;
 
 const HEADER_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
+/// The part of the end file that is written without a sync.
+const UNSYNCED_END: std::ops::Range<usize> = 8192..12288;
 
 /// The contents of the segments.
 type Segments = BTreeMap<PathBuf, Vec<u8>>;
@@ -71,12 +82,31 @@ enum Step {
         segments: Segments,
         end: Vec<u8>,
     },
+    DamageSeveral {
+        lagging: Vec<usize>,
+    },
+    /// Some commit has no intact copy.
+    Loss(several::Loss),
 }
 
 #[derive(Default)]
 pub(crate) struct Rounds {
     step: Step,
     due: u64,
+    /// The machines whose WAL has been damaged.
+    struck: BTreeSet<usize>,
+}
+
+/// Whether the repair of a WAL explains that the machine's process asks for a restart.
+pub(crate) fn may_restart(world: &World, index: usize) -> bool {
+    let machine = &world.machines[index];
+    let failure =
+        machine.opened().and_then(|node| node.member.journals().failure().borrow().clone());
+    if matches!(failure, Some(LogFailure::Restart { .. })) {
+        world.trace.mark("damage: log completed without a leader");
+        return world.plan.damages_wal;
+    }
+    machine.directory.lock().has_lost_entries
 }
 
 /// Whether every node runs, and no log lacks entries.
@@ -84,7 +114,10 @@ pub(crate) fn is_repaired(world: &World) -> bool {
     world.in_service().all(|machine| {
         machine.opened().is_some_and(|node| {
             let journals = node.member.journals();
-            let is_whole = |id| journals.missing_index(id).is_none() || journals.is_following(id);
+            let is_whole = |id| {
+                journals.missing_index(id).is_none() && !journals.has_holes(id)
+                    || journals.is_following(id)
+            };
             node.is_ready() && journals.journal_ids().all(is_whole)
         })
     })
@@ -104,6 +137,8 @@ pub(crate) fn advance(world: &mut World) {
     let step = match std::mem::take(&mut world.damage.step) {
         Step::Lag if is_repaired(world) => lag(world),
         Step::Damage { victim, lagging, earlier } => strike(world, victim, &lagging, earlier),
+        Step::DamageSeveral { lagging } => several::strike(world, &lagging),
+        Step::Loss(loss) => loss.advance(world),
         Step::Restart { victim } if world.is_up(victim) => {
             world.kill(victim);
             world.start(victim);
@@ -111,13 +146,21 @@ pub(crate) fn advance(world: &mut World) {
         }
         Step::Lag | Step::Restart { .. } | Step::Refusal { .. } => return,
     };
-    world.damage = Rounds { step, due: world.now + world.random.between(600, 1_500) * MILLI };
+    world.damage.step = step;
+    world.damage.due = world.now + world.random.between(600, 1_500) * MILLI;
 }
 
-/// Gives a single node its intact files back. Returns `false` if they are not damaged.
+/// Puts back the files that cannot be repaired. Returns whether those of a single node were damaged.
 pub(crate) fn undo(world: &mut World) -> bool {
-    let Step::Refusal { segments, end } = std::mem::take(&mut world.damage.step) else {
-        return false;
+    let (segments, end) = match std::mem::take(&mut world.damage.step) {
+        Step::Refusal { segments, end } => (segments, end),
+        Step::Loss(loss) => {
+            loss.undo(world);
+            return false;
+        }
+        Step::Lag | Step::Damage { .. } | Step::DamageSeveral { .. } | Step::Restart { .. } => {
+            return false;
+        }
     };
     world.lose_power(0);
     store(&world.machines[0].files, &segments, Some(&end));
@@ -135,11 +178,19 @@ fn lag(world: &mut World) -> Step {
         tear_all(world);
         return Step::Lag;
     }
+    if world.random.per_mille(if count > 1 { 100 } else { 400 }) {
+        world.damage.struck.insert(victim);
+        several::strike_one(world, victim);
+        return Step::Lag;
+    }
     let minority = if world.random.per_mille(850) { (count - 1) / 2 } else { 0 };
     let first = 1 + world.random.index(2);
     let lagging: Vec<usize> =
         (first..first + minority).map(|next| (victim + next) % count).collect();
     lagging.iter().for_each(|index| world.kill(*index));
+    if count > 1 && world.random.per_mille(500) {
+        return Step::DamageSeveral { lagging };
+    }
     Step::Damage { victim, lagging, earlier: read_segments(&world.machines[victim].files) }
 }
 
@@ -168,16 +219,15 @@ fn strike(world: &mut World, victim: usize, lagging: &[usize], earlier: Segments
         return strike_single(world, segments, end);
     }
     let (kind, name) = world.random.pick(&KINDS);
-    // A node that follows by stream repairs its log only when it votes again. If it loses the end file
-    // before, it joins under a new id, which is not simulated.
-    if kind == Kind::MissingEndFile && lacks_entries {
+    // A node that loses the end file before its damaged segments are trimmed may join under a new id,
+    // which is not simulated.
+    let was_struck = !world.damage.struck.insert(victim);
+    if kind == Kind::MissingEndFile && (lacks_entries || was_struck) {
         return Step::Lag;
     }
     // After a power loss, nothing tells outdated segments from those of a node that was down.
     if kind != Kind::Outdated && world.random.per_mille(700) {
-        // Only the last third of the end file is written without a sync.
-        let synced = end.len() / 3 * 2;
-        end[synced..].fill(0);
+        end[UNSYNCED_END].fill(0);
     }
     world.kill(victim);
     world.trace.mark(name);
@@ -201,7 +251,10 @@ fn strike(world: &mut World, victim: usize, lagging: &[usize], earlier: Segments
 fn strike_single(world: &mut World, segments: Segments, end: Vec<u8>) -> Step {
     let (mut damaged, files) = (segments.clone(), &world.machines[0].files);
     let kind = world.random.pick(&[Kind::FlippedLastWrite, Kind::Short, Kind::MissingSegments]);
-    apply(kind, &mut damaged, Segments::new(), &mut world.random);
+    let mut last = damaged.split_off(segments.keys().last().expect("a WAL has a segment"));
+    apply(kind, &mut last, Segments::new(), &mut world.random);
+    damaged.retain(|_, _| kind != Kind::MissingSegments);
+    damaged.extend(last);
     // If the end file is gone too, only storage shows the loss.
     store(files, &damaged, Some(&end[..]).filter(|_| kind != Kind::MissingSegments));
     world.trace.mark("damage: single node");
@@ -212,6 +265,8 @@ fn apply(kind: Kind, segments: &mut Segments, earlier: Segments, random: &mut Ra
     let is_last = matches!(kind, Kind::FlippedLastWrite | Kind::ZeroedEnd) || random.per_mille(600);
     let from_end = if is_last { 0 } else { random.index(segments.len()) };
     let (path, bytes) = segments.iter_mut().nth_back(from_end).expect("a WAL has a segment");
+    // An earlier round may have shortened the segment.
+    bytes.resize(bytes.len().max(HEADER_BYTES), 0);
     let last = last_batch_offset(path, bytes).map_or(HEADER_BYTES - 1, |last| last as usize);
     let (path, at) = (path.clone(), random.index(last));
     let sector = |at: usize| at / SECTOR_BYTES * SECTOR_BYTES;

@@ -268,6 +268,14 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         "the log is not checked against storage",
         Mutant::Journal(journal::Mutation::SkipStorageCheck),
     ),
+    ("a stored entry is needed at a start", Mutant::Journal(journal::Mutation::IgnoreOutline)),
+    (
+        "a start discards the entries after a damaged one",
+        Mutant::Journal(journal::Mutation::DiscardKeptEntries),
+    ),
+    ("a hole is not fetched", Mutant::Journal(journal::Mutation::LeaveHoles)),
+    ("only a leader repairs a log", Mutant::Journal(journal::Mutation::WaitForLeader)),
+    ("a lost entry blocks a member for good", Mutant::Journal(journal::Mutation::NeverAbandon)),
     ("a learner counts itself towards a quorum", Mutant::Journal(journal::Mutation::CountLearner)),
     ("a read does not wait for pending writes", Mutant::Pending(Rule::IgnorePendingWrites)),
     (

@@ -199,7 +199,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
             .await
             .map_err(|_| Exit::JoinInterrupted)?;
     }
-    // No thread merges the write buffer here: a full buffer and each checkpoint do.
+    // No thread merges the write buffer here: a full buffer and each checkpoint do, and in some plans a task.
     let buffer_bytes = [2 << 10, 16 << 10, 1 << 20][(setup.plan.seed % 3) as usize];
     let retention_nanos = setup.plan.retention;
     let storage = StorageOptions { retention_nanos, buffer_bytes, ..StorageOptions::default() };

@@ -36,7 +36,14 @@ impl Copies {
     pub fn observe(&mut self, world: &World, may_check: bool) {
         for node in world.nodes() {
             let held = node.member.storage().slots().held();
-            let before = self.stored.insert(node.member.membership().node_id(), held);
+            let id = node.member.membership().node_id();
+            let before = self.stored.insert(id, held);
+            // Storage that needs a lost entry can never be read again, and is replaced by that of a peer.
+            if std::mem::take(
+                &mut world.machines[node.number as usize - 1].directory.lock().has_skipped,
+            ) {
+                self.kept.entry(id).and_modify(|kept| *kept &= held);
+            }
             if before.is_some_and(|before| !before.includes(held)) {
                 crate::verdict::compare_gained(world, node);
             }

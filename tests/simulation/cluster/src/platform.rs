@@ -18,6 +18,7 @@ use crate::node::Setup;
 use crate::plan::Mutant;
 
 pub const JOURNAL: &str = "/journal";
+const MERGE_STREAM: u64 = 0xD7;
 
 /// The contents of a machine's data directory, except for the WAL. They survive restarts of the
 /// process.
@@ -30,6 +31,10 @@ pub struct DataDirectory {
     pub engines: BTreeMap<Folder, SimulatedEngine>,
     /// How far this machine has read the commit stream. It stands for the end of an archive.
     pub read_up_to: Option<archive::stream::StreamPosition>,
+    /// Whether damage has left no copy of some journal entry, so that storage or a reader may skip it.
+    pub has_lost_entries: bool,
+    /// Whether storage has just been replaced for that reason.
+    pub has_skipped: bool,
 }
 
 impl Platform for Setup {
@@ -94,7 +99,9 @@ impl Platform for Setup {
     }
 
     fn rename(&self, from: Folder, to: Folder) -> Result<(), NodeError> {
-        let engines = &mut self.directory.lock().engines;
+        let directory = &mut *self.directory.lock();
+        directory.has_skipped |= directory.has_lost_entries && to == Folder::Storage;
+        let engines = &mut directory.engines;
         let engine = engines.remove(&from).expect("the source exists");
         assert!(engines.insert(to, engine).is_none(), "{to:?} exists");
         if to == Folder::Storage {
@@ -145,6 +152,17 @@ impl Platform for Setup {
         events: StorageEvents,
     ) -> Result<(), NodeError> {
         let setup = self.clone();
+        if self.plan.damages_wal {
+            // Stands in for the merging thread, except that no commit or read overlaps a merge.
+            let (storage, mut random) = (storage.clone(), self.random(MERGE_STREAM));
+            tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(Duration::from_millis(random.between(1, 500))).await;
+                    // The next checkpoint repeats a failed merge, and reports its error.
+                    let _ = storage.merge();
+                }
+            });
+        }
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(storage.options().persist_every).await;

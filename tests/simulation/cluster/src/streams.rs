@@ -120,7 +120,10 @@ pub async fn read_commits(node: Arc<Node>, setup: Setup) {
                 setup.directory.lock().read_up_to = Some(to);
             }
             Err(Error::NotReady(_)) => {}
-            Err(Error::Trimmed) if node.plan.journal_retention_bytes.is_some() => {
+            Err(Error::Trimmed)
+                if node.plan.journal_retention_bytes.is_some()
+                    || setup.directory.lock().has_lost_entries =>
+            {
                 setup.directory.lock().read_up_to = None;
             }
             Err(error) => node.trace.fault(format!("Reader: node {number}: {error}")),

@@ -556,7 +556,10 @@ impl World {
                 self.kill(index);
                 return self.provision(index, Provision::Off);
             }
-            Exit::Error(NodeError::Restart(_)) if self.plan.journal_retention_bytes.is_some() => {
+            Exit::Error(NodeError::Restart(_))
+                if self.plan.journal_retention_bytes.is_some()
+                    || damage::may_restart(self, index) =>
+            {
                 self.kill(index);
                 return self.start(index);
             }

@@ -260,6 +260,7 @@ fn damaged_wal_loses_no_commit_and_leaves_the_replicas_equal() {
     let done =
         assert_passes(&CampaignOptions { plan: Some("damage".to_owned()), ..options(seeds) });
     let kinds = done.marks.keys().filter(|mark| mark.starts_with("damage")).count();
+    assert!(done.marks.contains_key("damage: several nodes"), "{:?}", done.marks);
     assert!(kinds > 3 && done.marks.contains_key("damage: start refused"), "{:?}", done.marks);
 }
 

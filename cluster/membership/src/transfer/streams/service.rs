@@ -51,7 +51,9 @@ fn read_several(
     journal: JournalId,
     after: Position,
 ) -> Result<Entries, ReadError> {
-    let mut entries = read(context, journal, after)?;
+    let is_lost = || context.journals.is_lost_after(journal, after);
+    let first = read(context, journal, after);
+    let mut entries = first.map_err(|error| if is_lost() { ReadError::Trimmed } else { error })?;
     let bytes = |entries: &Entries| -> usize {
         let sizes = entries.iter().map(|(_, entry)| match &**entry {
             JournalEntry::Transactions(all) => all.iter().map(|one| one.size_bytes()).sum(),
@@ -111,7 +113,10 @@ async fn send_entries(
         };
         let (body, last) = match message {
             Ok(message) => message,
-            Err(ReadError::NotReady(reason)) => return Err(reason),
+            Err(ReadError::NotReady(reason)) => {
+                journals.note_blocked(journal, after);
+                return Err(reason);
+            }
             Err(ReadError::Trimmed) => {
                 let sent = sender.send(wire::encode(&Streamed::Trimmed)).await;
                 return sent.map_err(|ended| ended.reason);

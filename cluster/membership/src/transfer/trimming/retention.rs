@@ -55,6 +55,27 @@ fn majority_position(slots: SlotSet, nodes: &[(&NodeRecord, Position)]) -> Optio
     slots.iter().map(of_slot).min()
 }
 
+/// The position up to which `member` can copy its rows from the nodes.
+pub fn copyable_position(
+    member: &NodeRecord,
+    own: &Progress,
+    others: &[Progress],
+    may_gain: bool,
+) -> Position {
+    let nodes = others.iter().chain([own]);
+    let nodes: Vec<_> = nodes.filter_map(|one| Some((one.record.as_ref()?, one.durable))).collect();
+    let is_complete = |source: &NodeRecord| source.missing_for(member) == Some(SlotSet::NONE);
+    let from_one = nodes.iter().filter(|(one, _)| is_complete(one)).map(|(_, at)| *at).max();
+    let from_several = majority_position(member.wanted_slots(), &nodes).filter(|_| may_gain);
+    // A placed node's single source may drop the slots before the node is back.
+    let position = if member.wanted.is_some() {
+        from_several.or(from_one)
+    } else {
+        from_several.max(from_one)
+    };
+    position.unwrap_or_default()
+}
+
 /// Chooses the position up to which a journal is trimmed. `own` is this node's progress, and
 /// `others` is that of the other members. `at_limit` is the trim position that would bring the log
 /// down to its size limit. `may_gain` says whether a member can copy its slots from several nodes.
@@ -64,23 +85,17 @@ pub fn trim_position(
     at_limit: Position,
     may_gain: bool,
 ) -> Position {
-    let in_snapshot = |member: &NodeRecord| {
-        let nodes = others.iter().chain([own]);
-        let nodes: Vec<_> =
-            nodes.filter_map(|one| Some((one.record.as_ref()?, one.durable))).collect();
-        let is_complete = |source: &NodeRecord| source.missing_for(member) == Some(SlotSet::NONE);
-        let from_one = nodes.iter().filter(|(one, _)| is_complete(one)).map(|(_, at)| *at).max();
-        let from_several = majority_position(member.wanted_slots(), &nodes).filter(|_| may_gain);
-        // A placed node's single source may drop the slots before the node is back.
-        if member.wanted.is_some() { from_several.or(from_one) } else { from_several.max(from_one) }
-    };
     let needs_after = |member: &Progress| {
         let needed =
             member.retained.map_or(member.durable, |at| at.max(at_limit).min(member.durable));
         if member.durable >= at_limit {
             return needed;
         }
-        let in_snapshot = member.record.as_ref().and_then(in_snapshot).unwrap_or_default();
+        let in_snapshot = member
+            .record
+            .as_ref()
+            .map(|it| copyable_position(it, own, others, may_gain))
+            .unwrap_or_default();
         needed.max(at_limit.min(in_snapshot))
     };
     others.iter().map(needs_after).fold(own.durable, Position::min)
