@@ -399,6 +399,8 @@ impl StateMachine {
             }
         }
         (self.state.applied, self.state.position) = (Some(log_id(id)), position);
+        // If the hole is abandoned, the log is trimmed no further than necessary.
+        self.shared.trim_points.lock().is_due = true;
         self.note_applied(None);
     }
 
@@ -409,7 +411,6 @@ impl StateMachine {
             trim_points.add(&self.state, segment);
         } else if let Some(id) = self.state.applied {
             trim_points.positions.applied(self.state.position, id.index);
-            trim_points.is_due = true;
         }
     }
 

@@ -275,12 +275,18 @@ fn simulator_detects_each_omitted_rule_of_wal_recovery() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
         // The search begins at a seed that is known to detect the bug.
         let first = match mutant {
-            Mutant::Journal(journal::Mutation::DoubtForever) => 14,
-            Mutant::Journal(journal::Mutation::ForgetLostVote) => 11,
-            Mutant::Journal(journal::Mutation::TrustEndFile) => 8,
-            Mutant::Journal(journal::Mutation::SkipStorageCheck) => 3,
+            Mutant::Journal(journal::Mutation::LastWriteIsTorn) => 68,
+            Mutant::Journal(journal::Mutation::DoubtForever) => 26,
+            Mutant::Journal(journal::Mutation::SkipStorageCheck) => 23,
+            Mutant::Journal(journal::Mutation::TrustEndFile) => 11,
+            Mutant::Journal(journal::Mutation::NeverAbandon) => 9,
+            Mutant::Journal(journal::Mutation::DiscardKeptEntries) => 7,
+            Mutant::Journal(journal::Mutation::WaitForLeader) => 7,
+            Mutant::Journal(journal::Mutation::LeaveHoles) => 5,
+            Mutant::Journal(journal::Mutation::ForgetMissingEntries) => 5,
+            Mutant::Journal(journal::Mutation::CampaignWithShortLog) => 4,
             Mutant::Journal(journal::Mutation::CountLearner) => continue,
-            Mutant::Journal(_) => 2,
+            Mutant::Journal(_) => 0,
             _ => continue,
         };
         let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
