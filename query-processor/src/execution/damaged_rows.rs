@@ -61,6 +61,7 @@ pub(super) fn scan(
 ) -> Option<Box<dyn ScanCursor>> {
     if !environment.modes.is_read_only()
         || !environment.session.with_settings(Settings::skips_damaged_rows)
+        || environment.transaction.has_effects()
         || request.direction != Direction::Ascending
     {
         return None;
@@ -126,7 +127,8 @@ impl Skipping {
                 },
             };
             let Some(row) = found else { continue };
-            match self.large_values.load(&row.key, row.value.clone(), &Wanted::All) {
+            let live_columns = Wanted::whole_rows(&self.relation, |_| true);
+            match self.large_values.load(&row.key, row.value.clone(), &live_columns) {
                 Err(error) if is_damage(&error) => {
                     let detail =
                         format!("A large value of {} is unreadable.", self.describe(&row.key));

@@ -66,6 +66,8 @@ impl UsedKeys {
         let tau = self.tau;
         let is_lost = |key: &Bytes| {
             lost.iter().any(|(start, end)| start <= key && end.as_ref().is_none_or(|end| key < end))
+                // A value that was written after the damage is readable.
+                && services.storage.get(key, tau).is_err()
         };
         self.ranges.retain(|(first, last)| {
             let table = protocol::key::table_of(first).unwrap_or(TableId(0));

@@ -424,7 +424,8 @@ impl NodeRouter {
         request.keys.truncate(1);
         let (nodes, mut horizon) = (self.network.nodes(true), Timestamp::ZERO);
         let mut remaining = &nodes[..];
-        if request.wait == Wait::No && nodes.len() > 1 {
+        let can_give_back = self.network.wakes_waiters();
+        if request.wait == Wait::No && nodes.len() > 1 && can_give_back {
             targets.extend(nodes.iter().copied().map(Target::Node));
             let grants = Box::pin(self.try_everywhere(&nodes, &request)).await;
             horizon = grants.iter().map(|grant| grant.horizon).max().unwrap_or_default();
@@ -432,11 +433,15 @@ impl NodeRouter {
             // So the nodes that refused are asked again.
             remaining = &nodes[grants.len()..];
         }
-        for node in remaining {
+        for (position, node) in remaining.iter().enumerate() {
             if !targets.contains(&Target::Node(*node)) {
                 targets.push(Target::Node(*node));
             }
             let grant = self.ask(*node, request.clone()).await.unwrap_or(Grant::UNAVAILABLE);
+            // If this node has restarted, the request has lost its lock here but kept the later ones.
+            if matches!(grant.status, Status::Queued(..)) && can_give_back {
+                Box::pin(self.give_back(&remaining[position + 1..], &request)).await;
+            }
             if is_refusal(&grant) {
                 return grant;
             }
@@ -453,19 +458,16 @@ impl NodeRouter {
         let mut grants: Vec<_> = answers.map(|grant| grant.unwrap_or(Grant::UNAVAILABLE)).collect();
         if let Some(refused) = grants.iter().position(is_refusal) {
             grants.truncate(refused);
-            let Acquire { owner, sequence, .. } = *request;
-            // Such a release is not sent again, because it could then undo the repeated request.
-            let give_back = async |node: u32| match self.wakes_waiters(node) {
-                true => self.send(node, Request::GiveBack { owner, sequence }).await,
-                false => {
-                    let (sequences, horizon) = (sequence..sequence + 1, Timestamp::ZERO);
-                    self.network.send(node, Request::Release { owner, sequences, horizon }).await
-                }
-            };
-            let calls: Vec<_> = nodes[refused + 1..].iter().map(|node| give_back(*node)).collect();
-            join_all(calls).await;
+            self.give_back(&nodes[refused + 1..], request).await;
         }
         grants
+    }
+
+    /// Releases the lock of `request` on `nodes`, where it may be requested again. This is sent only once,
+    /// because a later copy could undo the repeated request.
+    async fn give_back(&self, nodes: &[u32], &Acquire { owner, sequence, .. }: &Acquire) {
+        let give_back = |node: &u32| self.send(*node, Request::GiveBack { owner, sequence });
+        join_all(nodes.iter().map(give_back).collect::<Vec<_>>()).await;
     }
 }
 

@@ -194,7 +194,11 @@ async fn request_locks(
     }
     let outcome = match tried.filter(|tried| *tried == Outcome::Granted || wait == Wait::No) {
         Some(outcome) => outcome,
-        None => Box::pin(wait_for_grant(environment, &mut request, mode, wait)).await?,
+        None => {
+            // A holder that rolls back has drawn sequence values too, but leaves no horizon.
+            environment.session.fetched_values.note_lock();
+            Box::pin(wait_for_grant(environment, &mut request, mode, wait)).await?
+        }
     };
     environment.transaction.locks.raise_horizon(request.horizon());
     Ok(outcome)

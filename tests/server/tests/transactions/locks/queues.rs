@@ -98,3 +98,23 @@ fn each_time_limit_and_a_cancel_end_a_lock_wait() {
         }
     }
 }
+
+/// The first waiter loses its lock on the restarted node, and the second takes it there.
+///
+/// Checks: K4
+#[test]
+fn waiters_for_one_table_do_not_deadlock_after_a_restart() {
+    let mut servers = stable_cluster(locking(Options::default()));
+    let mut reader = Wire::start(&servers[2]);
+    reader.run(SETUP);
+    reader.run("begin; select from t");
+    let lock = "begin; lock table t; commit";
+    let mut waiters = queue_up(&servers[2], lock, 1, 1);
+    servers[0].kill();
+    servers[0].restart();
+    waiters.extend(queue_up(&servers[2], lock, 1, 2));
+    reader.run("commit");
+    for mut waiter in waiters {
+        assert_eq!(errors(&waiter.until_ready()), "");
+    }
+}
