@@ -198,7 +198,7 @@ async fn cursor_of_a_definer_keeps_its_search_path_and_the_settings_of_its_funct
         "optimistic",
         &[
             (setup, ""),
-            ("select opened('select counted() from item'); move 3 in c; fetch c", "4"),
+            ("select opened('select counted() from item'); move 3 in c; fetch c", "c ; 4"),
             ("close c; select opened($$select ('{' || id || '}')::checked[] from item$$)", "c"),
             ("fetch c", "{1}"),
         ],
