@@ -230,7 +230,6 @@ impl Execution {
 
     fn run_modification(&mut self) -> SqlResult<()> {
         self.source = Source::Done;
-        self.begin_locking_queries()?;
         self.read_old_rows()?;
         let root = &self.statement.root;
         // These operators make all their changes, and buffer their rows, before they return one.
@@ -249,32 +248,11 @@ impl Execution {
         Ok(())
     }
 
-    /// Reads the first row of each locking WITH query that is written before a modifying one. A locking
-    /// clause skips the rows that its statement has changed, so otherwise the join order would decide
-    /// whether `WITH old AS (SELECT … FOR UPDATE), new AS (UPDATE …) SELECT … FROM old, new` has a row.
-    fn begin_locking_queries(&self) -> SqlResult<()> {
-        let ctes = &self.statement.ctes;
-        let first_write = ctes.iter().position(|cte| cte.modifies).unwrap_or(0);
-        for (id, cte) in ctes[..first_write].iter().enumerate() {
-            let mut plan = &cte.plan;
-            while let Operator::Project { input, .. } | Operator::Limit { input, .. } =
-                &plan.operator
-            {
-                plan = input;
-            }
-            let is_uncorrelated = self.statement.exec_parameters == 0;
-            if is_uncorrelated && matches!(plan.operator, Operator::LockRows { .. }) {
-                self.context.cte_chunk(id, 0)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Computes the WITH queries that must not see the statement's writes.
     fn read_old_rows(&self) -> SqlResult<()> {
         for (id, cte) in self.statement.ctes.iter().enumerate() {
             let mut chunk = 0;
-            while cte.is_read_first && self.context.cte_chunk(id, chunk)?.is_some() {
+            while chunk < cte.chunks_read_first && self.context.cte_chunk(id, chunk)?.is_some() {
                 chunk += 1;
             }
         }

@@ -251,8 +251,8 @@ pub struct Cte {
     pub name: String,
     pub plan: Plan,
     pub modifies: bool,
-    /// Whether the query locks rows, and is read to its end before the statement writes.
-    pub is_read_first: bool,
+    /// How many chunks of a query that locks rows are read before the statement writes.
+    pub chunks_read_first: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -205,7 +205,7 @@ fn spilled_cte_can_be_scanned_twice() {
         name: "c".to_owned(),
         plan: series_plan(1, 5_000),
         modifies: false,
-        is_read_first: false,
+        chunks_read_first: 0,
     };
     let env = MemoryEnv::new(20_000);
     let (rows, _) = run_statement(with_ctes(root, vec![cte]), &env).expect("valid");

@@ -52,8 +52,8 @@ pub fn plan_statement(
     for cte in std::mem::take(&mut planner.columns.ctes) {
         let plan = plan_bound(&mut planner, cte.bound, false)?;
         planner.record_cte(&plan);
-        let is_read_first = read_first.contains(&ctes.len());
-        ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies, is_read_first });
+        let chunks_read_first = read_first.get(&ctes.len()).copied().unwrap_or(0);
+        ctes.push(Cte { name: cte.name, plan, modifies: cte.modifies, chunks_read_first });
     }
     let kind = match &bound {
         Bound::Query { .. } => StatementKind::Select,

@@ -5,17 +5,26 @@
 //! returns all rows, one row or none, depending on which side of the join it reads first. Here the result
 //! is always that of reading `old` first. A correlated subquery counts as a join.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::expression::{Expr, SubPlanKind};
 use crate::logical::{Bound, Columns, Logical, Subquery};
 use crate::{tree, walk};
 
+/// For the id of each locking WITH query, how many of its chunks are read.
+type Chunks = BTreeMap<usize, usize>;
+
+fn add(all: &mut Chunks, more: &Chunks) {
+    for (id, chunks) in more {
+        let known = all.entry(*id).or_default();
+        *known = (*known).max(*chunks);
+    }
+}
+
 /// What reading a tree involves.
 #[derive(Clone, Default)]
 struct Reads {
-    /// The locking WITH queries that it may read to their end.
-    locking: BTreeSet<usize>,
+    locking: Chunks,
     has_lock: bool,
     /// Whether it reads a data-modifying WITH query.
     writes: bool,
@@ -25,27 +34,27 @@ struct Search<'a> {
     subqueries: &'a mut [Option<Subquery>],
     /// By the id of the WITH query.
     ctes: Vec<Reads>,
-    found: BTreeSet<usize>,
+    found: Chunks,
 }
 
-/// The ids of the locking WITH queries that are joined with a data-modifying one.
-pub(super) fn joined_with_writes(root: &mut Bound, columns: &mut Columns) -> BTreeSet<usize> {
+/// The locking WITH queries that are joined with a data-modifying one.
+pub(super) fn joined_with_writes(root: &mut Bound, columns: &mut Columns) -> Chunks {
     let Columns { ctes, subqueries, effects, .. } = columns;
     if !effects.is_volatile || !ctes.iter().any(|cte| cte.modifies) {
-        return BTreeSet::new();
+        return Chunks::new();
     }
-    let mut search = Search { subqueries, ctes: Vec::new(), found: BTreeSet::new() };
+    let mut search = Search { subqueries, ctes: Vec::new(), found: Chunks::new() };
     let has_several_writers = ctes.iter().filter(|cte| cte.modifies).count() > 1;
     for (id, cte) in ctes.iter_mut().enumerate() {
         let mut reads = search.visit(cte.bound.input_mut());
         // Another writer may run first, as when one query archives the rows that the other deletes.
         if cte.modifies && has_several_writers {
-            search.found.extend(&reads.locking);
+            add(&mut search.found, &reads.locking);
         }
         if cte.modifies || reads.writes {
             reads = Reads { writes: true, ..Reads::default() };
         } else if std::mem::take(&mut reads.has_lock) {
-            reads.locking.insert(id);
+            reads.locking.insert(id, usize::MAX);
         }
         search.ctes.push(reads);
     }
@@ -70,17 +79,17 @@ impl Search<'_> {
         sides.extend(joined.into_iter().map(|id| self.visit_subquery(id)));
         let writers = sides.iter().filter(|side| side.writes).count();
         for side in sides.iter().filter(|side| is_join && writers > usize::from(side.writes)) {
-            self.found.extend(&side.locking);
+            add(&mut self.found, &side.locking);
         }
         sides.extend(others.into_iter().map(|id| self.visit_subquery(id)));
         let mut all = Reads { has_lock: matches!(node, Logical::Lock { .. }), ..Reads::default() };
         for side in sides {
-            all.locking.extend(side.locking);
+            add(&mut all.locking, &side.locking);
             (all.has_lock, all.writes) = (all.has_lock || side.has_lock, all.writes || side.writes);
         }
-        // The rows beyond a reader's LIMIT must stay unlocked.
+        // The rows beyond a reader's LIMIT must stay unlocked. The first chunk has one row.
         if matches!(node, Logical::Limit(limit) if limit.limit.is_some()) {
-            all.locking.clear();
+            all.locking.values_mut().for_each(|chunks| *chunks = 1);
         }
         all
     }
