@@ -107,6 +107,14 @@ impl Archiver {
         })
     }
 
+    /// Leaves a gap up to this node's position. The next archiver continues there, with a new snapshot.
+    pub(crate) fn skip_gap(&self) -> Result<()> {
+        let update = Update::Begin(self.source.position());
+        self.archive.commit(&Edit::Update { writer: self.writer, update })?;
+        tracing::error!("the backup has a gap; taking a new snapshot");
+        Ok(())
+    }
+
     pub fn archive(&self) -> &Archive {
         &self.archive
     }

@@ -73,7 +73,7 @@ impl Log {
                 self.leave_damaged(sequence);
                 self.find_holes(sequence, &file, proceed)
             };
-            if has_holes || !is_damaged || !self.may_copy() {
+            if has_holes || !is_damaged {
                 found.get_or_insert(OpenError::Corrupt { file, offset, problem });
             }
         }

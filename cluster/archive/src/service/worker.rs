@@ -149,6 +149,10 @@ async fn claim(service: &Arc<BackupService>, settings: &Settings, on_gap: OnGap)
         state.archiver = Some(archiver.clone());
     }
     let shipped = ship(service, &archiver).await;
+    // The journals have the archive's last entry, but a later one is lost.
+    if shipped == Err(Error::Trimmed) && on_gap == OnGap::Skip {
+        return blocking(move || archiver.skip_gap()).await.and(shipped);
+    }
     runtime::spawn(maintain(service.clone(), archiver));
     shipped
 }

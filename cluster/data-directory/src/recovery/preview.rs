@@ -93,6 +93,13 @@ async fn survivor_state(
     let read = move || -> Result<SurvivorState, String> {
         let (membership, applied) = (member.membership(), member.storage().applied());
         let journals = || (0..member.shards().shard_count()).map(JournalId);
+        if let Some(journal) = journals().find(|journal| member.journals().has_holes(*journal)) {
+            return Err(format!(
+                "the WAL of node {} has a damaged entry in journal {journal}; list that node as lost too, or \
+                 stop it and run quorate node reset-wal --leave-cluster",
+                membership.node_id()
+            ));
+        }
         // Storage is read before the logs, which only grow.
         let (watermark, entries) = applied_entries(&member);
         let logs = journals().map(|journal| member.journals().summary(journal, request.above));
