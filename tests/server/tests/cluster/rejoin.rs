@@ -117,6 +117,7 @@ fn sole_voter_keeps_its_corrupt_wal_and_exits_with_code_8() {
     let mut servers = vec![Server::start(Options::adjudicators(1))];
     servers.extend(forming::join(&servers[0], vec![Options::default()]));
     servers[0].kill();
+    tests::wal::zero_end(&servers[0], 3000);
     let segment = corrupt_log(&servers[0]);
     servers[0].spawn();
     let is_asking = || servers[0].log().contains("may join again").then_some(());

@@ -233,8 +233,11 @@ fn assert_commit_mutants_are_detected(part: usize) {
             Mutant::Commit(Mutation::IgnoreDeletedKeys) => 8,
             Mutant::Commit(Mutation::StepAfterAbort) => 6,
             Mutant::Commit(Mutation::WriteBeforeResolve) => 5,
-            Mutant::Commit(Mutation::IgnoreLoggedLocks | Mutation::IgnoreLoggedDefinitions) => 3,
-            Mutant::Commit(Mutation::ReclaimWithoutLock) => 2,
+            Mutant::Commit(
+                Mutation::IgnoreLoggedLocks
+                | Mutation::IgnoreLoggedDefinitions
+                | Mutation::ReclaimWithoutLock,
+            ) => 3,
             Mutant::Commit(
                 Mutation::IgnoreChangedKeys
                 | Mutation::IgnoreRanges

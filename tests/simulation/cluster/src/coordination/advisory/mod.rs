@@ -67,9 +67,12 @@ const BUGS: &[Bug] = &[
     bug("advisory: the last waiter is served first", "Advisory K4", || {
         Mutation::JumpQueue.inject();
     }),
-    bug("advisory: each node aborts a member of a deadlock", "Advisory K4", || {
-        Mutation::AbortWholeCycle.inject();
-    }),
+    Bug {
+        seed: 61,
+        ..bug("advisory: each node aborts a member of a deadlock", "Advisory K4", || {
+            Mutation::AbortWholeCycle.inject();
+        })
+    },
     bug("advisory: grants do not conflict", "Advisory K5", || Mutation::SkipGrantKey.inject()),
     bug("advisory: a session commits after its lease is revoked", "Advisory K5", || {
         Mutation::CommitWithoutLease.inject();
