@@ -154,13 +154,12 @@ fn match_older_indexes<'e>(
     });
     let stored = || target.indexes.iter().flat_map(|one| one.keys.iter().chain(&one.predicate));
     let has_bare_addresses = stored().any(|expr| omits_netmasks(catalog, expr));
-    let written = written.map(|expr| {
+    let mut written: Vec<&mut Expr> = written.collect();
+    for expr in &mut written {
         if has_bare_addresses && !stored().any(|newer| walk::same_text(newer, expr)) {
             remove_address_casts(catalog, expr);
         }
-        expr
-    });
-    let written: Vec<&mut Expr> = written.collect();
+    }
     if has_older {
         let indexes = target.indexes.iter_mut();
         let stored = indexes.flat_map(|index| index.keys.iter_mut().chain(&mut index.predicate));

@@ -20,7 +20,9 @@ const SKIPPING: &str = "set quorate.skip_damaged_rows = on; set default_transact
 /// Flips a bit in the stored hash of `number`, or flips it back.
 fn flip_bit(server: &Server, number: i32) {
     let (part, mut flipped) = (&Sha256::digest(number.to_be_bytes())[4..16], 0);
-    for file in server.data_directory().join("storage/keyspaces/1/tables").read_dir().unwrap() {
+    for file in
+        server.data_directory().join("storage/keyspaces/1/tables").read_dir().expect("listed")
+    {
         let path = file.expect("listed").path();
         let bytes = std::fs::read(&path).expect("read");
         for at in memmem::find_iter(&bytes, part).map(|at| at + part.len()) {
