@@ -135,6 +135,14 @@ groups:
           summary: A query processor or a session has crashed.
           runbook_url: docs/using/sessions.md#process-isolation
 
+      - alert: QuorateOverloaded
+        expr: sum without (request) (rate(quorate_overload_refusals_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node is overloaded, and refuses new transactions or logins.
+          runbook_url: docs/operating/overload.md#notice-it
+
       - alert: QuorateConnectionsNearLimit
         expr: sum without (state) (quorate_sessions{state="open"}) > 0.9 * quorate_sessions_limit
         for: 5m

@@ -229,6 +229,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_overload_refusals_total{instance="good",request="transaction"}', values: 0+0x18 500+0x11}
+      - {series: 'quorate_overload_refusals_total{instance="bad",request="transaction"}', values: 0+500x30}
+    alert_rule_test:
+      - alertname: QuorateOverloaded
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The node is overloaded, and refuses new transactions or logins.
+              runbook_url: docs/operating/overload.md#notice-it
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_query_processor_crashes_total{instance="good"}', values: 2+0x30}
       - {series: 'quorate_session_panics_total{instance="good"}', values: 0+0x30}
       - {series: 'quorate_query_processor_crashes_total{instance="bad"}', values: 0+0x30}

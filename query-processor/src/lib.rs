@@ -24,7 +24,7 @@
 //! | `settings` | run-time parameters |
 //! | `wire` | encoding of backend messages |
 //! | `governor` | memory and time limits of a session |
-//! | `admission` | shares threads and memory among roles |
+//! | `admission` | shares threads and memory among roles; sheds overload |
 //! | `shortcuts` | switches for the shortcuts of sessions and commits |
 //! | `fault_injection` | panics on request, in debug builds |
 //! | `errors` | PostgreSQL errors |

@@ -9,6 +9,7 @@ use pgwire::messages::startup::{BackendKeyData, SecretKey};
 use protocol::journal::BoxFuture;
 use session::state::ServerInfo;
 use session::{ClientConnection, Served, SessionHandle, SessionStart, SessionState, StopReason};
+use types::charset::Charset;
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::identity::role_to_set;
@@ -20,6 +21,7 @@ use crate::services::Services;
 use crate::session::Session;
 use crate::session::handover::restore_state;
 use crate::session::output::{send_error, send_reports};
+use crate::session::overload::{OverloadState, admit_login};
 use crate::session::state_sync::StateReporter;
 use crate::settings::Settings;
 use crate::settings::role_limits::stored_defaults;
@@ -180,7 +182,7 @@ fn check_replication(services: &Services, state: &SessionState) -> SqlResult<()>
 
 pub async fn serve(
     services: Arc<Services>,
-    connection: Box<ClientConnection>,
+    mut connection: Box<ClientConnection>,
     state: Box<SessionState>,
     handle: SessionHandle,
     session_start: SessionStart,
@@ -192,10 +194,23 @@ pub async fn serve(
         .ok()
         .and_then(|catalog| catalog.role(state.session_user_oid).map(|role| role.superuser))
         .unwrap_or(false);
+    let mut admitted = None;
     if session_start == SessionStart::NewSession {
+        if !superuser {
+            match Box::pin(admit_login(&services, &state, &handle, &mut connection)).await {
+                Ok(first) => admitted = first,
+                Err(error) => {
+                    let error = error.severity(Severity::Fatal);
+                    wire::error(&mut connection.output, &error, "", Charset::UTF8);
+                    connection.close().await;
+                    return Served::Closed;
+                }
+            }
+        }
         // An earlier session with this process id may have ended without cleanup.
         services.session_ended(handle.process_id);
     }
+    let overload = OverloadState::of_client(&state, admitted);
     let mut state = state;
     let (warnings, role_error) = match session_start {
         SessionStart::NewSession => (
@@ -215,6 +230,7 @@ pub async fn serve(
         reporter,
         serve_function_request,
     );
+    session.overload = overload;
     match (session_start, role_error) {
         (_, Some(error)) => send_error(&mut session, &error.severity(Severity::Fatal), ""),
         (SessionStart::NewSession, None) => {

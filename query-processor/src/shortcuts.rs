@@ -51,6 +51,8 @@ define_shortcuts! {
     ParallelWorkers "parallel_workers";
     /// The replies to a pipeline share a write to the socket.
     SharedWrites "shared_writes";
+    /// Under overload, new transactions and logins wait or are refused.
+    LoadShedding "load_shedding";
 }
 
 impl Shortcut {

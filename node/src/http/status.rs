@@ -211,13 +211,14 @@ impl NodeStatus {
     /// The warnings that `/readyz` includes in a successful response.
     fn warnings(&self) -> Vec<String> {
         let redundancy = self.redundancy(&self.journal_entries());
-        let threads = self.processors.get().and_then(|all| pressure::thread_warning(&all.services));
+        let services = self.processors.get().map(|all| &*all.services);
         self.disk_status()
             .warning()
             .into_iter()
             .chain(self.unreachable_slots().1)
             .chain(redundancy.warning())
-            .chain(threads)
+            .chain(services.and_then(pressure::overload_warning))
+            .chain(services.and_then(pressure::thread_warning))
             .chain(self.access.audit.warning())
             .collect()
     }
@@ -231,6 +232,7 @@ impl NodeStatus {
         let mut messages = self.slots.warnings(retained);
         messages.extend(pressure::snapshot_warning(services));
         messages.extend(self.peer_snapshot_warning(retained));
+        messages.extend(pressure::overload_warning(services));
         messages.extend(pressure::thread_warning(services));
         messages
     }

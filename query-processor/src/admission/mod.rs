@@ -10,11 +10,13 @@
 //! | `gate` | which statement gets a thread; a state machine without I/O |
 //! | `threads` | a session's guards over the gate |
 //! | `memory` | the memory that sessions keep between statements |
+//! | `overload` | which new transactions run, wait or are refused when the CPUs cannot keep up |
 
 mod gate;
 #[cfg(test)]
 mod gate_tests;
 pub mod memory;
+pub mod overload;
 pub mod threads;
 
 use std::collections::BTreeMap;
@@ -26,6 +28,7 @@ use types::Oid;
 
 use crate::admission::gate::{Capacity, Gate};
 use crate::admission::memory::{Ledger, SessionMemory};
+use crate::admission::overload::Overload;
 use crate::admission::threads::{SessionThreads, SharedGate};
 
 /// The default number of threads for running statements. One role gets half of them.
@@ -62,6 +65,7 @@ pub type UsageByRole = BTreeMap<Oid, RoleUsage>;
 pub struct Admission {
     gate: Arc<SharedGate>,
     ledger: Arc<Ledger>,
+    pub overload: Arc<Overload>,
 }
 
 impl Admission {
@@ -76,6 +80,7 @@ impl Admission {
         Admission {
             gate: Arc::new(SharedGate::new(Gate::new(capacity))),
             ledger: Arc::new(Ledger::new(kept_bytes)),
+            overload: Overload::new(cores),
         }
     }
 

@@ -21,6 +21,7 @@ use crate::protocol::extended_query::no_portal;
 use crate::session::Session;
 use crate::session::client::Client;
 use crate::session::execute::result_columns;
+use crate::session::overload::admit;
 use crate::session::portal::{Portal, PortalState};
 use crate::session::snapshot::reused_environment;
 use crate::session::stale_reads::choose_age;
@@ -67,6 +68,7 @@ async fn bind_portal(
         ));
     }
     if let Some(statement) = &prepared.statement {
+        admit(session, statement).await?;
         choose_age(session, statement).await?;
     }
     if values.is_empty() {

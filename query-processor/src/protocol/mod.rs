@@ -39,6 +39,7 @@ use crate::session::commit::{finish_implicit, roll_back};
 use crate::session::handover::{is_at_boundary, is_isolated, restored_idle_since};
 use crate::session::locking::settle_locks;
 use crate::session::output::{send_due, send_error, send_notifications, send_reports};
+use crate::session::overload::note_abandoned;
 use crate::session::state_sync::{release_reason, report_state};
 use crate::statements::transaction_control::undo_failed_settings;
 use crate::statistics::database::Counter;
@@ -159,6 +160,9 @@ async fn close_session(mut session: Session) -> Served {
             Some(StopReason::None) => {}
             Some(reason) => counters.add_error(&errors::stopped(reason)),
         }
+    }
+    if session.block.is_open() {
+        note_abandoned(&mut session);
     }
     roll_back(&mut session);
     if session.is_replication() {
@@ -375,6 +379,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
 }
 
 fn finish_query(session: &mut Session) {
+    session.overload.end_round_trip(session.block.is_open());
     session.cell.trace.end_statement();
     session.cell.audit.end_message(&session.services, session.block.is_open());
     if session.client.is_terminated() {

@@ -14,6 +14,7 @@ use crate::errors::guarded;
 use crate::execution::prepared::Prepared;
 use crate::protocol::body::Body;
 use crate::session::Session;
+use crate::session::overload::admit;
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::choose_age;
 use crate::shortcuts::Shortcut;
@@ -79,6 +80,7 @@ async fn from_template(
     };
     let Some((template, pattern)) = guarded(|| Ok(find()))? else { return Ok(None) };
     session.block.check_not_failed()?;
+    admit(session, &template.parsed.syntax).await?;
     choose_age(session, &template.parsed.syntax).await?;
     let environment = statement_environment(session).await?;
     let instance = Prepared::instance(text, (&template, &pattern), types, &environment)?;

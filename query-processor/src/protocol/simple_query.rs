@@ -21,6 +21,7 @@ use crate::session::execute::{count_utility, start_planned, start_planned_in};
 use crate::session::output::{
     complete_statement, complete_utility, send_due, send_error, stream_all,
 };
+use crate::session::overload::admit;
 use crate::session::portal::{Portal, Portals, Running, Source};
 use crate::session::retry::{begin_response, begin_retry, is_retryable};
 use crate::session::snapshot::{may_retry_statement, statement_environment};
@@ -201,6 +202,7 @@ pub async fn begin_statement(
     let now = session.statement_time();
     let started = session.block.get().map_or(now, |block| block.started_at());
     session.live.statement_started(text, now, started);
+    admit(session, statement).await?;
     choose_age(session, statement).await
 }
 

@@ -1,4 +1,4 @@
-//! The status messages about a node's sessions: statements that wait for a thread, and the
+//! The status messages about a node's sessions: overload, statements that wait for a thread, and the
 //! transaction that holds back garbage collection.
 
 use std::time::Duration;
@@ -20,6 +20,7 @@ pub fn reported_age(version_retention: Duration) -> Duration {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pressure {
     short_of_threads: usize,
+    is_shedding: bool,
     /// The oldest snapshot, if it holds back garbage collection.
     oldest: Option<OpenSnapshot>,
 }
@@ -32,6 +33,7 @@ impl Pressure {
         let least = reported_age(services.config.version_retention);
         Pressure {
             short_of_threads: services.admission.short_of_threads(),
+            is_shedding: services.admission.overload.is_shedding(),
             oldest: oldest.filter(|oldest| age(services, oldest) >= least),
         }
     }
@@ -44,6 +46,15 @@ fn age(services: &Services, snapshot: &OpenSnapshot) -> Duration {
 /// The latest reports of the node's child processes.
 fn of_children(services: &Services) -> Vec<Pressure> {
     services.peers.processes().map(|processes| processes.pressure()).unwrap_or_default()
+}
+
+/// A warning while the node refuses work. Does not block.
+pub fn overload_warning(services: &Services) -> Option<String> {
+    let is_shedding = services.admission.overload.is_shedding()
+        || of_children(services).iter().any(|one| one.is_shedding);
+    let warning = "The node is overloaded, and is shedding load: it refuses some new transactions \
+                   and logins. Reduce the load, or add CPUs or nodes.";
+    is_shedding.then(|| warning.to_owned())
 }
 
 /// A warning if statements wait because the node has no thread for them. Does not block.

@@ -2,6 +2,7 @@
 //! transaction, the temporary objects and the LISTEN channels. Prepared statements, portals and
 //! settings count their own.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -90,7 +91,7 @@ pub async fn reserve_thread(session: &mut Session) -> SqlResult<Thread> {
 }
 
 /// Whether other sessions may be waiting for this one.
-fn holds_locks(session: &Session) -> bool {
+pub fn holds_locks(session: &Session) -> bool {
     session.cell.resources.holds_advisory_locks()
         || session.block.transaction().is_some_and(|transaction| {
             !transaction.has_only_read()
@@ -99,13 +100,24 @@ fn holds_locks(session: &Session) -> bool {
         })
 }
 
-/// Waits in the queue. A cancel request, a termination, a disconnect or a timeout ends the wait.
 async fn wait_for_thread(session: &mut Session, limit: Option<usize>) -> SqlResult<Thread> {
     let threads = Arc::clone(&session.cell.resources.threads);
     let mut queued = threads.enqueue(limit, holds_locks(session));
+    let overdue_at = threads.is_superuser().then(|| Instant::now() + SUPERUSER_WAIT);
+    let thread = wait_interruptibly(session, pin!(queued.admitted()), overdue_at).await?;
+    session.admission.is_overdue = thread.is_none();
+    Ok(thread.unwrap_or_else(|| threads.force()))
+}
+
+/// Waits in a queue for `turn`, or returns `None` at `overdue_at`. Fails after a cancel request, a
+/// termination, a disconnect or a timeout.
+pub async fn wait_interruptibly<T>(
+    session: &mut Session,
+    mut turn: Pin<&mut impl Future<Output = T>>,
+    overdue_at: Option<Instant>,
+) -> SqlResult<Option<T>> {
     let mut deadlines = session.governor.deadlines();
     deadlines.transaction = session.block.get().and_then(|block| block.state().timeout());
-    let overdue_at = threads.is_superuser().then(|| Instant::now() + SUPERUSER_WAIT);
     let wake_at =
         [deadlines.statement, deadlines.transaction, overdue_at].into_iter().flatten().min();
     let handle = session.client.handle().clone();
@@ -114,16 +126,16 @@ async fn wait_for_thread(session: &mut Session, limit: Option<usize>) -> SqlResu
         let (signalled, now) = (handle.signalled(), Instant::now());
         deadlines.check(&handle, now)?;
         if overdue_at.is_some_and(|at| now >= at) {
-            session.admission.is_overdue = true;
-            return Ok(threads.force());
+            return Ok(None);
         }
         let may_read = session.client.may_read_ahead();
         tokio::select! {
             biased;
-            thread = queued.admitted() => return Ok(thread),
+            // The socket comes first, so that no work starts for a client that has gone.
+            read = session.client.read_more(), if may_read => session.client.cancel_if_closed(read),
+            granted = &mut turn => return Ok(Some(granted)),
             () = signalled => {}
             () = tokio::time::sleep_until(wake_at.unwrap_or(now).into()), if wake_at.is_some() => {}
-            read = session.client.read_more(), if may_read => session.client.cancel_if_closed(read),
         }
     }
 }

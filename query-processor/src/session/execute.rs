@@ -128,16 +128,19 @@ pub async fn run_blocking<T: Send + 'static>(
     let work = counted(&session.services, &session.cell, work);
     let cell = Arc::clone(&session.cell);
     let _serving = cell.notices.serve();
-    let mut task = tokio::task::spawn_blocking(limits::inherit(move || {
+    let work = session.services.admission.overload.timed(move || {
         let _thread = thread;
         guarded(work)
-    }));
+    });
+    let mut task = tokio::task::spawn_blocking(limits::inherit(work));
     loop {
         let may_read = session.client.may_read_ahead();
         tokio::select! {
             biased;
             result = &mut task => {
-                return result.unwrap_or_else(|_| Err(panicked()));
+                let (result, delay) = result.map_err(|_| panicked())?;
+                session.overload.add_delay(delay);
+                return result;
             }
             () = cell.notices.overdue() => Box::pin(session.client.queue_notices()).await,
             request = session.functions.next_request() => {

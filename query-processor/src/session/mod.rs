@@ -25,6 +25,7 @@ mod large_commit;
 mod local_commit;
 pub(crate) mod locking;
 pub(crate) mod output;
+pub(crate) mod overload;
 mod plan_log;
 pub(crate) mod portal;
 pub(crate) mod prepared;
@@ -58,6 +59,7 @@ use crate::session::block_state::BlockState;
 use crate::session::client::Client;
 use crate::session::extended_query::ExtendedQueryState;
 use crate::session::function_state::{FunctionHandler, FunctionState};
+use crate::session::overload::OverloadState;
 use crate::session::portal::Portals;
 use crate::session::prepared::PreparedStatements;
 use crate::session::retry::RetryState;
@@ -76,6 +78,7 @@ pub struct Session {
     pub cell: Arc<SessionCell>,
     pub governor: Governor,
     pub admission: AdmissionState,
+    pub overload: OverloadState,
     /// The session's row in `pg_stat_activity`.
     pub live: Arc<LiveSession>,
     pub client: Client,
@@ -141,6 +144,7 @@ impl Session {
             cell,
             governor: Governor::new(handle),
             admission: AdmissionState::new(&memory, &state),
+            overload: OverloadState::default(),
             live,
             client,
             block: BlockState::new(state.last_commit),

@@ -1,13 +1,13 @@
 //! Sends results, errors and asynchronous messages, and updates the session state that they affect.
 
-use types::{Severity, SqlError, SqlResult};
+use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::prepared::BATCH_ROWS;
 use crate::session::execute::next_batch;
 use crate::session::locking::settle_locks;
 use crate::session::portal::Running;
 use crate::session::standby::with_primary_hint;
-use crate::session::{Session, failures};
+use crate::session::{Session, failures, overload};
 use crate::wire;
 
 /// Passes on the due output between two messages or statements. It leaves when the session next
@@ -43,6 +43,9 @@ pub fn send_notifications(session: &mut Session) {
 /// Logs and sends an error. A fatal one ends the session.
 pub fn send_error(session: &mut Session, error: &SqlError, text: &str) {
     failures::record(session, error, false);
+    if [sqlstate::QUERY_CANCELED, sqlstate::TRANSACTION_TIMEOUT].contains(&error.sqlstate()) {
+        overload::note_abandoned(session);
+    }
     let settings = session.client.settings();
     let promoted = settings.exit_on_error.then(|| error.clone().severity(Severity::Fatal));
     let error = promoted.as_ref().unwrap_or(error);

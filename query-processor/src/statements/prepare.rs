@@ -10,6 +10,7 @@ use crate::errors::guarded;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::prepared::{self, Prepared};
 use crate::session::Session;
+use crate::session::overload::admit;
 use crate::session::prepared::PreparedStatements;
 use crate::session::snapshot::statement_environment;
 use crate::session::stale_reads::choose_age;
@@ -40,6 +41,7 @@ pub async fn analyze(session: &mut Session, prepared: &mut Prepared) -> SqlResul
         ));
     }
     let Some(statement) = prepared.statement.clone() else { return Ok(()) };
+    admit(session, &statement).await?;
     choose_age(session, &statement).await?;
     if prepared::is_planned(&statement) {
         let environment = statement_environment(session).await?;

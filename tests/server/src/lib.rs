@@ -41,6 +41,7 @@
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
+pub mod arrivals;
 pub mod audit;
 pub mod bank;
 pub mod changes;

@@ -28,6 +28,9 @@ fn register_counters() {
     for outcome in ["accepted", "refused"] {
         counter!("quorate_connections_total", "outcome" => outcome).increment(0);
     }
+    for request in ["transaction", "login"] {
+        counter!("quorate_overload_refusals_total", "request" => request).increment(0);
+    }
     gauge!("quorate_sessions", "state" => "open").increment(0);
     drop(histogram!("quorate_txn_commit_seconds"));
 }

@@ -7,6 +7,7 @@ mod drivers;
 mod encodings;
 mod hba;
 mod hostile;
+mod overload;
 mod panics;
 mod portals;
 mod protocol;
