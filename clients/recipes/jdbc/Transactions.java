@@ -31,6 +31,7 @@ public final class Transactions {
     private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
             + "set_config('idle_in_transaction_session_timeout', '5s', true)";
     private static final Set<String> CONFLICTS = Set.of("40001", "40P01");
+    private static final Set<String> OVERLOAD = Set.of("53000", "53300");
     private static final Set<String> WRONG_NODE = Set.of("25006", "25P03", "57P01", "57P02", "57P03", "57P05");
 
     private final HikariDataSource pool;
@@ -49,8 +50,10 @@ public final class Transactions {
             try {
                 return attempt(body);
             } catch (SQLException error) {
-                boolean isRetryable = CONFLICTS.contains(state(error)) || needsAnotherNode(error);
-                long limit = Math.min(250, 1L << Math.min(attempt, 8));
+                boolean isOverload = OVERLOAD.contains(state(error));
+                boolean isRetryable = isOverload || CONFLICTS.contains(state(error)) || needsAnotherNode(error);
+                long doubled = 1L << Math.min(attempt, 8);
+                long limit = isOverload ? Math.min(2_000, 25 * doubled) : Math.min(250, doubled);
                 if (!isRetryable || !pause(ThreadLocalRandom.current().nextLong(limit), deadline)) {
                     throw error;
                 }

@@ -9,6 +9,7 @@ const pg = require('pg');
 const BEFORE_COMMIT =
   "SELECT pg_current_xact_id()::text AS id, set_config('idle_in_transaction_session_timeout', '5s', true)";
 const CONFLICTS = ['40001', '40P01'];
+const OVERLOAD = ['53000', '53300'];
 const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03', '57P05'];
 
 /** @typedef {(text: string, values?: unknown[]) => Promise<pg.QueryResult>} Query */
@@ -72,8 +73,9 @@ class Transactions {
       } catch (error) {
         const isConflict = CONFLICTS.includes(sqlstate(error));
         if (prepared && !isConflict && (await this.committed(prepared.id))) return prepared.result;
-        if (!(isConflict || error instanceof NodeError) || performance.now() > deadline) throw error;
-        await sleep(Math.random() * Math.min(250, 2 ** attempt));
+        const isOverload = OVERLOAD.includes(sqlstate(error instanceof NodeError ? error.cause : error));
+        if (!(isConflict || isOverload || error instanceof NodeError) || performance.now() > deadline) throw error;
+        await sleep(Math.random() * (isOverload ? Math.min(2_000, 25 * 2 ** attempt) : Math.min(250, 2 ** attempt)));
       }
     }
   }

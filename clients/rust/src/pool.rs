@@ -15,6 +15,7 @@ use crate::connector::{self, Address, GetError};
 use crate::error::{Error, describe};
 use crate::monitor::{Cluster, Node};
 use crate::routing::{Access, Startup};
+use crate::transaction::{FIRST_OVERLOAD_BACKOFF, pause_for_overload};
 
 /// The pauses after failures of the password callback double from the first to the maximum.
 const FIRST_PASSWORD_PAUSE: Duration = Duration::from_millis(20);
@@ -116,6 +117,7 @@ impl Pool {
         password_failure: &mut Option<String>,
     ) -> Result<(Address, Connection), Error> {
         let mut password_pause = FIRST_PASSWORD_PAUSE;
+        let mut overload_backoff = FIRST_OVERLOAD_BACKOFF;
         let mut routing = self.cluster.routing.subscribe();
         loop {
             routing.mark_unchanged();
@@ -142,7 +144,12 @@ impl Pool {
                 Err(GetError::Pool(PoolError::Backend(error))) if is_login_refused(&error) => {
                     return Err(error.into());
                 }
-                Err(GetError::Pool(PoolError::Backend(error))) => self.suspect(&address, &error),
+                Err(GetError::Pool(PoolError::Backend(error))) => {
+                    self.suspect(&address, &error);
+                    if error.code().is_some_and(|code| code.code() == "53300") {
+                        pause_for_overload(&mut overload_backoff).await;
+                    }
+                }
                 Err(GetError::Pool(error)) => self.cluster.suspect(&address, error.to_string()),
             }
         }

@@ -37,6 +37,9 @@ const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
     set_config('idle_in_transaction_session_timeout', '5s', true)";
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
+/// The pauses after refusals by an overloaded node are much longer, so that retries add little load.
+pub(crate) const FIRST_OVERLOAD_BACKOFF: Duration = Duration::from_millis(50);
+const MAXIMUM_OVERLOAD_BACKOFF: Duration = Duration::from_secs(2);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
 /// A transaction is no longer retried after this many `read_only_sql_transaction` (25006) errors.
 /// Each retry goes to a node that was writable when probed. So a repeated error means that the SQL
@@ -98,6 +101,13 @@ enum Retry {
     /// The node rejected a write as read-only; its cluster may no longer be the primary.
     ReadOnly,
     NodeFailure,
+    Overload,
+}
+
+/// Pauses for between half of `backoff` and all of it, and then doubles it.
+pub(crate) async fn pause_for_overload(backoff: &mut Duration) {
+    sleep(backoff.mul_f64(rand::random_range(0.5..1.0))).await;
+    *backoff = MAXIMUM_OVERLOAD_BACKOFF.min(*backoff * 2);
 }
 
 fn is_disconnected(error: &tokio_postgres::Error) -> bool {
@@ -108,6 +118,7 @@ fn is_disconnected(error: &tokio_postgres::Error) -> bool {
 fn retry_of(error: &tokio_postgres::Error) -> Option<Retry> {
     match error.code().map(|code| code.code()) {
         Some("40001" | "40P01") => Some(Retry::Conflict),
+        Some("53000") => Some(Retry::Overload),
         Some("25006") => Some(Retry::ReadOnly),
         Some("08000" | "08006" | "08007" | "57P01" | "57P02" | "57P03" | "57P05") => {
             Some(Retry::NodeFailure)
@@ -215,7 +226,7 @@ impl Pool {
     {
         let (mut attempts, mut read_only_errors) = (0, 0);
         let mut first_failure = None;
-        let mut backoff = FIRST_BACKOFF;
+        let (mut backoff, mut overload_backoff) = (FIRST_BACKOFF, FIRST_OVERLOAD_BACKOFF);
         loop {
             let (address, connection) = self.acquire(access, self.config().timeout).await?;
             attempts += 1;
@@ -230,11 +241,15 @@ impl Pool {
                     return Err(error.into());
                 }
             }
-            if retry != Retry::Conflict {
+            if matches!(retry, Retry::ReadOnly | Retry::NodeFailure) {
                 self.suspect(&address, &error);
             }
             if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.config().timeout {
                 return Err(Error::RetriesExhausted { attempts, source: error });
+            }
+            if retry == Retry::Overload {
+                pause_for_overload(&mut overload_backoff).await;
+                continue;
             }
             let least = if retry == Retry::ReadOnly { READ_ONLY_PAUSE } else { Duration::ZERO };
             sleep(least * read_only_errors + backoff.mul_f64(rand::random())).await;

@@ -27,7 +27,8 @@ pub enum Error {
 /// Whether the SQLSTATE reports a lost connection, a conflict, a timeout of a lock, an object in use
 /// or a server that is not ready.
 fn is_transient(sqlstate: &str) -> bool {
-    let classes = ["08", "40", "57P0", "25P03", "53300", "53400", "55P03", "55006", "72000"];
+    let classes =
+        ["08", "40", "57P0", "25P03", "53000", "53300", "53400", "55P03", "55006", "72000"];
     classes.iter().any(|start| sqlstate.starts_with(start))
 }
 

@@ -45,6 +45,9 @@ _BEFORE_COMMIT = {
 }
 _FIRST_BACKOFF = 0.002
 _MAXIMUM_BACKOFF = 0.25
+# The pauses after refusals by an overloaded node are much longer, so that retries add little load.
+_FIRST_OVERLOAD_BACKOFF = 0.05
+_MAXIMUM_OVERLOAD_BACKOFF = 2.0
 _STATUS_PAUSE = 0.1
 # The limit on read-only errors (25006) for one transaction. Each attempt goes to a node that was
 # writable when probed, so repeated errors mean that the role or the body is read-only.
@@ -59,11 +62,13 @@ class _Retry(Enum):
     # The node rejected a write as read-only; its cluster may no longer be the primary.
     READ_ONLY = auto()
     NODE_FAILURE = auto()
+    OVERLOAD = auto()
 
 
 _RETRIES = {
     "40001": _Retry.CONFLICT,
     "40P01": _Retry.CONFLICT,
+    "53000": _Retry.OVERLOAD,
     "25006": _Retry.READ_ONLY,
     **dict.fromkeys(["08000", "08006", "08007"], _Retry.NODE_FAILURE),
     **dict.fromkeys(["57P01", "57P02", "57P03", "57P05"], _Retry.NODE_FAILURE),
@@ -249,7 +254,7 @@ class Pool:
     ) -> T:
         deadline = math.inf
         read_only_errors = 0
-        backoff = _FIRST_BACKOFF
+        backoff, overload_backoff = _FIRST_BACKOFF, _FIRST_OVERLOAD_BACKOFF
         attempts = itertools.count(1)
         while isinstance(outcome := self._attempt(access, body, isolation), _Failure):
             attempt, pause = next(attempts), backoff * random.random()
@@ -258,7 +263,10 @@ class Pool:
                 if access is Access.READ or read_only_errors > _MAXIMUM_READ_ONLY_ERRORS:
                     raise outcome.error
                 pause += _READ_ONLY_PAUSE * read_only_errors
-            if outcome.retry is not _Retry.CONFLICT:
+            if outcome.retry is _Retry.OVERLOAD:
+                pause = overload_backoff * random.uniform(0.5, 1)
+                overload_backoff = min(overload_backoff * 2, _MAXIMUM_OVERLOAD_BACKOFF)
+            elif outcome.retry is not _Retry.CONFLICT:
                 self._cluster.suspect(outcome.address, summary(outcome.error))
             deadline = min(deadline, self._deadline())
             if time.monotonic() >= deadline:

@@ -128,6 +128,22 @@ async fn driver_applies_an_interrupted_commit_once_or_reports_it_as_unknown() {
 }
 
 #[tokio::test]
+async fn driver_retries_a_refused_transaction_after_growing_pauses() {
+    let server = server_with_table().await;
+    let pool = Pool::connect(config(server.sql_address())).await.unwrap();
+    let (runs, began) = (&AtomicU32::new(0), std::time::Instant::now());
+    let refused_thrice = pool.transaction(|tx| async move {
+        if runs.fetch_add(1, Ordering::Relaxed) < 3 {
+            tx.batch_execute("do $$ begin raise insufficient_resources; end $$").await?;
+        }
+        Ok(tx.batch_execute("insert into t values (1)").await?)
+    });
+    refused_thrice.await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(25 + 50 + 100));
+    assert_eq!(count(&pool).await, 1);
+}
+
+#[tokio::test]
 async fn driver_commits_nothing_if_the_transaction_body_fails_or_is_dropped() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
