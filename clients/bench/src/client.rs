@@ -1,4 +1,4 @@
-//! One client of a run: it starts transactions when they are due, retries conflicts, and reconnects.
+//! One client of a run: it starts transactions when they are due, retries them, and reconnects.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use html_report::Outcome;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use shell::connection::Session;
+use shell::connection::{Driver, Session};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_postgres::Statement;
@@ -17,15 +17,15 @@ use crate::bank::ledger_id;
 use crate::checks::Outcomes;
 use crate::error::{BenchError, while_doing};
 use crate::options::BenchOptions;
-use crate::record::{Record, TransactionResult};
+use crate::record::{REFUSED, Record, TransactionResult};
 use crate::schedule::Schedule;
 use crate::sites::{RECONNECT_PAUSE, Site};
 use crate::workload::{Ending, Plan, Workload, attempt};
 
-/// The time limit for one attempt to run a transaction. After it, the attempt is abandoned and its
+/// The time limit for one attempt without `--timeout`. After it, the attempt is abandoned and its
 /// connection is closed.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-const CONFLICT_CODES: [&str; 2] = ["40001", "40P01"];
+const RETRIED_CODES: [&str; 3] = ["40001", "40P01", REFUSED];
 
 /// The state that the clients of all sites share.
 pub(crate) struct Run {
@@ -72,11 +72,18 @@ impl Connection {
         mode: Option<&str>,
     ) -> Result<Connection, BenchError> {
         let session = site.open(index).await?;
+        let abandoned = CloseOnDrop(Some(&session.driver));
         if let Some(mode) = mode {
             let set = format!("set quorate.concurrency = {mode}");
             session.client.batch_execute(&set).await.map_err(while_doing("setting the mode"))?;
         }
-        let prepared = workload.prepare(&session.client).await.map_err(|error| {
+        // An overloaded server admits each transaction separately, so all statements share one.
+        let prepare = async {
+            session.client.batch_execute("begin").await?;
+            let prepared = workload.prepare(&session.client).await?;
+            session.client.batch_execute("rollback").await.map(|()| prepared)
+        };
+        let prepared = prepare.await.map_err(|error| {
             if error.code() == Some(&SqlState::UNDEFINED_TABLE) {
                 BenchError::NotInitialized(format!(
                     "the tables do not exist; create them with: quorate bench {} init",
@@ -86,7 +93,25 @@ impl Connection {
                 while_doing("preparing statements")(error)
             }
         })?;
+        abandoned.keep_open();
         Ok(Connection { session, prepared })
+    }
+}
+
+/// Closes a socket at once. The driver would keep a dropped session open until its statement ends.
+struct CloseOnDrop<'a>(Option<&'a Driver>);
+
+impl CloseOnDrop<'_> {
+    fn keep_open(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for CloseOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(driver) = self.0 {
+            driver.abort();
+        }
     }
 }
 
@@ -99,6 +124,10 @@ pub(crate) struct Client {
     number: usize,
     random: StdRng,
     connection: Option<Connection>,
+    /// The number of transactions that it has planned.
+    sequence: u64,
+    /// Whether it has closed its connection after `--timeout`, which is no outage.
+    has_timed_out: bool,
 }
 
 impl Client {
@@ -110,13 +139,19 @@ impl Client {
     ) -> Client {
         let number = index * run.site_count + shared.site.number;
         let random = StdRng::seed_from_u64(run.seed.wrapping_add(number as u64));
-        Client { run, shared, index, number, random, connection: Some(connection) }
+        let connection = Some(connection);
+        Client { run, shared, index, number, random, connection, sequence: 0, has_timed_out: false }
+    }
+
+    fn plan(&mut self) -> Plan {
+        self.sequence += 1;
+        let id = ledger_id(self.run.number, self.number, self.sequence);
+        self.run.workload.plan(&mut self.random, id, self.number)
     }
 
     /// Runs transactions until the end of the run. `queues` lead to the site's background workers.
     pub(crate) async fn generate(mut self, queues: Arc<[mpsc::Sender<Deferred>]>) {
         let run = self.run.clone();
-        let mut sequence = 0;
         // With `--rate`, the transactions that were due during an outage start late.
         while self.reconnect().await && Instant::now() < run.end {
             let mut due = match self.shared.schedule.as_ref().map(Schedule::take) {
@@ -124,9 +159,13 @@ impl Client {
                 Some(Some(offset)) => run.start + offset,
                 Some(None) => return,
             };
-            sequence += 1;
-            let id = ledger_id(run.number, self.number, sequence);
-            let plan = run.workload.plan(&mut self.random, id, self.number);
+            if let Some(late) = run.options.timeout.filter(|timeout| due.elapsed() > *timeout) {
+                let mut record = lock(&self.shared.record);
+                record.not_begun += 1;
+                record.add_waits(late, 1);
+                continue;
+            }
+            let plan = self.plan();
             let mut thinking = Duration::ZERO;
             if run.options.think {
                 let (keying, then) = plan.operator_times(&mut self.random);
@@ -144,7 +183,7 @@ impl Client {
                     return;
                 }
             } else {
-                self.execute(&plan, due).await;
+                self.execute_with_timeouts(plan, due).await;
             }
             wait_until((Instant::now() + thinking).min(run.end)).await;
         }
@@ -155,7 +194,7 @@ impl Client {
     pub(crate) async fn run_deferred(mut self, mut queue: mpsc::Receiver<Deferred>) {
         while let Some((due, plan)) = queue.recv().await {
             if self.reconnect().await {
-                self.execute(&plan, due).await;
+                self.execute(&plan, due, self.run.options.max_tries).await;
             } else {
                 self.record(&plan, due, &[], &TransactionResult::Failed("connection".into()));
             }
@@ -171,20 +210,40 @@ impl Client {
         self.connection = None;
         while self.connection.is_none() && Instant::now() < run.end {
             let open = Connection::open(&self.shared.site, self.index, &run.workload, run.mode);
-            match timeout_at(run.end, open).await {
+            let limit =
+                run.options.timeout.map_or(run.end, |time| run.end.min(Instant::now() + time));
+            match timeout_at(limit, open).await {
                 Ok(Ok(connection)) => self.connection = Some(connection),
                 Ok(Err(_)) | Err(_) => sleep(RECONNECT_PAUSE).await,
             }
         }
         let mut record = lock(&self.shared.record);
-        record.add_outage(lost_at, run.start.elapsed());
+        if !std::mem::take(&mut self.has_timed_out) {
+            record.add_outage(lost_at, run.start.elapsed());
+        }
         record.reconnects += u64::from(self.connection.is_some());
         self.connection.is_some()
     }
 
-    async fn execute(&mut self, plan: &Plan, due: Instant) {
+    /// An attempt that has timed out may have committed, so its retry has a new plan.
+    async fn execute_with_timeouts(&mut self, mut plan: Plan, due: Instant) {
+        let mut tries = self.run.options.max_tries;
+        loop {
+            tries = tries.saturating_sub(self.execute(&plan, due, tries).await);
+            if !self.has_timed_out || tries == 0 || !self.reconnect().await {
+                return;
+            }
+            if Instant::now() >= self.run.measure_from {
+                lock(&self.shared.record).retries += 1;
+            }
+            plan = self.plan();
+        }
+    }
+
+    /// Returns the number of attempts.
+    async fn execute(&mut self, plan: &Plan, due: Instant, max_tries: u32) -> u32 {
         let mut conflicts = Vec::new();
-        let result = self.transact(plan, &mut conflicts).await;
+        let result = self.transact(plan, max_tries, &mut conflicts).await;
         self.record(plan, due, &conflicts, &result);
         match result {
             TransactionResult::Unknown => self.connection = None,
@@ -194,6 +253,7 @@ impl Client {
             | TransactionResult::GaveUp
             | TransactionResult::RolledBack => {}
         }
+        conflicts.len() as u32 + 1
     }
 
     fn record(&self, plan: &Plan, due: Instant, conflicts: &[String], result: &TransactionResult) {
@@ -206,6 +266,7 @@ impl Client {
         // The end decides, so that a stall or a backlog that began in the warm-up is measured.
         if now >= run.measure_from {
             record.add(plan.operation(result), now - due, conflicts, result);
+            record.timeouts += u64::from(self.has_timed_out);
             if is_committed && now <= run.end {
                 *record.timely_commits.entry(plan.operation(result)).or_default() += 1;
             }
@@ -221,11 +282,16 @@ impl Client {
         }
     }
 
-    /// Runs one transaction, with retries after conflicts.
-    async fn transact(&mut self, plan: &Plan, conflicts: &mut Vec<String>) -> TransactionResult {
+    /// Runs one transaction, with retries after conflicts and refusals.
+    async fn transact(
+        &mut self,
+        plan: &Plan,
+        max_tries: u32,
+        conflicts: &mut Vec<String>,
+    ) -> TransactionResult {
         let Connection { session, prepared } =
             self.connection.as_ref().expect("the caller has connected");
-        let (client, max_tries) = (&session.client, self.run.options.max_tries);
+        let (client, limit) = (&session.client, self.run.options.timeout);
         for number in 1..=max_tries {
             let attempt = async {
                 let outcome = attempt(client, prepared, plan).await;
@@ -235,10 +301,15 @@ impl Client {
                 }
                 outcome
             };
-            let failure = match timeout(ATTEMPT_TIMEOUT, attempt).await {
+            let failure = match timeout(limit.unwrap_or(ATTEMPT_TIMEOUT), attempt).await {
                 Ok(Ok(Ending::Commit)) => return TransactionResult::Committed,
                 Ok(Ok(Ending::Rollback)) => return TransactionResult::RolledBack,
                 Ok(Err(failure)) => failure,
+                Err(_) if limit.is_some() => {
+                    session.driver.abort();
+                    self.has_timed_out = true;
+                    return TransactionResult::Unknown;
+                }
                 Err(_) => {
                     // The driver keeps a dropped session open until its statement ends.
                     let canceller = session.canceller();
@@ -251,7 +322,7 @@ impl Client {
                 return TransactionResult::Unknown;
             }
             match code {
-                Some(code) if CONFLICT_CODES.contains(&code) => conflicts.push(code.to_owned()),
+                Some(code) if RETRIED_CODES.contains(&code) => conflicts.push(code.to_owned()),
                 Some(code) => return TransactionResult::Failed(code.to_owned()),
                 None if client.is_closed() => {
                     return TransactionResult::Failed("connection".into());
@@ -263,8 +334,9 @@ impl Client {
                 break;
             }
             if number < max_tries {
-                let most = 1u64 << number.min(6);
-                sleep(Duration::from_micros(self.random.random_range(0..=most * 500))).await;
+                let step_micros = if code == Some(REFUSED) { 25_000 } else { 500 };
+                let most = step_micros << number.min(6);
+                sleep(Duration::from_micros(self.random.random_range(0..=most))).await;
             }
         }
         TransactionResult::GaveUp

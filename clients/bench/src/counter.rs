@@ -91,7 +91,10 @@ pub struct CounterReport {
     pub violations: Vec<String>,
 }
 
-fn flatten_each<S: Serializer>(runs: &[Measurement], serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn flatten_each<S: Serializer>(
+    runs: &[Measurement],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(runs.iter().map(Flattened))
 }
 

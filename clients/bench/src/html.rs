@@ -4,7 +4,7 @@ use html_report::{Anomaly, Block, Fault, Percentiles, Section, Verdict};
 
 use crate::options::BenchOptions;
 use crate::report::{ActionReport, Measurement};
-use crate::text;
+use crate::{sweep, text};
 
 pub(crate) fn render(report: &ActionReport, options: &BenchOptions) -> String {
     let runs = report.measurements();
@@ -19,9 +19,15 @@ pub(crate) fn render(report: &ActionReport, options: &BenchOptions) -> String {
     } else {
         (checks > 0).then(|| (Verdict::Valid, format!("All {checks} checks of invariants passed.")))
     };
+    let goodput = sweep::section(report);
+    let sections = runs.iter().map(|(title, run)| section(title, run));
+    let load = match goodput {
+        Some(_) => format!("open loop at several rates, {} clients", first.clients),
+        None => text::load(first),
+    };
     let facts = [
         ("Server", first.server.clone()),
-        ("Load", text::load(first)),
+        ("Load", load),
         ("Duration", format!("{:?}", options.duration)),
         ("Warm-up", format!("{:.1} s, shown only in the charts", options.warmup.as_secs_f64())),
         ("Options", options.workload_flags()),
@@ -31,7 +37,7 @@ pub(crate) fn render(report: &ActionReport, options: &BenchOptions) -> String {
         title: format!("quorate bench {}", first.workload),
         verdict,
         facts: facts.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        sections: runs.iter().map(|(title, run)| section(title, run)).collect(),
+        sections: goodput.into_iter().chain(sections).collect(),
     })
 }
 

@@ -10,9 +10,10 @@
 //! - **Open loop** (`--rate`): transactions are scheduled at fixed times, and latency counts from
 //!   the scheduled start. A slow server then raises the latencies instead of reducing the load.
 //!
-//! A transaction that fails with 40001 or 40P01 is retried, up to `--max-tries` attempts, and its
-//! latency covers all of them. A transaction that loses its connection during COMMIT is not
-//! retried. It counts as unknown, and verification accepts either outcome.
+//! A transaction that fails with 40001, 40P01 or 53000, or reaches `--timeout`, is retried, up to
+//! `--max-tries` attempts, and its latency covers all of them. A transaction that loses its connection
+//! during COMMIT is not retried. It counts as unknown, and verification accepts either outcome. So does
+//! an attempt that times out; its retry is therefore a new transaction.
 
 mod app;
 mod bank;
@@ -34,6 +35,7 @@ mod report;
 mod schedule;
 mod sites;
 mod survey;
+mod sweep;
 mod text;
 mod tpcb;
 mod tpcc;
@@ -144,6 +146,7 @@ async fn measure(
                 Workload::Counter(_) => {
                     counter::alternate(options, sites, mode).await.map(ActionReport::Counter)
                 }
+                _ if !options.rates.is_empty() => sweep::run(options, sites, workload, mode).await,
                 _ => driver::drive(options, sites, workload, mode).await.map(ActionReport::Run),
             }
         };
@@ -152,6 +155,9 @@ async fn measure(
             (Err(error), Some(ActionReport::Run(run))) => run.note_later_failure(&error),
             (Err(error), Some(ActionReport::Counter(rounds))) => {
                 rounds.plain[0].note_later_failure(&error)
+            }
+            (Err(error), Some(ActionReport::Rates { rates, .. })) => {
+                rates[0].note_later_failure(&error)
             }
             (Err(error), _) => return Err(error),
         }

@@ -77,6 +77,10 @@ Examples:
   Latency from each region in both modes, with an HTML report:
     quorate bench app --init --regions all --concurrency both --rate 60 --report app.html
 
+  Goodput beyond the capacity, with clients that time out and retry three times:
+    quorate bench tpcb --init --clients 1000 --rates 1000,2000,4000,8000 \\
+      --timeout 1s --max-tries 4 --report overload.html
+
   TPC-C with ten warehouses, its conditions verified before and after:
     quorate bench tpcc --warehouses 10 --clients 16 --seconds 120 --load --check
 
@@ -148,7 +152,15 @@ pub struct BenchOptions {
     /// scheduled start
     #[arg(short = 'R', long, value_name = "N", value_parser = parse_rate, help_heading = "Load")]
     pub rate: Option<f64>,
-    /// Maximum attempts per transaction on conflict, including the first
+    /// Open loop at each of these rates in turn, to compare goodput with offered load
+    #[arg(long, value_delimiter = ',', value_name = "N,N", value_parser = parse_rate,
+          conflicts_with_all = ["rate", "think"], help_heading = "Load")]
+    pub rates: Vec<f64>,
+    /// Close the connection and retry if an attempt or a reconnect takes longer; drop a transaction that has waited
+    /// this long for a client
+    #[arg(long, value_parser = parse_duration, value_name = "TIME", help_heading = "Load")]
+    pub timeout: Option<Duration>,
+    /// Maximum attempts per transaction after conflicts, refusals and timeouts, including the first
     #[arg(long, default_value_t = 10, value_name = "N", help_heading = "Load")]
     pub max_tries: u32,
     /// Random seed, for a repeatable workload
@@ -281,7 +293,8 @@ impl BenchOptions {
             WorkloadName::App => format!("--keys {keys} {reads}{skew} "),
             WorkloadName::Counter | WorkloadName::Queue => String::new(),
         };
-        format!("{own}--max-tries {}", self.max_tries)
+        let timeout = self.timeout.map_or(String::new(), |time| format!(" --timeout {time:?}"));
+        format!("{own}--max-tries {}{timeout}", self.max_tries)
     }
 
     pub(crate) fn validate(&self) -> Result<(), BenchError> {
@@ -291,6 +304,12 @@ impl BenchOptions {
         }
         if self.duration.is_zero() {
             return reject("--duration must be greater than zero");
+        }
+        if self.timeout.is_some_and(|time| time.is_zero()) {
+            return reject("--timeout must be greater than zero");
+        }
+        if !self.rates.is_empty() && self.workload == WorkloadName::Counter {
+            return reject("--rates does not apply to counter");
         }
         if self.max_tries == 0 {
             return reject("--max-tries must be at least 1");
@@ -432,6 +451,8 @@ mod tests {
             "bank --accounts 1",
             "kv --theta 1",
             "kv -T 0s",
+            "kv --timeout 0s",
+            "counter --rates 1,2",
             "bank check",
             "kv --think",
             "tpcc --warehouses 0",

@@ -6,6 +6,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use html_report::Timeline;
 
+/// The SQLSTATE with which an overloaded server refuses a transaction.
+pub(crate) const REFUSED: &str = "53000";
 /// The largest latency that the histograms record: ten minutes.
 const HIGHEST_MICROSECONDS: u64 = 600_000_000;
 const MAXIMUM_OUTAGES: usize = 100;
@@ -26,7 +28,7 @@ fn new_histogram() -> Histogram<u64> {
 pub(crate) enum TransactionResult {
     /// The commit was acknowledged.
     Committed,
-    /// Every attempt ended in a conflict.
+    /// Every attempt conflicted or was refused.
     GaveUp,
     /// The transaction failed with an error other than a conflict. Holds the SQLSTATE, or
     /// `connection` for a lost connection.
@@ -52,7 +54,9 @@ pub(crate) struct Record {
     pub(crate) timely_commits: BTreeMap<&'static str, u64>,
     /// The number of attempts that ended in a serialization failure (40001) or a deadlock (40P01).
     pub(crate) conflicts: u64,
-    /// The number of times that transactions were run again after a conflict.
+    pub(crate) refused: u64,
+    pub(crate) timeouts: u64,
+    /// The number of times that transactions were run again.
     pub(crate) retries: u64,
     pub(crate) gave_up: u64,
     pub(crate) unknown: u64,
@@ -63,7 +67,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// Records one finished transaction. `conflicts` has the SQLSTATE of every attempt that
-    /// conflicted.
+    /// conflicted or was refused.
     pub(crate) fn add(
         &mut self,
         operation: &'static str,
@@ -73,7 +77,9 @@ impl Record {
     ) {
         self.add_waits(latency, 1);
         let conflict_count = conflicts.len() as u64;
-        self.conflicts += conflict_count;
+        let refused = conflicts.iter().filter(|code| *code == REFUSED).count() as u64;
+        self.refused += refused;
+        self.conflicts += conflict_count - refused;
         for code in conflicts {
             *self.errors.entry(code.clone()).or_default() += 1;
         }

@@ -62,14 +62,18 @@ pub struct Report {
     pub new_orders_per_minute: Option<f64>,
     /// The number of attempts that ended in a serialization failure (40001) or a deadlock (40P01).
     pub conflicts: u64,
+    /// The number of attempts that an overloaded server refused (53000).
+    pub refused: u64,
+    /// The number of attempts that reached `--timeout`. Each also has an unknown outcome.
+    pub timeouts: u64,
     pub retries: u64,
-    /// Transactions whose attempts all conflicted.
+    /// Transactions whose last attempt conflicted or was refused.
     pub gave_up: u64,
     /// Transactions that lost their connection during COMMIT.
     pub unknown_outcomes: u64,
     pub reconnects: u64,
     /// With `--rate`: the number of transactions that were scheduled but had not started when the
-    /// benchmark ended.
+    /// benchmark ended, or within `--timeout`.
     pub not_begun: u64,
     pub errors_by_sqlstate: BTreeMap<String, u64>,
     pub latencies: BTreeMap<&'static str, Latency>,
@@ -138,6 +142,8 @@ impl Report {
             committed_per_second: record.timely_commits.values().sum::<u64>() as f64
                 / measured.as_secs_f64(),
             conflicts: record.conflicts,
+            refused: record.refused,
+            timeouts: record.timeouts,
             retries: record.retries,
             gave_up: record.gave_up,
             unknown_outcomes: record.unknown,
@@ -202,6 +208,11 @@ impl Measurement {
         self.regions.iter().map(|report| report.committed_per_second).sum()
     }
 
+    /// Zero in a closed loop.
+    pub(crate) fn offered_per_second(&self) -> f64 {
+        self.regions.iter().filter_map(|report| report.rate).sum()
+    }
+
     /// If the run is not divided by region, its only report, with the results of the checks.
     pub(crate) fn undivided(&self) -> Option<Report> {
         let only = self.regions.first().filter(|report| report.region.is_none())?.clone();
@@ -244,6 +255,12 @@ pub struct CheckReport {
 pub enum ActionReport {
     Run(#[serde(serialize_with = "flatten")] Measurement),
     Counter(CounterReport),
+    /// One measurement for each of `--rates`. There is at least one.
+    Rates {
+        workload: &'static str,
+        #[serde(serialize_with = "crate::counter::flatten_each")]
+        rates: Vec<Measurement>,
+    },
     /// One report for each concurrency mode.
     Modes {
         workload: &'static str,
@@ -258,6 +275,7 @@ impl ActionReport {
         match self {
             Self::Run(report) => report.violations.is_empty(),
             Self::Counter(report) => report.violations.is_empty(),
+            Self::Rates { rates, .. } => rates.iter().all(|run| run.violations.is_empty()),
             Self::Modes { modes, .. } => modes.iter().all(Self::passed),
             Self::Check(report) => report.violations.is_empty(),
         }
@@ -278,6 +296,11 @@ impl ActionReport {
             Self::Run(run) => vec![(title(run.workload, run), run)],
             Self::Counter(report) => {
                 report.rounds().map(|(name, run)| (title(&name, run), run)).collect()
+            }
+            Self::Rates { workload, rates } => {
+                let name =
+                    |run: &Measurement| format!("{workload} at {:.0}/s", run.offered_per_second());
+                rates.iter().map(|run| (title(&name(run), run), run)).collect()
             }
             Self::Modes { modes, .. } => modes.iter().flat_map(Self::measurements).collect(),
             Self::Check(_) => Vec::new(),

@@ -16,6 +16,7 @@ pub(crate) fn render(report: &ActionReport) -> String {
             None => by_region(run),
         },
         ActionReport::Counter(report) => counter(report),
+        ActionReport::Rates { rates, .. } => by_rate(rates),
         ActionReport::Check(report) => {
             verdict("all checks passed", report.checks, &report.violations)
         }
@@ -60,6 +61,10 @@ fn undivided(report: &Report) -> Vec<String> {
         line("tpmC", format!("{rate:.1}"));
     }
     line("conflicts", format!("{} ({} retries)", report.conflicts, report.retries));
+    if report.refused + report.timeouts > 0 {
+        line("refused", report.refused.to_string());
+        line("timeouts", report.timeouts.to_string());
+    }
     line("gave up", report.gave_up.to_string());
     line("unknown outcomes", report.unknown_outcomes.to_string());
     line("reconnects", report.reconnects.to_string());
@@ -103,6 +108,22 @@ fn by_region(run: &Measurement) -> Vec<String> {
     lines.extend(notes(run));
     if !run.violations.is_empty() || (run.checks > 0 && run.error.is_none()) {
         lines.extend(verdict("all checks passed", run.checks, &run.violations));
+    }
+    lines
+}
+
+fn by_rate(runs: &[Measurement]) -> Vec<String> {
+    let first = &runs[0].regions[0];
+    let mode = first.concurrency.as_ref().map_or(String::new(), |mode| format!(", {mode} mode"));
+    let heading =
+        format!("{}{mode}, {} clients, seed {}", first.workload, first.clients, first.seed);
+    let mut lines = vec![heading, String::new()];
+    lines.extend(aligned(&crate::sweep::table(runs), 0));
+    let checks = runs.iter().map(|run| run.checks).sum();
+    let violations: Vec<String> = runs.iter().flat_map(|run| run.violations.clone()).collect();
+    if !violations.is_empty() || (checks > 0 && runs.iter().all(|run| run.error.is_none())) {
+        lines.push(String::new());
+        lines.extend(verdict("all checks passed", checks, &violations));
     }
     lines
 }
@@ -161,6 +182,8 @@ pub(crate) fn counts(run: &Measurement) -> Table {
             ("commits/s", Some(decimal(report.committed_per_second))),
             ("tpmC", report.new_orders_per_minute.map(decimal)),
             ("conflicts", Some(report.conflicts.to_string())),
+            ("refused", (report.refused > 0).then(|| report.refused.to_string())),
+            ("timeouts", (report.timeouts > 0).then(|| report.timeouts.to_string())),
             ("retries", Some(report.retries.to_string())),
             ("gave up", Some(report.gave_up.to_string())),
             ("unknown", Some(report.unknown_outcomes.to_string())),

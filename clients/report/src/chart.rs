@@ -1,4 +1,4 @@
-//! Line charts over time.
+//! Line charts over time, or over offered load.
 //!
 //! Positions are percentages of the plot, so a chart fits any window without scaling its text.
 
@@ -80,7 +80,7 @@ struct Line<'a> {
     colour: usize,
     /// A dashed line belongs to the solid line of its colour, and is not in the legend.
     is_dashed: bool,
-    /// Seconds and values. A missing value interrupts the line.
+    /// Positions on the horizontal axis, and values. A missing value interrupts the line.
     points: Vec<(f64, Option<f64>)>,
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn timelines(
             failures.push(line(true, |one, seconds| Some(one.unknown as f64 / seconds)));
         }
     }
-    let axis = TimeAxis { end, faults };
+    let axis = Axis { end, unit: time_unit(end), faults };
     let note = "Commits per second";
     axis.chart(out, "Throughput", note, &commits, &Scale::linear(values(&commits)))?;
     let note = "Milliseconds, logarithmic. Solid: p50. Dashed: p99. Gap: no commit.";
@@ -172,17 +172,55 @@ pub(crate) fn quantity(
         let points = peaks.map(|(at, peak)| (at.as_secs_f64(), peak.is_finite().then_some(*peak)));
         lines.push(Line { name, colour, is_dashed: false, points: points.collect() });
     }
-    TimeAxis { end, faults: &[] }.chart(out, title, "", &lines, &Scale::linear(values(&lines)))?;
+    Axis { end, unit: time_unit(end), faults: &[] }.chart(
+        out,
+        title,
+        "",
+        &lines,
+        &Scale::linear(values(&lines)),
+    )?;
     omitted(out, "series", series.len(), MAX_SERIES)
 }
 
-struct TimeAxis<'a> {
-    /// The length of the axis in seconds.
+/// Draws goodput against offered load. The dashed line is that of a server that finishes everything.
+pub(crate) fn goodput(out: &mut String, series: &[(String, Vec<(f64, f64)>)]) -> fmt::Result {
+    let mut lines = Vec::new();
+    for (colour, (name, samples)) in series.iter().take(MAX_SERIES).enumerate() {
+        let samples =
+            samples.iter().take(MAX_POINTS).map(|(offered, done)| (*offered, Some(*done)));
+        let mut points: Vec<_> = [(0.0, Some(0.0))].into_iter().chain(samples).collect();
+        points.sort_by(|a, b| a.0.total_cmp(&b.0));
+        lines.push(Line { name, colour, is_dashed: false, points });
+    }
+    let end = lines.iter().flat_map(|line| &line.points).map(|point| point.0).fold(1e-3, f64::max);
+    let scale = Scale::linear(values(&lines).map(|value| 1.2 * value));
+    let top = scale.ticks().into_iter().fold(0.0, f64::max).min(end);
+    let points = vec![(0.0, Some(0.0)), (top, Some(top))];
+    lines.push(Line { name: "offered load", colour: COLOURS - 1, is_dashed: true, points });
+    let note =
+        "Commits per second, by offered transactions per second. Dashed: all that is offered.";
+    Axis { end, unit: ("/s", 1.0), faults: &[] }.chart(out, "Goodput", note, &lines, &scale)?;
+    omitted(out, "series", series.len(), MAX_SERIES)
+}
+
+/// The name and the seconds of the unit for an axis of `seconds`.
+fn time_unit(seconds: f64) -> (&'static str, f64) {
+    match seconds {
+        18_000.0.. => ("h", 3_600.0),
+        300.0.. => ("min", 60.0),
+        _ => ("s", 1.0),
+    }
+}
+
+/// A horizontal axis from zero to `end`.
+struct Axis<'a> {
     end: f64,
+    /// The name and the size of the unit of its labels.
+    unit: (&'static str, f64),
     faults: &'a [Fault],
 }
 
-impl TimeAxis<'_> {
+impl Axis<'_> {
     fn percent(&self, seconds: f64) -> f64 {
         (seconds / self.end).min(1.0) * 100.0
     }
@@ -229,12 +267,8 @@ impl TimeAxis<'_> {
             write!(out, "<line class=grid x2=100% y1={y:.1}% y2={y:.1}% />")?;
             writeln!(out, "<text x=-8 y={y:.1}% dy=4 text-anchor=end>{tick}</text>")?;
         }
-        let (unit, seconds) = match self.end {
-            18_000.0.. => ("h", 3_600.0),
-            300.0.. => ("min", 60.0),
-            _ => ("s", 1.0),
-        };
-        let top = self.end / seconds;
+        let (unit, size) = self.unit;
+        let top = self.end / size;
         let time = Scale::Linear { top, step: tick_step(top * 0.8) };
         for tick in time.ticks() {
             let (x, tick) = (time.percent(tick), number(tick));

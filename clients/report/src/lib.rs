@@ -60,6 +60,8 @@ pub enum Block {
         title: String,
         series: Vec<(String, Vec<(Duration, f64)>)>,
     },
+    /// Commits per second against offered transactions per second, with a line for each named series.
+    Goodput(Vec<(String, Vec<(f64, f64)>)>),
     Anomaly(Anomaly),
 }
 

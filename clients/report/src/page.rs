@@ -91,6 +91,7 @@ fn blocks(out: &mut String, blocks: &[Block]) -> fmt::Result {
             Block::Timelines { series, faults } => chart::timelines(out, series, faults)?,
             Block::Percentiles(rows) => percentiles::table(out, rows)?,
             Block::Chart { title, series } => chart::quantity(out, title, series)?,
+            Block::Goodput(series) => chart::goodput(out, series)?,
             Block::Anomaly(anomaly) => {
                 let seen = anomalies.entry(&anomaly.name).or_default();
                 *seen += 1;

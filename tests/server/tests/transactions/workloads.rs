@@ -30,6 +30,27 @@ fn report(output: &Output) -> Value {
     }
 }
 
+#[tokio::test]
+async fn bench_measures_each_rate_and_retries_the_attempts_that_time_out() {
+    let server = Server::start(Options::default());
+    assert!(bench(&server, &["kv", "init", "--keys=1"]).status.success());
+    let locker = connect(&server).await;
+    rows(&locker, "set quorate.concurrency = locking").await;
+    rows(&locker, "begin; update bench_kv set v = v").await;
+    let page = server.data_directory().with_file_name("rates.html");
+    let run = "kv --keys 1 --read-percent 0 --concurrency locking --rates 2,4 --duration 2s --warmup 0s \
+               --timeout 200ms --max-tries 2 --report";
+    let arguments: Vec<&str> = run.split(' ').chain(page.to_str()).collect();
+    let found = report(&bench(&server, &arguments));
+    for (run, rate) in [(&found["rates"][0], 2), (&found["rates"][1], 4)] {
+        let count = |name: &str| run[name].as_u64().expect("a count");
+        assert_eq!((run["rate"].as_f64(), count("committed")), (Some(rate as f64), 0), "{run}");
+        assert_eq!(count("timeouts") - count("retries") + count("not_begun"), 2 * rate, "{run}");
+        assert!(count("retries") > 0, "{run}");
+    }
+    assert!(std::fs::read_to_string(page).expect("a report").contains("<h3>Goodput</h3>"));
+}
+
 /// Statements that corrupt the data, each with the TPC-C consistency conditions that it violates.
 const DAMAGES: &[(&str, &[&str])] = &[
     ("update tpcc_warehouse set w_ytd = w_ytd + 1", &["3.3.2.1", "3.3.2.8"]),
