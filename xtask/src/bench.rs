@@ -40,7 +40,7 @@ pub enum Benchmark {
     Logical(Forwarded),
     /// Measure an import of ten million rows into three nodes, under writes and a memory limit.
     Import(Forwarded),
-    /// Run a benchmark of clusters on this machine: latency, failover, shards or standby.
+    /// Run a benchmark of clusters on this machine: latency, failover, shards, standby or overload.
     #[command(subcommand)]
     Cluster(Measurement),
 }
@@ -57,6 +57,8 @@ pub enum Measurement {
     /// Measure the lag, switchover and failover of a standby cluster that is 80 ms from its
     /// primary.
     Standby(Options),
+    /// Check the goodput at three times the capacity, and the recovery from it.
+    Overload(Options),
 }
 
 #[derive(clap::Args)]
@@ -104,6 +106,7 @@ fn measure_cluster(measurement: &Measurement, program: &mut Command) -> Result<(
         Measurement::Failover(options) => ("failover", options),
         Measurement::Shards(options) => ("shards", options),
         Measurement::Standby(options) => ("standby", options),
+        Measurement::Overload(options) => ("overload", options),
     };
     // These benchmarks start nodes through the `tests/server` crate, which reads the binary's path
     // from `QUORATE_BIN`.

@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | [`latency`], [`failover`], [`shards`], [`standby`] | the measurements, each with its method |
+//! | [`latency`], [`failover`], [`shards`], [`standby`], [`overload`] | the measurements, each with its method |
 //! | [`nodes`] | clusters in zones and regions, and their leaders |
 //! | [`table`] | the benchmark table, and keys for a chosen shard |
 //! | [`round_trip`] | the cost of a round trip without a database |
@@ -13,6 +13,7 @@
 mod failover;
 mod latency;
 mod nodes;
+mod overload;
 pub mod report;
 mod round_trip;
 mod shards;
@@ -38,6 +39,8 @@ pub enum Measurement {
     Shards(Invocation<shards::Options>),
     /// Lag, switchover and failover of a standby cluster at 80 ms.
     Standby(Invocation<standby::Options>),
+    /// Goodput at three times the capacity, and the recovery from it.
+    Overload(Invocation<overload::Options>),
     /// One end of a round trip through the relay; `latency` starts it.
     #[command(hide = true)]
     Ping(round_trip::Ping),
@@ -61,6 +64,7 @@ pub fn run(measurement: &Measurement) -> std::result::Result<(), String> {
         Measurement::Failover(run) => measure(run.json, failover::run(&run.options, &run.folder)),
         Measurement::Shards(run) => measure(run.json, shards::run(&run.options, &run.folder)),
         Measurement::Standby(run) => measure(run.json, standby::run(&run.options, &run.folder)),
+        Measurement::Overload(run) => measure(run.json, overload::run(&run.options, &run.folder)),
         Measurement::Ping(ping) => ping.median_millis().map(|millis| millis.to_string()),
     };
     result.map(|text| println!("{text}")).map_err(|error| {

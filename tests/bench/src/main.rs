@@ -48,7 +48,7 @@ enum Benchmark {
     Logical(logical::Options),
     /// An import of a large table into three nodes, under writes and a memory limit.
     Import(import::Options),
-    /// Clusters on this machine: latency, failover, shards, standby.
+    /// Clusters on this machine: latency, failover, shards, standby, overload.
     #[command(subcommand)]
     Cluster(cluster::Measurement),
     /// A server that returns one fixed row; `vs-postgres` starts it.
