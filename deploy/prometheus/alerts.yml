@@ -89,6 +89,13 @@ groups:
           summary: The node has found a corrupt block.
           runbook_url: docs/operating/troubleshooting.md#corruption
 
+      - alert: QuorateCommitsLost
+        expr: quorate_cluster_lost_commits == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has lost commits. quorate status names the node that has them.
+          runbook_url: docs/operating/recovery.md#lost-commits
+
       - alert: QuorateReplicasDiffer
         expr: quorate_scrub_differing_keys > 0
         labels: {severity: critical}

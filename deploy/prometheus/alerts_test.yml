@@ -156,6 +156,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_cluster_lost_commits{instance="good"}', values: 0+0x30}
+      - {series: 'quorate_cluster_lost_commits{instance="bad"}', values: 0+0x19 1}
+    alert_rule_test:
+      - alertname: QuorateCommitsLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The cluster has lost commits. quorate status names the node that has them.
+              runbook_url: docs/operating/recovery.md#lost-commits
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_scrub_differing_keys{instance="good"}', values: 0+0x30}
       - {series: 'quorate_scrub_differing_keys{instance="bad"}', values: 0+0x19 1}
     alert_rule_test:

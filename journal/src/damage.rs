@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use protocol::JournalId;
 use protocol::journal::Position;
+use protocol::{JournalId, Timestamp};
 
+use crate::Mutation;
 use crate::group::storage::GroupLog;
 use crate::log::Log;
 use crate::log::outline::Outline;
@@ -15,12 +16,15 @@ use crate::node::Node;
 
 /// `is_final` says that the WAL has been closed.
 pub(crate) fn save_outlines(log: &Log, groups: BTreeMap<u32, Outline>, is_final: bool) {
-    if !log.may_copy() || groups.is_empty() || log.failure().borrow().is_some() {
+    if !log.may_copy() || log.failure().borrow().is_some() {
         return;
     }
     let saved = log.update_outlines(|outlines| {
         outlines.groups.extend(groups);
-        outlines.is_final = is_final;
+        outlines.is_final = is_final && !outlines.groups.is_empty();
+        if !Mutation::ForgetPeerEntries.is_active() {
+            outlines.peer_entries = log.update_peer_entries(|_, _| {});
+        }
     });
     if let Err(error) = saved {
         tracing::warn!(%error, "could not record which entries of the WAL are applied");
@@ -57,6 +61,19 @@ impl Node {
         let is_hole = |index| self.log.is_hole(journal.0, index);
         self.index_after(journal, position).is_some_and(is_hole)
             && self.running.get(&journal).is_some_and(|it| it.search.borrow().is_exhausted)
+    }
+
+    /// Whether a reader at `position` will come to an entry of which no member has a copy.
+    pub fn has_lost_entry_after(&self, journal: JournalId, position: Position) -> bool {
+        let lost = self.running.get(&journal).and_then(|it| it.search.borrow().last_lost);
+        let lost = lost.filter(|index| self.log.is_hole(journal.0, *index));
+        self.index_after(journal, position).is_some_and(|next| lost >= Some(next))
+    }
+
+    /// The position of the last applied entry, if no commit up to it is later than `watermark`.
+    pub fn end_if_stored(&self, journal: JournalId, watermark: Timestamp) -> Option<Position> {
+        let latest = self.running.get(&journal)?.machine.latest();
+        (latest.last_commit <= watermark).then_some(latest.position)
     }
 
     /// The Raft log index that follows `position`, unless that is trimmed.

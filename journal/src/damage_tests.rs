@@ -2,6 +2,8 @@
 //!
 //! Checks: D1, R1
 
+mod old_copies;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use crate::node_tests::{FIRST, Sink, ceiling, config, journal, open, until, with
 use crate::recovery::tests::commits;
 use crate::reset::Reset;
 use crate::{
-    InProcessTransport, JournalConfig, LogFailure, Mutation, Node, OpenError, ReadError,
+    InProcessTransport, JournalConfig, LogFailure, Mutation, Node, OpenError, PeerEntry, ReadError,
     StoredCommits,
 };
 
@@ -205,15 +207,18 @@ struct Cluster {
     transport: InProcessTransport,
     disks: [SimulatedFiles; 3],
     running: Vec<(Node, Arc<Sink>)>,
-    /// What the next node that starts has been told by its peers.
-    peer_entry: Option<EntryId>,
+    /// What the next node that starts has been told by node 1.
+    peer_entry: Option<PeerEntry>,
+    peer_wait: Option<Duration>,
 }
 
 impl Cluster {
     async fn start(&mut self, number: u64, stored: u64) {
         let peers = (1..=3).filter(|peer| *peer != number).collect();
-        let peer_entries = self.peer_entry.take().map(|last| (FIRST, last)).into_iter().collect();
-        let config = JournalConfig { peers, may_repair: true, peer_entries, ..config(number) };
+        let peer_entries = self.peer_entry.take().map(|it| ((FIRST, 1), it)).into_iter().collect();
+        let peer_wait = self.peer_wait.unwrap_or(Duration::MAX);
+        let config =
+            JournalConfig { peers, may_repair: true, peer_entries, peer_wait, ..config(number) };
         let (files, sink) =
             (Arc::new(self.disks[number as usize - 1].clone()), Arc::new(Sink::default()));
         let (journals, transport) =
@@ -377,67 +382,6 @@ async fn power_loss_at_any_step_of_a_repair_forgets_no_missing_entry() {
     }
 }
 
-/// Node 3 lags, and node 2 returns to an old copy. Node 1 answers its start check, and then stops.
-#[tokio::test(flavor = "multi_thread")]
-async fn old_copy_elects_no_log_that_lacks_the_entry_of_a_peer() {
-    let run = |is_told: bool| async move {
-        let mut cluster = Cluster::with_twenty_entries().await;
-        let copy = SimulatedFiles::new();
-        for (path, bytes) in segments(&cluster.disks[1]) {
-            copy.create(&path).and_then(|file| file.write_at(&bytes, 0)).expect("copied");
-        }
-        cluster.running.pop().expect("three nodes").0.shutdown().await;
-        for number in 21..=25 {
-            let appended = journal(&cluster.running[0].0, FIRST).append(ceiling(BASE + number));
-            within(appended).await.expect("appended");
-        }
-        cluster.wait_for(25).await;
-        cluster.peer_entry = cluster.running[0].0.entry_for(FIRST, 2).filter(|_| is_told);
-        cluster.stop().await;
-        cluster.disks[1] = copy;
-        cluster.start(2, 0).await;
-        cluster.start(3, 0).await;
-        if is_told {
-            // Longer than an election takes.
-            tokio::time::sleep(Duration::from_millis(700)).await;
-            cluster.start(1, 0).await;
-            cluster.wait_for(25).await;
-        } else {
-            let leads = cluster.running.iter().map(|(node, _)| journal(node, FIRST).lead());
-            assert!(within(futures::future::select_ok(leads)).await.is_ok());
-        }
-        cluster.stop().await;
-    };
-    futures::future::join_all([true, false].map(run)).await;
-}
-
-/// Two nodes return to old copies of all their files, which they cannot notice.
-#[tokio::test(flavor = "multi_thread")]
-async fn node_stops_if_the_leader_has_replaced_its_committed_entries() {
-    let mut cluster = Cluster::with_twenty_entries().await;
-    let copies = [1, 2].map(|index| {
-        let copy = SimulatedFiles::new();
-        for (path, bytes) in segments(&cluster.disks[index]) {
-            copy.create(&path).and_then(|file| file.write_at(&bytes, 0)).expect("copied");
-        }
-        copy
-    });
-    for number in 21..=25 {
-        let appended = journal(&cluster.running[0].0, FIRST).append(ceiling(BASE + number));
-        within(appended).await.expect("appended");
-    }
-    cluster.stop().await;
-    cluster.disks[1..].clone_from_slice(&copies);
-    cluster.start(2, 0).await;
-    cluster.start(3, 0).await;
-    let leads = cluster.running.iter().map(|(node, _)| journal(node, FIRST).lead());
-    assert!(within(futures::future::select_ok(leads)).await.is_ok());
-    cluster.start(1, 0).await;
-    let failure = cluster.running[2].0.failure();
-    until("the node stops", || matches!(*failure.borrow(), Some(LogFailure::Mismatch(_)))).await;
-    cluster.stop().await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn single_node_starts_without_a_stored_entry_and_only_its_readers_fail() {
     for kind in DAMAGES {
@@ -543,4 +487,34 @@ fn entries_of_different_leaders_are_neither_joined_nor_confused() {
     let log = open();
     assert_eq!(log.bounds(0).1, Some(id(2, 3)));
     log.close();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outlines_survive_a_torn_write_and_a_damaged_block() {
+    let config = config(1).log_config(2);
+    let read = |files: &SimulatedFiles| EndFile::read(files, &config).expect("read").1;
+    for seed in 0..40 {
+        let files = ten_commits().await;
+        let (node, _) = open(&files, self::config(1), &[(0, 0), (1, 0)]).await.expect("opens");
+        let write = |count: u64| {
+            let entry = PeerEntry::default();
+            let entries = (0..count).map(|peer| ((0, peer), entry)).collect();
+            node.log.update_outlines(|outlines| outlines.peer_entries = entries)
+        };
+        node.log.close();
+        (1..=1 + seed % 4).for_each(|step| write(step * 500).expect("written"));
+        let before = read(&files);
+        let size = files.open(END_FILE.as_ref()).and_then(|file| file.size()).expect("measured");
+        for block in (0..size).step_by(4096) {
+            files.flip_bit(END_FILE.as_ref(), block + 9, 0);
+            assert_eq!(read(&files), before, "seed {seed}, offset {block}");
+            files.flip_bit(END_FILE.as_ref(), block + 9, 0);
+        }
+        files.lose_power_after(1 + seed % 2);
+        let is_written = write(900).is_ok();
+        files.crash(seed);
+        let after = read(&files);
+        assert!(after.peer_entries.len() == 900 || !is_written && after == before, "seed {seed}");
+        node.shutdown().await;
+    }
 }

@@ -74,6 +74,11 @@ pub enum LogFailure {
     Consensus { journal: u32, reason: String },
     #[error(transparent)]
     Mismatch(Mismatch),
+    /// This node has forgotten entries that it wrote as the leader.
+    #[error(
+        "node {peer} has entries of journal {journal} that this node has written and no longer has"
+    )]
+    OldCopy { journal: u32, peer: u64 },
     /// The node must start again, so that recovery rebuilds a log.
     #[error("this node {reason} in journal {journal}, and restarts")]
     Restart { journal: u32, reason: &'static str },

@@ -14,6 +14,7 @@
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
 //! | [`forwarding`] | lets a learner fetch its entries within its region |
 //! | `elections` | keeps a node that has lost entries from electing a shorter log |
+//! | `reversion` | lets a leader notice that its own log or a follower's has gone back |
 //! | [`repair`] | fetches damaged entries from any node |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
 //! | `lost_voters` | restores a quorum after half of the voters are lost |
@@ -29,6 +30,7 @@ pub(crate) mod lost_voters;
 pub mod network;
 pub(crate) mod pacing;
 pub mod repair;
+pub(crate) mod reversion;
 pub(crate) mod state_machine;
 pub(crate) mod storage;
 mod tasks;

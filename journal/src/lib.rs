@@ -19,6 +19,7 @@
 //! - [`membership`] changes voters and learners, and [`recovery`] rewrites the log after a quorum
 //!   is lost.
 //! - `damage` is what the caller must do so that a damaged entry stays a mere hole.
+//! - `old_copy` compares the logs with what the peers say of theirs.
 //! - `agreement` checks the log against storage, and [`reset`] replaces a WAL that no peer can repair.
 //!
 //! Upholds: D1 (an append is acknowledged after fsync on a quorum), D2 (an entry is one checksummed
@@ -39,6 +40,7 @@ mod mutation;
 pub mod node;
 #[cfg(test)]
 mod node_tests;
+mod old_copy;
 mod reader;
 pub mod recovery;
 pub mod reset;
@@ -54,7 +56,7 @@ pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
 pub use group::wire::{JournalService, WireTransport};
-pub use log::{DiskLatency, LogProgress};
+pub use log::{DiskLatency, LogProgress, PeerEntry};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use mutation::Mutation;
 pub use node::{JournalConfig, Node, Regions, WalBudget};

@@ -81,6 +81,7 @@ use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
 pub use self::end::end_file;
+pub use self::missing::PeerEntry;
 pub use self::progress::LogProgress;
 pub use self::recovery::{RecordPlace, last_batch_offset, record_places};
 pub use self::repair::Peers;
@@ -152,6 +153,8 @@ pub(crate) struct Shared {
     pub runs_as_task: bool,
     /// Whether another node may share a journal with this one.
     pub has_peers: AtomicBool,
+    /// See [`crate::JournalConfig::waits_for_voters`].
+    pub waits_for_voters: AtomicBool,
     /// The number in the file name of the latest spare segment.
     pub spares: AtomicU64,
     /// Wakes the housekeeper, the thread that prepares and removes segment files.
@@ -362,7 +365,7 @@ impl Log {
         let state = State {
             groups: groups.collect(),
             missing: BTreeMap::new(),
-            peer_entries: BTreeMap::new(),
+            peer_entries: outlines.stored.peer_entries.clone(),
             segments,
             queue: VecDeque::new(),
             committed: HashMap::new(),
@@ -377,6 +380,7 @@ impl Log {
         };
         let shared = Shared {
             has_peers: AtomicBool::new(config.peers != Peers::None),
+            waits_for_voters: AtomicBool::new(false),
             config,
             files,
             state: Mutex::new(state),
@@ -530,6 +534,11 @@ impl Log {
 
     pub fn committed(&self, group: u32) -> Option<EntryId> {
         self.shared.state.lock().groups.get(&group)?.metadata.committed
+    }
+
+    /// The term of a group's entry at `index`, unless the log ends before it or is purged beyond it.
+    pub(crate) fn term_at(&self, group: u32, index: u64) -> Option<u64> {
+        self.shared.state.lock().groups.get(&group)?.term_before(index.checked_add(1)?)
     }
 
     /// Returns the ids of a Raft group's last purged entry and of its last entry.

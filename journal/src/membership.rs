@@ -14,9 +14,9 @@ use openraft::errors::{ClientWriteError, RaftError};
 use protocol::JournalId;
 
 use crate::following::View;
+use crate::group::reversion::confirmed_index;
 use crate::group::types::JournalTypes;
-use crate::group::types::entry_id;
-use crate::log::EntryId;
+use crate::log::PeerEntry;
 use crate::node::{Node, RunningGroup};
 
 /// A learner that lags by more than this many entries is not promoted to voter, because commits
@@ -209,12 +209,17 @@ impl Node {
         Ok(())
     }
 
-    /// Takes an incomplete last write as torn if only the `lost` nodes can have its entries. This is
-    /// the part of [`Node::declare_lost`] that also applies if a majority survives.
+    /// Gives up an incomplete last write, and the entries of peers, if only the `lost` nodes can have
+    /// them. This is the part of [`Node::declare_lost`] that also applies if a majority survives.
     pub fn stop_waiting_for(&self, lost: &BTreeSet<u64>) {
         for group in self.running.values() {
             group.elections.lost_nodes.lock().extend(lost.iter().copied());
         }
+        self.log.update_peer_entries(|(_, peer), entry| {
+            if lost.contains(&peer) {
+                *entry = PeerEntry::default();
+            }
+        });
     }
 
     /// Checks whether [`Node::declare_lost`] would succeed, without changing anything.
@@ -287,29 +292,7 @@ impl Node {
     /// never truncates committed entries, so a node whose [`Node::last_index`] is lower has lost
     /// data.
     pub fn confirmed_index(&self, journal: JournalId, node: u64) -> Option<u64> {
-        let metrics = self.group(journal).ok()?.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref()?.get(&node)?.as_ref()?.index;
-        Some(matched.min(metrics.last_applied?.index))
-    }
-
-    /// The last entry that the voter `node` may have helped to commit, as far as this node can tell.
-    /// A follower cannot tell which of its entries are committed. A leader can, and the later entries
-    /// of a node without a vote may exist on no voter.
-    pub fn entry_for(&self, journal: JournalId, node: u64) -> Option<EntryId> {
-        let raft = &self.group(journal).ok().filter(|_| !self.is_following(journal))?.raft;
-        let (metrics, own) = (raft.metrics(), *raft.node_id());
-        let (voters, is_leader, applied) = {
-            let metrics = metrics.borrow_watched();
-            let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-            (
-                voters,
-                metrics.current_leader == Some(own),
-                metrics.last_applied.as_ref().map(entry_id),
-            )
-        };
-        let last = self.log.bounds(journal.0).1.filter(|_| !is_leader && voters.contains(&own));
-        last.max(applied).filter(|_| voters.contains(&node))
+        confirmed_index(&self.group(journal).ok()?.raft, node)
     }
 
     /// The highest committed index that this node has synced. It is unknown for a moment after an
@@ -326,8 +309,11 @@ impl Node {
     /// since been trimmed.
     pub fn last_index(&self, journal: JournalId) -> Option<u64> {
         let (purged, last) = self.log.bounds(journal.0);
-        let snapshot = self.group(journal).ok()?.raft.metrics().borrow_watched().snapshot;
-        purged.max(last).map(|id| id.index).max(snapshot.map(|id| id.index))
+        let metrics = self.group(journal).ok()?.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        // The WAL is shorter for a moment while a snapshot is installed.
+        let known = metrics.snapshot.map(|id| id.index).max(metrics.last_log_index);
+        purged.max(last).map(|id| id.index).max(known)
     }
 
     /// If the local log lacks entries that this node may have acknowledged, the highest index that

@@ -26,6 +26,11 @@ pub enum Mutation {
     WaitForUncommitted,
     GiveUpLostEntries,
     NeverAbandon,
+    IgnorePeerEntries,
+    ForgetPeerEntries,
+    AwaitSilentPeer,
+    AllowAnyReversion,
+    LeadAsOldCopy,
 }
 
 thread_local! {

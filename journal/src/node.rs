@@ -31,14 +31,18 @@ use crate::group::lost_voters::LostVoters;
 use crate::group::network::{GroupNetwork, InProcessTransport, Receiver, Transport};
 use crate::group::pacing::{self, Pace, Responses};
 use crate::group::repair::{Repair, Search};
+use crate::group::reversion::Reversions;
 use crate::group::state_machine::{StateMachine, StateMachineShared};
 use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
 use crate::log::preflight::Expected;
-use crate::log::{DiskLatency, EntryId, Log, LogConfig, LogProgress, Peers};
+use crate::log::{DiskLatency, Log, LogConfig, LogProgress, PeerEntry, Peers};
 use crate::reader::RemoteJournals;
 use crate::transfer::Transfers;
+
+/// How long a single node that stops waits for its last entries to be applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) type RaftGroup = Raft<JournalTypes, StateMachine>;
 
@@ -78,9 +82,12 @@ pub struct JournalConfig {
     pub peers: Vec<u64>,
     /// Whether the peers can send a damaged WAL's entries again. Otherwise it does not open.
     pub may_repair: bool,
-    /// The latest entry of each journal that a peer has [reported](Node::entry_for) at this start. This
-    /// node helps to elect no shorter log, unless a leader or all voters prove the entry uncommitted.
-    pub peer_entries: BTreeMap<JournalId, EntryId>,
+    /// What the peers have [reported](Node::entry_for) at this start, by journal and peer.
+    pub peer_entries: BTreeMap<(JournalId, u64), PeerEntry>,
+    /// How long elections wait for a silent peer that has reported an entry in doubt.
+    pub peer_wait: Duration,
+    /// Whether this node neither votes nor campaigns until [`Node::end_wait_for_voters`].
+    pub waits_for_voters: bool,
     pub version: ActiveVersion,
     /// The journals stop if their commits differ from these.
     pub stored: StoredCommits,
@@ -128,6 +135,8 @@ impl JournalConfig {
             peers: Vec::new(),
             may_repair: false,
             peer_entries: BTreeMap::new(),
+            peer_wait: Duration::from_secs(30),
+            waits_for_voters: false,
             version: ActiveVersion::latest(),
             stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
@@ -210,6 +219,10 @@ impl Node {
                 }
             }
         };
+        log.shared.waits_for_voters.store(config.waits_for_voters, Ordering::SeqCst);
+        for ((journal, peer), entry) in &config.peer_entries {
+            log.await_peer_entry(journal.0, *peer, *entry);
+        }
         let transport = transport.unwrap_or_else(|| Arc::new(InProcessTransport::default()));
         let receiver = Receiver {
             log: log.clone(),
@@ -252,9 +265,6 @@ impl Node {
         let storage = GroupLog { log: self.log.clone(), group: journal.0 };
         let stored = config.stored.of(journal, persisted);
         let machine = open_state_machine(config, &storage, stored, sink).await?;
-        if let Some(last) = config.peer_entries.get(&journal) {
-            self.log.await_peer_entry(journal.0, *last);
-        }
         let (shared, feed) = (machine.shared.clone(), machine.feed.clone());
         let raft_config =
             raft_config(config).validate().map_err(|error| consensus(error.to_string()))?;
@@ -265,6 +275,7 @@ impl Node {
             journal,
             log: self.log.clone(),
             lost_voters: lost_voters.clone(),
+            reversions: Arc::new(Reversions::new(self.log.clone(), journal, transport.clone())),
             reading_nodes: config.reading_nodes.clone(),
             responses: Arc::new(Responses::new(self.pace.clone())),
             forwarding: Arc::new(Forwarding::new(config.node, regions, shared.clone())),
@@ -272,9 +283,10 @@ impl Node {
         let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
             .await
             .map_err(|error| consensus(error.to_string()))?;
+        network.reversions.connect(raft.clone());
         self.receiver.groups.lock().insert(journal, raft.clone());
         let responses = network.responses.clone();
-        let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
+        let elections = Elections::start(raft.clone(), self.log.clone(), network, config);
         runtime::spawn(follow_membership(
             raft.clone(),
             journal,
@@ -426,12 +438,31 @@ impl Node {
         self.log.failure()
     }
 
+    async fn until_applied(&self) {
+        for (journal, running) in &self.running {
+            loop {
+                let applied = running.machine.applied.notified();
+                let last = self.log.bounds(journal.0).1.map(|id| id.index);
+                if running.machine.latest().applied.map(|id| id.index) >= last
+                    || running.raft_leader().1.is_none()
+                {
+                    break;
+                }
+                applied.await;
+            }
+        }
+    }
+
     /// Stops the journals, writes the queued requests and closes the WAL. Appends in flight fail
     /// with `Unknown`.
     pub async fn shutdown(&self) {
         self.closing.send_replace(true);
         for running in self.running.values() {
             running.handle.close();
+        }
+        if !self.log.shared.has_peers.load(Ordering::Relaxed) && self.log.refusal().is_none() {
+            // Otherwise the next start would depend on the last entries, which no outline covers.
+            let _ = tokio::time::timeout(APPLY_TIMEOUT, self.until_applied()).await;
         }
         self.receiver.notices.lock().clear();
         let groups = std::mem::take(&mut *self.receiver.groups.lock());
@@ -495,8 +526,6 @@ fn raft_config(config: &JournalConfig) -> Config {
         // entries. The log is then purged right up to the snapshot.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
-        // A follower that has lost entries gets them again. `group::elections` makes that safe.
-        allow_log_reversion: Some(true),
         enable_pre_vote: Some(true),
         // A recent append makes a heartbeat unnecessary.
         heartbeat_min_interval: Some(config.heartbeat_ms / 2),

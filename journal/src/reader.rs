@@ -165,7 +165,7 @@ impl Node {
         // The round that is running may have begun before the damage was found.
         let awaited = search.borrow_and_update().round + 2;
         loop {
-            let Search { round, is_exhausted } = *search.borrow_and_update();
+            let Search { round, is_exhausted, .. } = *search.borrow_and_update();
             match self.read_after(journal, position) {
                 Err(error) if round >= awaited && is_exhausted => {
                     tracing::error!(

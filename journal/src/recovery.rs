@@ -295,7 +295,10 @@ impl StoppedLog {
         entries.push(to_log_entry(configuration).map_err(io::Error::other)?);
         let vote = StoredVote { term: takeover.term, node: takeover.voter, committed: false };
         // The outline has the last commit of the unedited entries.
-        log.update_outlines(|outlines| drop(outlines.groups.remove(&group)))?;
+        log.update_outlines(|outlines| {
+            outlines.groups.remove(&group);
+            outlines.peer_entries.clear();
+        })?;
         durably(|done| log.save_vote(group, vote, done))?;
         log.truncate(group, after)?;
         durably(|done| log.append(group, entries, done))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use exit::from_io;
 use membership::health::disk::FreeSpace;
 use membership::member::identity::JoinProgress;
-use membership::member::platform::Folder;
+use membership::member::platform::{Folder, Mark};
 use membership::transfer::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
 use parking_lot::Mutex;
@@ -19,9 +19,6 @@ use storage::{
 use crate::disk_space::SpaceGuard;
 use crate::origin;
 use crate::small_files::{self, ADDRESS_CACHE};
-
-/// The file that marks a directory as an old copy of a member.
-const OUTDATED: &str = "outdated.txt";
 
 /// How often a running node verifies its small files.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
@@ -116,18 +113,16 @@ impl Platform for SystemPlatform {
         Ok(ADDRESS_CACHE.write(&self.directory, bytes)?)
     }
 
-    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError> {
-        Ok(exit::files::write_private(&self.directory.join(OUTDATED), reason.as_bytes())?)
+    fn store_mark(&self, mark: Mark, reason: &str) -> Result<(), NodeError> {
+        Ok(exit::files::write_private(&self.directory.join(mark.file_name()), reason.as_bytes())?)
     }
 
-    fn check_not_outdated(&self) -> Result<(), NodeError> {
-        let path = self.directory.join(OUTDATED);
-        let Ok(reason) = std::fs::read(&path) else { return Ok(()) };
-        Err(NodeError::DataDirectory(format!(
-            "{}. If that cluster no longer exists, delete {} to run this copy alone",
-            String::from_utf8_lossy(&reason),
-            path.display()
-        )))
+    fn load_mark(&self, mark: Mark) -> Option<String> {
+        let path = self.directory.join(mark.file_name());
+        match std::fs::read(&path) {
+            Ok(reason) => Some(String::from_utf8_lossy(&reason).into_owned()),
+            Err(error) => path.exists().then(|| format!("{}: {error}", path.display())),
+        }
     }
 
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {

@@ -26,8 +26,7 @@ use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use self::released::{Checked, assert_unchanged, compare};
 use crate::health::heartbeat::{Heartbeat, Progress};
-use crate::health::recovery;
-use crate::health::stale_data_check;
+use crate::health::{log_reports, lost_commits, recovery, stale_data_check};
 use crate::member::clocks;
 use crate::member::cluster_version;
 use crate::placement::placer::{Load, SlotSizes, Space};
@@ -141,7 +140,10 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("version-request", binary::<cluster_version::Request>),
             ("node-version", binary::<cluster_version::NodeVersion>),
             ("acknowledged", binary::<Vec<stale_data_check::Acknowledged>>),
-            ("synced-indexes", binary::<stale_data_check::SyncedIndexes>),
+            ("synced-indexes", binary::<log_reports::SyncedIndexes>),
+            ("peer-entries", binary::<stale_data_check::PeerEntries>),
+            ("log-report", binary::<(log_reports::SyncedIndexes, log_reports::LogReport)>),
+            ("lost-commits", binary::<lost_commits::HasLostCommits>),
             ("recovery", binary::<(recovery::Phase, BTreeSet<u64>)>),
             ("read-request", binary::<(Timestamp, ReplicaRequest)>),
             ("read-response", binary::<Result<ReplicaResponse, RemoteReadError>>),

@@ -7,11 +7,15 @@
 //! | [`fault_tolerance`] | how many more failures they survive |
 //! | [`disk`] | slow, full and failing disks |
 //! | `stale_data_check` | a node that starts on an old copy of its directory |
+//! | `log_reports` | an old copy that is already running |
+//! | `lost_commits` | a node that has commits which the cluster has lost |
 //! | [`recovery`] | `quorate cluster recover` |
 
 pub mod disk;
 pub mod fault_tolerance;
 pub mod heartbeat;
+pub(crate) mod log_reports;
+pub(crate) mod lost_commits;
 pub mod quorum;
 pub mod recovery;
 pub(crate) mod stale_data_check;

@@ -43,6 +43,7 @@ use crate::health::disk::DiskHealth;
 use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
 use crate::health::quorum::QuorumMonitor;
+use crate::health::{lost_commits, stale_data_check};
 use crate::member::clocks::{ClockStatus, ClockSync};
 use crate::member::cluster_version::Versions;
 use crate::member::hooks::Hooks;
@@ -111,6 +112,8 @@ pub struct MemberConfig {
     /// The setting for a cluster that this node creates.
     pub divide: Divide,
     pub is_ephemeral: bool,
+    /// Whether the journals stay inactive until all peers that can vote have answered the start check.
+    pub waits_for_voters: bool,
     pub finalize_after: Option<Duration>,
     pub max_journal_retention: Option<u64>,
     pub hooks: Arc<dyn Hooks>,
@@ -145,6 +148,20 @@ pub(crate) struct Context {
 impl Context {
     pub fn journal_ids(&self) -> impl Iterator<Item = JournalId> + use<> {
         (0..self.shards.shard_count()).map(JournalId)
+    }
+
+    /// Lets the storage of a stopped single node pass the last entries that have no commit, so that its next
+    /// start does not depend on them. Blocks on the disk.
+    fn persist_positions(&self) {
+        if !self.membership.peers().is_empty() || self.journals.failure().borrow().is_some() {
+            return;
+        }
+        let watermark = self.storage.watermark();
+        let end = |journal| Some((journal, self.journals.end_if_stored(journal, watermark)?));
+        let ends: Vec<_> = self.journal_ids().filter_map(end).collect();
+        if let Err(error) = self.storage.persist_positions(&ends) {
+            tracing::warn!(%error, "could not store the positions of the journals");
+        }
     }
 
     /// Whether the leaving node `node` is needed neither as a voter nor for its rows.
@@ -422,6 +439,23 @@ impl Member {
     /// Resolves when the node must stop: a role has failed, or peers report that the node was
     /// removed.
     pub async fn failed(&self) -> NodeError {
+        let error = self.first_failure().await;
+        let (platform, own) = (&*self.context.platform, self.membership().node_id());
+        // Other roles may have noticed first that the journals have stopped.
+        let failure = self.journals().failure().borrow().clone();
+        match failure {
+            Some(journal::LogFailure::Mismatch(proof)) if !self.membership().peers().is_empty() => {
+                lost_commits::keep(platform, own, &proof)
+            }
+            Some(journal::LogFailure::OldCopy { journal, .. }) => {
+                let reason = stale_data_check::older_than_acknowledged(own, JournalId(journal));
+                stale_data_check::mark_outdated(platform, reason)
+            }
+            Some(_) | None => error,
+        }
+    }
+
+    async fn first_failure(&self) -> NodeError {
         let (mut log, mut removed) = (self.journals().failure(), self.network.decommissioned());
         tokio::select! {
             biased;
@@ -491,11 +525,14 @@ impl Member {
         self.journals().shutdown().await;
         self.network.close();
         self.crossbar.stop();
-        let platform = self.context.platform.clone();
+        let context = self.context.clone();
+        let stop = move || {
+            context.platform.stop_workers(Duration::MAX);
+            context.persist_positions();
+        };
         // The result is ignored: it is an error only after a panic, which was logged when it
         // happened.
-        let _ =
-            blocking(&*self.context.platform, move || platform.stop_workers(Duration::MAX)).await;
+        let _ = blocking(&*self.context.platform, stop).await;
     }
 
     /// Stops the worker threads, which must not outlive the async runtime. Blocks briefly.

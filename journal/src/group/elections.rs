@@ -13,11 +13,16 @@
 //! | from a leader of the entries' term or a later one | that leader's log |
 //! | from all other voters | the longest of their logs |
 //!
-//! There is no time limit, because an absent voter may have the only intact copy of a commit. If a
+//! A node's own doubt has no time limit, because an absent voter may have the only intact copy of a commit. If a
 //! torn write explains the doubt, the nodes that an operator has declared lost need not answer.
 //!
-//! An old copy of a log does not know what it lacks. So at each start, the entries that the peers
-//! [report](crate::Node::entry_for) are in doubt too.
+//! An old copy of a log does not know what it lacks. So the entries that the peers
+//! [report](crate::Node::entry_for) count too, also after a restart:
+//!
+//! | a peer's entry | is awaited |
+//! | --- | --- |
+//! | committed, reported at any time | for good; some node of every majority has it, unless one is an old copy |
+//! | later, reported at this node's start | as an entry in doubt, but only until that peer has been silent for a while |
 //!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
@@ -26,6 +31,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -33,13 +39,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use protocol::JournalId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::network::{GroupNetwork, GroupRequest, GroupResponse};
 use super::types::{LogId, entry_id, stored_vote, vote};
 use crate::Mutation;
 use crate::log::{EntryId, Log, StoredVote};
-use crate::node::RaftGroup;
+use crate::node::{JournalConfig, RaftGroup};
 
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,24 +82,29 @@ pub(crate) struct Elections {
     journal: JournalId,
     /// See [`crate::Node::set_may_campaign`]. Locked while openraft is told of a change.
     is_willing: Mutex<bool>,
+    /// Whether the log still lacks what it lacked at the start. For entries that are reported later, it is
+    /// enough that the network sends no request for a vote.
+    is_waiting: AtomicBool,
     /// See [`crate::Node::stop_waiting_for`].
     pub lost_nodes: Mutex<BTreeSet<u64>>,
 }
 
 impl Elections {
-    /// Must be called before the group's timer runs. `peers` are the nodes that can be voters.
+    /// Must be called before the group's timer runs.
     pub fn start(
         raft: RaftGroup,
         log: Log,
         network: GroupNetwork,
-        peers: &[u64],
+        config: &JournalConfig,
     ) -> Arc<Elections> {
         let (journal, is_willing) = (network.journal, Mutex::new(true));
-        let lost_nodes = Mutex::default();
-        let elections = Arc::new(Elections { raft, log, journal, is_willing, lost_nodes });
-        if elections.log.awaited(journal.0).is_some() {
+        let (lost_nodes, is_waiting) = (Mutex::default(), log.awaited(journal.0).is_some().into());
+        let elections =
+            Arc::new(Elections { raft, log, journal, is_willing, is_waiting, lost_nodes });
+        if elections.is_waiting.load(Ordering::SeqCst) {
             elections.set_willing(true);
-            runtime::spawn(elections.clone().wait_for_entries(network, peers.to_vec()));
+            let (peers, peer_wait) = (config.peers.clone(), config.peer_wait);
+            runtime::spawn(elections.clone().wait_for_entries(network, peers, peer_wait));
         }
         elections
     }
@@ -105,7 +116,8 @@ impl Elections {
     pub fn set_willing(&self, is_willing: bool) {
         let mut stored = self.is_willing.lock();
         *stored = is_willing;
-        self.raft.runtime_config().elect(is_willing && may_lead(&self.log, self.journal));
+        let is_fit = !self.is_waiting.load(Ordering::SeqCst) || may_lead(&self.log, self.journal);
+        self.raft.runtime_config().elect(is_willing && is_fit);
     }
 
     /// The voters in the latest configuration of the local log.
@@ -113,13 +125,19 @@ impl Elections {
         self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
-    async fn wait_for_entries(self: Arc<Self>, network: GroupNetwork, peers: Vec<u64>) {
+    async fn wait_for_entries(
+        self: Arc<Self>,
+        network: GroupNetwork,
+        peers: Vec<u64>,
+        peer_wait: Duration,
+    ) {
         let (log, journal, own) = (&self.log, self.journal, *self.raft.node_id());
         // openraft publishes its configuration before it answers its first request.
         if self.raft.is_initialized().await.is_err() {
             return;
         }
         let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
+        let mut heard_at = BTreeMap::new();
         for round in 1_u64.. {
             let Some(missing) = log.awaited(journal.0) else { break };
             if log.refusal().is_some() {
@@ -129,6 +147,10 @@ impl Elections {
                 let mut voters = self.voters();
                 // The lost entries may have changed the voters.
                 voters.extend(peers.iter().filter(|_| missing.is_damage));
+                // So may those that an old copy lacks.
+                let mut ahead = log.peer_entries(journal.0);
+                ahead.retain(|_, entry| entry.in_doubt.is_some());
+                voters.extend(ahead.keys());
                 voters.retain(|node| *node != own && !network.lost_voters.includes(*node));
                 if !missing.is_damage {
                     let lost = self.lost_nodes.lock().clone();
@@ -136,15 +158,17 @@ impl Elections {
                     answers.retain(|node, _| !lost.contains(node));
                 }
                 let asked = voters.iter().map(|node| self.ask(&network, *node));
-                answers.extend(join_all(asked).await.into_iter().flatten());
+                let new: Answers = join_all(asked).await.into_iter().flatten().collect();
+                heard_at.retain(|node, _| !new.contains_key(node));
+                answers.extend(new);
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
+                for peer in ahead.into_keys() {
+                    if heard_at.entry(peer).or_insert_with(Instant::now).elapsed() >= peer_wait {
+                        self.give_up_on(peer);
+                    }
+                }
             }
-            if round.is_multiple_of(ROUNDS_PER_WARNING) && !has_lost_entries {
-                tracing::warn!(
-                    %journal, last = ?log.bounds(journal.0).1, needed = ?missing.up_to(),
-                    "this node votes only for a log with the entries that a peer had at its start; start all other nodes, or restart this one if its data directory is not an earlier copy"
-                );
-            } else if round.is_multiple_of(ROUNDS_PER_WARNING) {
+            if round.is_multiple_of(ROUNDS_PER_WARNING) && log.missing(journal.0).is_some() {
                 tracing::warn!(
                     %journal, last = ?log.bounds(journal.0).1, needed = ?missing.up_to(),
                     "this node's log lacks entries, and it votes only for a node that has them; start all other nodes, or run quorate cluster recover if one is lost"
@@ -157,12 +181,24 @@ impl Elections {
         }
         {
             let is_willing = self.is_willing.lock();
+            self.is_waiting.store(false, Ordering::SeqCst);
             self.raft.runtime_config().elect(*is_willing);
         }
         if self.voters() == BTreeSet::from([own]) {
             // A group with one member has no timer. An error means that the group has stopped.
             let _ = self.raft.trigger().elect(false).await;
         }
+    }
+
+    /// Stops waiting for the entries of `peer` that are not known to be committed.
+    fn give_up_on(&self, peer: u64) {
+        if Mutation::AwaitSilentPeer.is_active() {
+            return;
+        }
+        tracing::warn!(journal = %self.journal, peer, "no longer waiting for the uncommitted entries of a silent node");
+        self.log.update_peer_entries(|key, entry| {
+            entry.in_doubt = entry.in_doubt.filter(|_| key != (self.journal.0, peer));
+        });
     }
 
     /// Asks `node` for its vote and last entry, with a pre-vote, which changes nothing there.

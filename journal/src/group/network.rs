@@ -7,6 +7,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -34,6 +35,7 @@ use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
 use super::pacing::Responses;
 use super::repair::LogStatus;
+use super::reversion::Reversions;
 use super::state_machine::StateMachine;
 use super::types::{Entry, JournalTypes, SnapshotMeta, Vote, is_placeholder, log_id};
 use crate::error::Mismatch;
@@ -327,6 +329,7 @@ pub(crate) struct GroupNetwork {
     pub journal: JournalId,
     pub log: Log,
     pub lost_voters: LostVoters,
+    pub reversions: Arc<Reversions>,
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     pub forwarding: Arc<Forwarding>,
     pub responses: Arc<Responses>,
@@ -338,17 +341,20 @@ pub(crate) struct GroupPeer {
     target: u64,
     /// Set if this client sends only heartbeats.
     heartbeats: Option<Heartbeats>,
+    /// Whether the last stream of appends has failed.
+    has_failed: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<JournalTypes> for GroupNetwork {
     type Network = GroupPeer;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> GroupPeer {
-        GroupPeer { network: self.clone(), target, heartbeats: None }
+        GroupPeer { network: self.clone(), target, heartbeats: None, has_failed: Arc::default() }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _node: &()) -> GroupPeer {
-        GroupPeer { network: self.clone(), target, heartbeats: Some(Heartbeats::default()) }
+        let heartbeats = Some(Heartbeats::default());
+        GroupPeer { network: self.clone(), target, heartbeats, has_failed: Arc::default() }
     }
 }
 
@@ -377,6 +383,9 @@ impl GroupPeer {
         request: GroupRequest,
         option: &RPCOption,
     ) -> Result<VoteResponse<JournalTypes>, RPCError<JournalTypes>> {
+        if !may_lead(&self.network.log, self.network.journal) {
+            return Err(Unreachable::from_string("this node's log lacks entries").into());
+        }
         match self.send(request, option).await? {
             GroupResponse::Vote(response) => Ok(response),
             _ => Err(unexpected().into()),
@@ -393,6 +402,11 @@ fn ask_for_holes(
         append.prev_log_id = std::mem::take(&mut append.entries).pop().map(|last| last.log_id);
     }
     append
+}
+
+async fn refuse(reason: &str) -> RPCError<JournalTypes> {
+    tokio::time::sleep(UNREACHABLE_PAUSE).await;
+    Unreachable::from_string(reason).into()
 }
 
 fn unexpected() -> Unreachable<JournalTypes> {
@@ -468,19 +482,46 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
     where
         S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
     {
-        if self.heartbeats.is_some() || self.network.lost_voters.includes(self.target) {
+        let (target, has_failed) = (self.target, self.has_failed.clone());
+        if self.network.lost_voters.includes(target) {
             return stream_append_sequential(self, input, option);
         }
         let (log, group) = (self.network.log.clone(), self.network.journal.0);
-        let opening = self.open_stream(input.map(ask_for_holes), option);
+        let (reversions, is_heartbeat) =
+            (self.network.reversions.clone(), self.heartbeats.is_some());
         Box::pin(async move {
-            let responses = opening.await?.map(move |response| {
-                if let Ok(Err(StreamAppendError::Conflict(id))) = &response
-                    && log.is_hole(group, id.index)
+            let responses = if is_heartbeat {
+                stream_append_sequential(self, input, option).await?
+            } else {
+                if has_failed.swap(true, Ordering::Relaxed) && !reversions.may_resume(target).await
                 {
-                    log.note_blocked(group, id.index);
+                    return Err(refuse("the follower's log could not be checked").await);
                 }
-                response
+                self.open_stream(input.map(ask_for_holes), option).await?
+            };
+            has_failed.store(false, Ordering::Relaxed);
+            let responses = responses.then(move |response| {
+                let admission = match &response {
+                    Ok(Err(StreamAppendError::Conflict(id))) => {
+                        if !is_heartbeat && log.is_hole(group, id.index) {
+                            log.note_blocked(group, id.index);
+                        }
+                        Some(Box::pin(reversions.clone().admit_conflict(target, id.index)))
+                    }
+                    Ok(_) => None,
+                    Err(_) => {
+                        has_failed.store(true, Ordering::Relaxed);
+                        None
+                    }
+                };
+                async move {
+                    if let Some(admission) = admission
+                        && !admission.await
+                    {
+                        return Err(refuse("the follower lacks entries that it acknowledged").await);
+                    }
+                    response
+                }
             });
             let responses: BoxStream<'s, _> = Box::pin(responses);
             Ok(responses)

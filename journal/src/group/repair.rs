@@ -56,9 +56,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How far one node's log reaches.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LogStatus {
-    last: Option<EntryId>,
+    pub(super) last: Option<EntryId>,
     /// The last entry that the node may have acknowledged.
-    claimed: Option<EntryId>,
+    pub(super) claimed: Option<EntryId>,
     is_leader: bool,
     /// The voters of the log's latest configuration: two sets if it is joint.
     voters: Vec<BTreeSet<u64>>,
@@ -96,6 +96,8 @@ pub(crate) struct Search {
     pub round: u64,
     /// Whether every member has answered, so that the remaining holes are lost.
     pub is_exhausted: bool,
+    /// The last hole that was known when such a search began.
+    pub last_lost: Option<u64>,
 }
 
 pub(crate) struct Repair {
@@ -157,7 +159,7 @@ impl Repair {
             pause = PAUSE_MAX.min(pause * 2);
         }
         // A reader may be waiting for a hole that has been trimmed.
-        self.search.send_modify(|it| *it = Search { round: it.round + 2, is_exhausted: false });
+        self.search.send_modify(|it| *it = Search { round: it.round + 2, ..Search::default() });
         self.machine.abandon(None);
     }
 
@@ -170,9 +172,11 @@ impl Repair {
         let answers = join_all(peers.iter().map(|node| self.ask(*node))).await;
         let mut answers: BTreeMap<u64, LogStatus> = answers.into_iter().flatten().collect();
         let sources: Vec<u64> = answers.keys().copied().collect();
+        let last_hole = self.log.last_hole(self.journal.0);
         let is_exhausted = self.fill_holes(&sources).await
             && members.iter().all(|node| *node == own || answers.contains_key(node));
-        self.search.send_modify(|it| *it = Search { round: it.round + 1, is_exhausted });
+        let last_lost = last_hole.filter(|_| is_exhausted);
+        self.search.send_modify(|it| *it = Search { round: it.round + 1, is_exhausted, last_lost });
         self.review_holes(is_exhausted, progress);
         if answers.values().any(|status| status.is_leader) {
             progress.leader_seen = Instant::now();
@@ -180,14 +184,15 @@ impl Repair {
         if !self.is_short() || progress.leader_seen.elapsed() < LEADER_WAIT {
             return;
         }
+        // This comes first, because an old copy does not claim the entries that it has helped to commit.
+        if self.connect_kept(&sources, progress).await && progress.has_news {
+            return self.restart("has fetched the entries that its log lacked");
+        }
         if answers.len() == peers.len() {
             answers.insert(own, LogStatus::of(&self.raft, &self.log, self.journal));
             if let Some(bound) = committed_bound(&answers) {
                 self.log.limit_missing(self.journal.0, bound);
             }
-        }
-        if self.connect_kept(&sources, progress).await && progress.has_news {
-            self.restart("has fetched the entries that its log lacked");
         }
     }
 

@@ -173,6 +173,11 @@ impl StateMachineShared {
         self.trim_points.lock().positions.end()
     }
 
+    /// The state after the last applied entry.
+    pub fn latest(&self) -> MachineState {
+        self.trim_points.lock().latest.clone()
+    }
+
     /// The last applied configuration. Unlike the effective one, it is never rolled back.
     pub fn membership(&self) -> StoredMembership {
         self.trim_points.lock().latest.membership.clone()

@@ -88,8 +88,11 @@ fn encode(config: &LogConfig, contents: &impl Serialize) -> Vec<u8> {
     encode_as(VERSION, config, contents)
 }
 
-pub(super) fn encode_outlines(config: &LogConfig, outlines: &Outlines) -> Vec<u8> {
-    encode_as(OUTLINES, config, outlines)
+/// Two copies of the outlines, in whole blocks. The highest `generation` in a file counts.
+pub(super) fn encode_outlines(config: &LogConfig, generation: u64, outlines: &Outlines) -> Vec<u8> {
+    let mut copy = encode_as(OUTLINES, config, &(generation, outlines));
+    copy.resize(copy.len().next_multiple_of(super::DATA_ALIGNMENT as usize), 0);
+    copy.repeat(2)
 }
 
 fn encode_as(version: u8, config: &LogConfig, contents: &impl Serialize) -> Vec<u8> {
@@ -140,6 +143,8 @@ pub(crate) struct EndFile {
     copy_bytes: usize,
     /// The copy that the next sync overwrites. The other synced copy survives a torn write.
     next_synced: usize,
+    /// The size of the file when it was created.
+    created_bytes: u64,
 }
 
 impl EndFile {
@@ -154,9 +159,10 @@ impl EndFile {
         };
         let (bytes, _) = read_around_errors(&*file, u64::MAX)?;
         let blocks = (0..bytes.len()).step_by(super::DATA_ALIGNMENT as usize);
-        let outlines = blocks.clone().find_map(|at| decode(OUTLINES, config, &bytes[at..]));
+        let outlines = blocks.clone().filter_map(|at| decode(OUTLINES, config, &bytes[at..]));
+        let outlines: Option<(u64, Outlines)> = outlines.max_by_key(|(generation, _)| *generation);
         let copies = blocks.filter_map(|at| decode::<EndRecord>(VERSION, config, &bytes[at..]));
-        Ok((copies.max_by_key(|record| record.end.written), outlines.unwrap_or_default()))
+        Ok((copies.max_by_key(|record| record.end.written), outlines.unwrap_or_default().1))
     }
 
     /// Replaces the file, atomically and durably.
@@ -177,19 +183,21 @@ impl EndFile {
         copy.resize(wanted.next_multiple_of(super::DATA_ALIGNMENT as usize), 0);
         let file = files.create(&draft)?;
         let mut contents = copy.repeat(FILE_COPIES);
-        if !outlines.groups.is_empty() {
-            contents.extend(encode_outlines(config, outlines));
+        if *outlines != Outlines::default() {
+            contents.extend(encode_outlines(config, 0, outlines));
         }
         file.write_at(&contents, 0)?;
         file.sync_all()?;
         files.rename(&draft, &path)?;
         files.sync_directory(path.parent().unwrap_or(&path))?;
-        Ok(EndFile { file, copy_bytes: copy.len(), next_synced: 0 })
+        let created_bytes = contents.len() as u64;
+        Ok(EndFile { file, copy_bytes: copy.len(), next_synced: 0, created_bytes })
     }
 
     pub fn outline_file(&self, stored: Outlines) -> OutlineFile {
-        let offset = (FILE_COPIES * self.copy_bytes) as u64;
-        OutlineFile { file: self.file.clone(), offset, stored }
+        let start = (FILE_COPIES * self.copy_bytes) as u64;
+        let place = start..self.created_bytes;
+        OutlineFile { file: self.file.clone(), start, place, generation: 0, stored }
     }
 
     /// Stores `record`. If `will_sync`, the caller must then call [`EndFile::sync`].

@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// The term of the entry before the one at `index` in the log.
-    fn term_before(&self, index: u64) -> Option<u64> {
+    pub(super) fn term_before(&self, index: u64) -> Option<u64> {
         let index = index.checked_sub(1)?;
         let purged = self.metadata.purged.filter(|purged| purged.index == index);
         self.slot(index).map(|slot| slot.term).or(purged.map(|purged| purged.term))
@@ -105,6 +105,10 @@ impl Log {
 
     pub(crate) fn is_hole(&self, group: u32, index: u64) -> bool {
         self.shared.state.lock().groups.get(&group).is_some_and(|it| it.holes.contains(&index))
+    }
+
+    pub(crate) fn last_hole(&self, group: u32) -> Option<u64> {
+        self.shared.state.lock().groups.get(&group)?.holes.last().copied()
     }
 
     /// The group's first `count` holes from `index` on.

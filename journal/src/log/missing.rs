@@ -12,12 +12,13 @@
 //! Upholds: D1
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
 use super::Log;
 use super::end::{Address, End, EndRecord, HEADER_COPIES};
-use super::state::EntryId;
+use super::state::{EntryId, State};
 use crate::Mutation;
 
 /// The entries that one group lacks at the end of its log.
@@ -44,6 +45,18 @@ impl Missing {
         rest.up_to().map(|_| rest)
     }
 }
+
+/// What a peer has said of its log. An old copy of this node's log does not know that it lacks these entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerEntry {
+    /// The last entry that the peer knows to be committed.
+    pub committed: Option<EntryId>,
+    /// A later entry, which this node may have helped to commit.
+    pub in_doubt: Option<EntryId>,
+}
+
+/// What the peers have beyond this node's logs, by group and peer.
+pub(crate) type PeerEntries = BTreeMap<(u32, u64), PeerEntry>;
 
 /// All that the disk records about the end of the WAL.
 pub(crate) struct RecordedEnds {
@@ -119,23 +132,51 @@ impl Log {
         self.shared.state.lock().missing.get(&group).copied()
     }
 
-    /// Puts the entries up to `last`, which a peer has, in doubt: this log may be an old copy.
-    pub(crate) fn await_peer_entry(&self, group: u32, last: EntryId) {
-        self.shared.state.lock().peer_entries.insert(group, last);
+    /// Records how far the log of `peer` reaches.
+    pub(crate) fn await_peer_entry(&self, group: u32, peer: u64, entry: PeerEntry) {
+        if Mutation::IgnorePeerEntries.is_active() {
+            return;
+        }
+        let state = &mut *self.shared.state.lock();
+        let known = state.peer_entries.entry((group, peer)).or_default();
+        known.committed = known.committed.max(entry.committed);
+        known.in_doubt = known.in_doubt.max(entry.in_doubt);
+    }
+
+    /// Lets `change` edit what each peer has said, and returns the entries that the logs still lack.
+    pub(crate) fn update_peer_entries(
+        &self,
+        mut change: impl FnMut((u32, u64), &mut PeerEntry),
+    ) -> PeerEntries {
+        let State { groups, peer_entries, .. } = &mut *self.shared.state.lock();
+        peer_entries.retain(|key, entry| {
+            change(*key, entry);
+            let durable = groups.get(&key.0).and_then(|group| group.last_written());
+            let beyond = |id: Option<EntryId>| id.filter(|_| id > durable);
+            (entry.committed, entry.in_doubt) = (beyond(entry.committed), beyond(entry.in_doubt));
+            *entry != PeerEntry::default()
+        });
+        peer_entries.clone()
+    }
+
+    /// What each peer has of a group beyond this node's log.
+    pub(crate) fn peer_entries(&self, group: u32) -> BTreeMap<u64, PeerEntry> {
+        let all = self.update_peer_entries(|_, _| {}).into_iter();
+        all.filter_map(|((of, peer), entry)| (of == group).then_some((peer, entry))).collect()
     }
 
     /// The entries that a candidate needs for this node's vote: the [missing](Log::missing) ones, and
-    /// those that the peers had when this node started.
+    /// those of the peers.
     pub(crate) fn awaited(&self, group: u32) -> Option<Missing> {
-        let state = &mut *self.shared.state.lock();
-        let missing = state.missing.get(&group).copied();
-        let Some(&of_peers) = state.peer_entries.get(&group) else { return missing };
-        if state.groups.get(&group).and_then(|group| group.last_written()) >= Some(of_peers) {
-            state.peer_entries.remove(&group);
-            return missing;
+        let mut awaited = self.missing(group).unwrap_or_default();
+        for entry in self.peer_entries(group).into_values() {
+            awaited.lost = awaited.lost.max(entry.committed);
+            awaited.in_doubt = awaited.in_doubt.max(entry.in_doubt);
         }
-        let missing = missing.unwrap_or_default();
-        Some(Missing { in_doubt: missing.in_doubt.max(Some(of_peers)), ..missing })
+        if self.shared.waits_for_voters.load(Ordering::SeqCst) {
+            awaited.lost = Some(EntryId { term: u64::MAX, index: u64::MAX });
+        }
+        awaited.up_to().map(|_| awaited)
     }
 
     /// Records that no entry after `bound` is committed.
@@ -148,9 +189,12 @@ impl Log {
 
     /// Records that no entry in doubt after `bound` needs to be waited for.
     pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
+        self.update_peer_entries(|(of, _), entry| {
+            if of == group {
+                entry.in_doubt = entry.in_doubt.min(bound);
+            }
+        });
         let state = &mut *self.shared.state.lock();
-        let of_peers = state.peer_entries.remove(&group).min(bound);
-        state.peer_entries.extend(of_peers.map(|last| (group, last)));
         let Some(missing) = state.missing.remove(&group) else { return };
         let durable = state.groups.get(&group).and_then(|group| group.last_written());
         let rest = Missing { in_doubt: missing.in_doubt.min(bound), ..missing }.after(durable);

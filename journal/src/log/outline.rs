@@ -5,11 +5,13 @@
 //! With it, a state machine can pass an entry that it cannot read.
 //!
 //! The outlines follow the copies in the [end file](super::end). They are written after each checkpoint
-//! of storage and at a stop, so they cover what storage has, and cost a commit nothing. They are an
-//! aid: if they are torn or missing, a log ends before its first damaged entry.
+//! of storage and at a stop, so they cover what storage has, and cost a commit nothing. Each write has
+//! two copies, and leaves those of the previous write intact. If all are gone, a log ends before its first
+//! damaged entry.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use protocol::journal::Position;
@@ -18,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Log;
 use super::end::{encode_outlines, end_file};
+use super::missing::PeerEntries;
 use super::state::EntryId;
 use crate::error::LogFailure;
 use crate::group::state_machine::MachineState;
@@ -59,12 +62,17 @@ pub(crate) struct Outlines {
     pub groups: BTreeMap<u32, Outline>,
     /// Whether they were written after the WAL was closed. The end file is then exact.
     pub is_final: bool,
+    pub peer_entries: PeerEntries,
 }
 
 /// The place of the outlines in the end file, and its contents.
 pub(crate) struct OutlineFile {
     pub file: Arc<dyn File>,
-    pub offset: u64,
+    /// The lowest offset that outlines may have.
+    pub start: u64,
+    /// The bytes that `stored` occupies.
+    pub place: Range<u64>,
+    pub generation: u64,
     pub stored: Outlines,
 }
 
@@ -95,7 +103,12 @@ impl Log {
         if outlines == target.stored || target.stored.is_final {
             return Ok(());
         }
-        target.file.write_at(&encode_outlines(&self.shared.config, &outlines), target.offset)?;
+        // A failed write uses up its generation, because one of its copies may be complete.
+        target.generation += 1;
+        let bytes = encode_outlines(&self.shared.config, target.generation, &outlines);
+        let fits_before = target.start + bytes.len() as u64 <= target.place.start;
+        let offset = if fits_before { target.start } else { target.place.end };
+        target.file.write_at(&bytes, offset)?;
         if let Err(error) = target.file.sync_data() {
             // The writer shares the file, and would not learn of this error.
             let (file, error) = (end_file(&self.shared.config.directory), Arc::new(error));
@@ -103,7 +116,7 @@ impl Log {
             self.stop(failure.clone());
             return Err(failure.into());
         }
-        target.stored = outlines;
+        (target.stored, target.place) = (outlines, offset..offset + bytes.len() as u64);
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::end::Address;
 use super::format::RecordHeader;
 use super::holes::Kept;
-use super::missing::Missing;
+use super::missing::{Missing, PeerEntries};
 use super::segment::{Fill, Spare};
 use super::writer::Record;
 use crate::error::LogFailure;
@@ -194,8 +194,7 @@ pub(crate) struct State {
     pub groups: BTreeMap<u32, Group>,
     /// The groups that lack entries which this node may have acknowledged.
     pub missing: BTreeMap<u32, Missing>,
-    /// See [`crate::JournalConfig::peer_entries`].
-    pub peer_entries: BTreeMap<u32, EntryId>,
+    pub peer_entries: PeerEntries,
     pub segments: BTreeMap<u64, LiveSegment>,
     pub queue: VecDeque<Request>,
     /// The commit indexes that have changed since the last batch, by group. The writer includes

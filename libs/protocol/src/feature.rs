@@ -144,6 +144,7 @@ features! {
         OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
         WalHoles: "A node fetches a damaged WAL entry from any peer, and starts without one that storage has.",
+        LogReports: "Nodes tell each other their last committed entries, and the cluster records the proof of a lost commit.",
     }
 }
 

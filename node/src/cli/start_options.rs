@@ -125,6 +125,10 @@ pub struct StartOptions {
     /// unresponsive machine.
     #[arg(long, env = "QUORATE_MIN_ELECTION_TIMEOUT", default_value = "300ms", value_parser = time_between("300ms", "1min"), value_name = "TIME", help_heading = "Cluster")]
     pub min_election_timeout: Duration,
+    /// Take no part in the cluster until all nodes that can vote have answered. Use it for the first
+    /// start on a restored disk snapshot.
+    #[arg(long, env = "QUORATE_WAIT_FOR_ALL_VOTERS", help_heading = "Cluster")]
+    pub wait_for_all_voters: bool,
     /// When a node has not responded for TIME, replace it as a Raft voter by other nodes, and
     /// remove it if it is ephemeral; at least 3s, or "never".
     #[arg(long, env = "QUORATE_REPAIR_AFTER", default_value = "30s", value_parser = repair_delay, value_name = "TIME", help_heading = "Cluster")]

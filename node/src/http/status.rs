@@ -330,7 +330,7 @@ impl NodeStatus {
 
     pub fn document(&self) -> StatusDocument {
         let condition = self.condition();
-        let (mut messages, journals) = (Vec::new(), self.journal_entries());
+        let (mut messages, journals) = (self.loss_messages(), self.journal_entries());
         let leaderless = journals.iter().filter(|journal| journal.leader.is_none()).count();
         if leaderless > 0 {
             messages.push(format!(
@@ -352,8 +352,7 @@ impl NodeStatus {
         running.retain(|one| self.member.membership().is_reachable(one.node));
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let (unreachable_slots, message) = self.unreachable_slots();
-        messages.extend(message);
-        messages.extend(self.access.certificate_warnings());
+        messages.extend(message.into_iter().chain(self.access.certificate_warnings()));
         let protection_warnings = protections::warnings(self);
         messages.extend(protection_warnings.iter().map(|warning| warning.message.clone()));
         messages
@@ -417,6 +416,7 @@ impl NodeStatus {
             divide: settings.division.mode,
             division_reasons: settings.division.reasons.describe(),
             copies: settings.copies(),
+            lost_commits_on: settings.lost_commits_on.iter().copied().collect(),
             settings,
             unreachable_slots,
             sole_slots: self.sole_slots(&running),

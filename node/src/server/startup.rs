@@ -196,6 +196,7 @@ fn member_config(
         copy_after: options.copy_after,
         divide: options.divide,
         is_ephemeral: options.ephemeral,
+        waits_for_voters: options.wait_for_all_voters,
         finalize_after: options.finalize_after,
         max_journal_retention: options.max_journal_retention,
         hooks: Arc::new(thresholds::ThresholdHooks),

@@ -138,7 +138,12 @@ impl SlotKeeper {
         let budget = WalBudget { own_bytes: leader_bytes.min(most), leader_bytes };
         let (affordable, trimmed) = (journals.positions_to_keep(budget), self.find_trimmed(slots));
         let mut given_up = self.given_up.lock();
-        for (journal, position) in affordable.into_iter().chain(trimmed) {
+        // A slot cannot get past a damaged entry of which no node has a copy.
+        let valid = slots.iter().filter(|slot| slot.invalidation.is_none());
+        let blocked = valid.flat_map(|slot| &slot.position.journals).filter_map(|(journal, at)| {
+            journals.has_lost_entry_after(*journal, *at).then_some((*journal, Position(at.0 + 1)))
+        });
+        for (journal, position) in affordable.into_iter().chain(trimmed).chain(blocked) {
             let known = given_up.entry(journal).or_default();
             *known = position.max(*known);
         }

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::{MutexGuard, RwLockWriteGuard};
 use protocol::delivery::{DeliveredTransaction, Delivery};
+use protocol::journal::Position;
 use protocol::key::{
     DESCRIPTOR_TABLE, LOCK_TABLE, NAME_TABLE, PRIMARY_INDEX, RANGE_DELETION_TABLE, STAGED_TABLE,
     SystemIndex, deleted_range, prefix, table_of,
 };
 use protocol::threshold::Threshold;
-use protocol::{Feature, Timestamp};
+use protocol::{Feature, JournalId, Timestamp};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use super::{Applier, Storage, Writer};
@@ -380,6 +381,21 @@ impl Storage {
             self.dirty.mark();
         }
         Ok(())
+    }
+
+    /// Durably passes the journal entries up to `positions`, which have no commit above the watermark.
+    /// Nothing may be delivered afterwards.
+    pub fn persist_positions(
+        &self,
+        positions: &[(JournalId, Position)],
+    ) -> Result<(), EngineError> {
+        for (journal, position) in positions {
+            let applied = &mut self.applier.lock().applied;
+            let known = applied.positions.entry(*journal).or_default();
+            *known = (*position).max(*known);
+        }
+        self.store_positions()?;
+        self.persist().map(drop)
     }
 
     /// Makes the applied transactions durable, as far as they can be merged. The journals may be trimmed

@@ -143,6 +143,8 @@ pub enum ClusterChange {
     /// All surviving nodes must be running. Never run this while the lost nodes are only cut off:
     /// the cluster would split into two databases.
     Recover(RecoverOptions),
+    /// End the alert that the cluster has lost commits.
+    ClearLostCommits(Target),
     /// Make the copy of a single node's data directory an independent database, without standbys or
     /// an archive.
     Detach(DetachOptions),
@@ -168,6 +170,7 @@ impl ClusterChange {
             ClusterChange::Finalize(target) => {
                 return run_upgrade(&target, UpgradeCommand::Finalize).await;
             }
+            ClusterChange::ClearLostCommits(target) => (Command::ClearLostCommits, target),
             ClusterChange::Detach(options) => return options.run(),
             ClusterChange::Replication(command) => return command.run().await,
             ClusterChange::Recover(options) => return options.run().await,
@@ -293,7 +296,7 @@ fn pending_work(command: &Command, document: &StatusDocument) -> Vec<String> {
             let rebalancing = || format!("rebalancing; {}", copying(document));
             document.is_rebalancing.then(rebalancing).into_iter().collect()
         }
-        Command::Undrain { .. } | Command::Set { .. } => Vec::new(),
+        Command::Undrain { .. } | Command::ClearLostCommits | Command::Set { .. } => Vec::new(),
     }
 }
 

@@ -104,6 +104,8 @@ export interface Status {
   journals: Journal[];
   /** Nodes of earlier releases send none. */
   protection_warnings?: { protection: string; message: string }[];
+  /** Nodes of earlier releases send none. */
+  lost_commits_on?: number[];
   messages: string[];
 }
 

@@ -132,6 +132,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("qp-binary", Class::Own),
     ("tiny-thresholds", Class::Own),
     ("verify-plans", Class::Own),
+    ("wait-for-all-voters", Class::Own),
 ];
 
 /// One option of a node, as it is written on a command line.

@@ -77,6 +77,11 @@ const SHORT: &[Search] = &[
         "cargo xtask sim --cluster --debug --plan damage --first {seed} --seeds 40",
     ),
     search(
+        "sim-old-copies",
+        60,
+        "cargo xtask sim --cluster --debug --plan old-copies --first {seed} --seeds 40",
+    ),
+    search(
         "sim-tenants",
         60,
         "cargo xtask sim --cluster --debug --plan tenants --first {seed} --seeds 16",

@@ -51,10 +51,7 @@ impl Monitor<'_> {
         let failure = member.journals().failure().borrow().clone();
         let has_raft_stopped = matches!(failure, Some(journal::LogFailure::Consensus { .. }));
         let is_log_usable = failure.is_none();
-        let damage = match failure {
-            Some(journal::LogFailure::Mismatch(mismatch)) => Some(mismatch.to_string()),
-            _ => recorded_corruption(directory),
-        };
+        let damage = recorded_corruption(directory);
         if !matches!(exit.code, Code::Failure | Code::Corrupt)
             || !member.membership().is_multi_node()
             || member.is_removed()

@@ -8,15 +8,18 @@
 //! down.
 //!
 //! Only a running leader knows what its followers have acknowledged, and no follower knows what the
-//! leader has synced. So each node also reports its synced indexes to its peers once a second.
+//! leader has synced. So the nodes also [report](super::log_reports) that to each other.
 //!
-//! A copy that is only moments old passes that check. So each peer also names its own last entry, and
-//! the starting node [elects no shorter log](journal::JournalConfig::peer_entries).
+//! A copy that is only moments old passes that check. So each peer also names its own last entries, and
+//! the starting node [elects no shorter log](journal::JournalConfig::peer_entries). An operator can make it
+//! [wait for all peers that can vote](wait_for_voters).
 //!
 //! A copy from the time when the node was the only voter needs no peer, and may know none to ask. It
 //! exits when a member that it has never heard of [polls it](exit_if_unknown_member_calls).
 //!
-//! Upholds: D1
+//! An old copy marks its directory, because at its next start the peers may be down or have forgotten.
+//!
+//! Upholds: D1, R2
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,31 +27,33 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use journal::Node as Journals;
-use journal::log::EntryId;
-use parking_lot::Mutex;
+use journal::{Node as Journals, PeerEntry};
 use protocol::journal::Position;
 use protocol::storage::ReadStorage;
 use protocol::{Feature, JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
+use super::log_reports::LogReports;
+use super::lost_commits::{self, HasLostCommits};
 use crate::member::Context;
+use crate::member::hooks::Event;
+use crate::member::platform::{Mark, blocking};
+use crate::table::changes::MembershipChanges;
 use crate::table::view;
 use crate::transfer::trimming::Trimmer;
-use crate::{FailureSignal, Identity, Membership, NodeError, NodeState, wire};
+use crate::{FailureSignal, Identity, NodeError, NodeState, Platform, wire};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// An unchanged report is repeated after this many intervals, for the peers that have restarted.
-const ROUNDS_PER_REPEAT: u32 = 5;
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const ROUNDS_PER_WARNING: u64 = 40;
 
-/// For each journal, the highest committed index that a node has synced.
-pub(crate) type SyncedIndexes = BTreeMap<JournalId, u64>;
-
-/// For each journal, the last entry that a starting node may have helped to commit. It follows the
+/// For each journal, the entries that a starting node may have helped to commit. They follow the
 /// [`Acknowledged`] as trailing bytes.
-pub(crate) type PeerEntries = BTreeMap<JournalId, EntryId>;
+pub(crate) type PeerEntries = BTreeMap<JournalId, PeerEntry>;
+
+/// The answers to a start check, by peer.
+pub(crate) type Answers = BTreeMap<u64, (Vec<Acknowledged>, PeerEntries)>;
 
 /// How much of a journal a node has reported as durable.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,36 +65,28 @@ pub struct Acknowledged {
 
 /// The RPC service with which a starting node checks that its data was not rolled back. The service
 /// tells that node how much of each journal the node had earlier reported as durable.
-pub struct StaleDataService {
-    context: Arc<Context>,
-    trimmer: Arc<Trimmer>,
-    /// The last indexes that each peer has reported.
-    reports: Mutex<BTreeMap<u64, SyncedIndexes>>,
-}
-
-impl StaleDataService {
-    pub fn new(context: Arc<Context>, trimmer: Arc<Trimmer>) -> StaleDataService {
-        StaleDataService { context, trimmer, reports: Mutex::default() }
-    }
-
-    /// The index that `node` last reported for `journal`. It counts only while the node votes, because
-    /// a former voter may have deleted its log.
-    fn reported_index(&self, node: u64, journal: JournalId) -> Option<u64> {
-        let index = *self.reports.lock().get(&node)?.get(&journal)?;
-        let members = self.context.journals.status(journal).ok()?.members;
-        members.iter().any(|member| member.node == node && member.is_voter).then_some(index)
-    }
+pub(crate) struct StaleDataService {
+    pub context: Arc<Context>,
+    pub trimmer: Arc<Trimmer>,
+    pub reports: Arc<LogReports>,
+    pub changes: Arc<MembershipChanges>,
 }
 
 impl Service for StaleDataService {
-    fn request(&self, caller: Caller, _body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let acknowledged = self.context.journal_ids().map(|journal| {
-            let as_follower = self.context.journals.confirmed_index(journal, caller.node);
-            Acknowledged {
-                journal,
-                log_index: as_follower.max(self.reported_index(caller.node, journal)),
-                in_storage: self.trimmer.durable_position(caller.node, journal),
-            }
+    fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        if wire::decode::<HasLostCommits>(&body) == Ok(true) {
+            let changes = self.changes.clone();
+            let may_record = self.context.membership.version().has(Feature::LogReports);
+            return Box::pin(async move {
+                let node = u32::try_from(caller.node).ok().filter(|_| may_record);
+                let recorded = lost_commits::record(&changes, node.ok_or("not supported")?).await;
+                recorded.map(|()| wire::encode(&())).map_err(|error| error.to_string())
+            });
+        }
+        let acknowledged = self.context.journal_ids().map(|journal| Acknowledged {
+            journal,
+            log_index: self.reports.acknowledged(journal).remove(&caller.node),
+            in_storage: self.trimmer.durable_position(caller.node, journal),
         });
         let entry = |id| Some((id, self.context.journals.entry_for(id, caller.node)?));
         let entries: PeerEntries = self.context.journal_ids().filter_map(entry).collect();
@@ -97,61 +94,95 @@ impl Service for StaleDataService {
     }
 
     fn notice(&self, caller: Caller, body: Bytes) {
-        match wire::decode::<SyncedIndexes>(&body) {
-            Ok(report) => self.reports.lock().entry(caller.node).or_default().extend(report),
-            Err(_) => {
-                tracing::warn!(node = caller.node, "could not decode a report of synced indexes")
-            }
+        if self.reports.receive(caller.node, &body).is_err() {
+            tracing::warn!(node = caller.node, "could not decode a report of synced indexes");
         }
     }
 }
 
-/// Sends this node's [`SyncedIndexes`] to its peers. Runs until the process ends, and sleeps while the
-/// cluster has only this node.
-pub async fn report_synced_indexes(context: Arc<Context>, network: Network) {
-    let Context { membership, journals, .. } = &*context;
-    // The wait cannot fail, because `membership` owns the channel's sender.
-    let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
-    let mut sent = SyncedIndexes::new();
-    for round in (0..ROUNDS_PER_REPEAT).cycle() {
-        runtime::ticks::next(REPORT_INTERVAL).await;
-        let synced = |journal| Some((journal, journals.synced_index(journal)?));
-        let report: SyncedIndexes = context.journal_ids().filter_map(synced).collect();
-        let is_due = !report.is_empty() && (report != sent || round == 0);
-        if !is_due || !membership.version().has(Feature::WalRepair) {
-            continue;
-        }
-        let body = wire::encode(&report);
-        for node in membership.peers() {
-            let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
-            // A failure is harmless, because the report is repeated.
-            let _ = network.notify_deferred(route, body.clone());
-        }
-        sent = report;
-    }
-}
-
-/// Asks the reachable peers how much of each journal this node had reported as durable before its
-/// restart.
-pub async fn ask_peers(
-    membership: &Membership,
-    network: &Network,
-) -> (Vec<Acknowledged>, PeerEntries) {
+/// Asks those of `peers` that are reachable how much of each journal this node had reported as durable
+/// before its restart.
+pub(crate) async fn ask_peers(peers: Vec<u64>, network: &Network) -> Answers {
     let ask = async |node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
         let body = network.request(route, wire::encode(&()), REQUEST_TIMEOUT).await.ok()?;
         let (acknowledged, mut trailing) = wire::decode_prefix::<Vec<Acknowledged>>(&body).ok()?;
-        Some((acknowledged, wire::take_optional::<PeerEntries>(&mut trailing).ok()?))
+        Some((node, (acknowledged, wire::take_optional::<PeerEntries>(&mut trailing).ok()?)))
     };
-    let (mut all, mut latest) = (Vec::new(), PeerEntries::new());
-    let answers = join_all(membership.peers().into_iter().map(ask)).await;
-    for (acknowledged, entries) in answers.into_iter().flatten() {
-        all.extend(acknowledged);
-        for (journal, entry) in entries {
-            latest.entry(journal).and_modify(|known| *known = entry.max(*known)).or_insert(entry);
-        }
+    join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
+}
+
+/// Stores the peers' entries, so that they also restrict this node's votes after its next start.
+pub(crate) async fn save_entries(context: &Context, answers: &Answers) {
+    let journals = context.journals.clone();
+    if context.journal_ids().any(|journal| !journals.peers_ahead(journal).is_empty()) {
+        // The result is an error only after a panic, which was logged.
+        let _ = blocking(&*context.platform, move || journals.save_peer_entries()).await;
     }
-    (all, latest)
+    answers.keys().for_each(|peer| context.hooks.observe(Event::StartChecked { peer: *peer }));
+}
+
+/// Repeats the start check until all peers that can vote have answered. The journals must get no message
+/// meanwhile, so that they still are as this node found them.
+pub(crate) async fn wait_for_voters(
+    context: &Context,
+    identity: &Identity,
+    network: &Network,
+    mut answers: Answers,
+) -> Result<(), NodeError> {
+    let Context { membership, journals, platform, .. } = context;
+    for round in 0_u64.. {
+        let mut nodes = membership.peers();
+        let votes = |node: u64| u32::try_from(node).ok().and_then(|node| membership.get(node));
+        nodes.retain(|node| {
+            !answers.contains_key(node) && votes(*node).is_some_and(|record| record.role.votes())
+        });
+        if nodes.is_empty() {
+            break;
+        }
+        if round % ROUNDS_PER_WARNING == 0 {
+            tracing::warn!(?nodes, "waiting for these nodes, because of --wait-for-all-voters");
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let new = ask_peers(nodes, network).await;
+        // The peers may have heard what storage has replayed since the start.
+        let applied = context.storage.applied().positions;
+        let stored =
+            context.journal_ids().map(|id| (id, applied.get(&id).copied().unwrap_or_default()));
+        check(identity, &**platform, &new, journals, &stored.collect())?;
+        for (peer, (_, entries)) in &new {
+            entries.iter().for_each(|(id, entry)| journals.await_entry(*id, *peer, *entry));
+        }
+        save_entries(context, &new).await;
+        answers.extend(new);
+    }
+    journals.end_wait_for_voters();
+    Ok(())
+}
+
+/// Marks the directory as an old copy, and returns the error that ends the process.
+pub(crate) fn mark_outdated(platform: &dyn Platform, reason: String) -> NodeError {
+    match platform.store_mark(Mark::Outdated, &reason) {
+        Ok(()) => NodeError::DataDirectory(reason),
+        Err(error) => NodeError::DataDirectory(format!("{reason}; {error}")),
+    }
+}
+
+/// Fails if the directory is marked as an old copy.
+pub(crate) fn check_not_outdated(platform: &dyn Platform) -> Result<(), NodeError> {
+    let Some(reason) = platform.load_mark(Mark::Outdated) else { return Ok(()) };
+    Err(NodeError::DataDirectory(format!(
+        "{reason}. To use this copy all the same, delete {} in it and start it with --wait-for-all-voters",
+        Mark::Outdated.file_name()
+    )))
+}
+
+pub(crate) fn older_than_acknowledged(own: u32, journal: JournalId) -> String {
+    format!(
+        "this data directory is older than what node {own} acknowledged for journal {journal}: it \
+         is an earlier copy, or the disk lost writes. Start the node on its latest data directory, \
+         or join a new node and run quorate node decommission {own}"
+    )
 }
 
 /// Ends the process once a member of this cluster polls this node, although this node has committed
@@ -183,18 +214,17 @@ pub async fn exit_if_unknown_member_calls(context: Arc<Context>, failure: Failur
                  member of its cluster. What it has committed since it was put back is not in the cluster. \
                  Start the node on its latest data directory, or join a new node and run quorate node decommission {own}"
             );
-            let marked = context.platform.mark_outdated(&message);
-            failure.raise(marked.err().unwrap_or(NodeError::DataDirectory(message)));
-            return;
+            return failure.raise(mark_outdated(&*context.platform, message));
         }
     }
 }
 
 /// Fails if this node's Raft log or storage is behind what the node has acknowledged to its peers.
 /// If only one of the two is old, that is damage. Otherwise the whole data directory is an old copy.
-pub fn check(
+pub(crate) fn check(
     identity: &Identity,
-    acknowledged: &[Acknowledged],
+    platform: &dyn Platform,
+    answers: &Answers,
     journals: &Journals,
     stored: &BTreeMap<JournalId, Position>,
 ) -> Result<(), NodeError> {
@@ -205,10 +235,10 @@ pub fn check(
         )))
     };
     let (mut old_copy, mut old_storage) = (None, None);
-    for Acknowledged { journal, log_index, in_storage } in acknowledged {
+    for Acknowledged { journal, log_index, in_storage } in answers.values().flat_map(|it| &it.0) {
         let Some(stored) = stored.get(journal) else { continue };
         // Entries that the log knows to be missing are sent again by the leader.
-        let last_index = journals.last_index(*journal).max(journals.missing_index(*journal));
+        let last_index = journals.claimed_index(*journal);
         // A node that never votes and has no log can catch up by stream, or resync.
         let must_match = role.votes() || last_index.is_some();
         let ends_before = |position: &Position| {
@@ -227,13 +257,13 @@ pub fn check(
             (true, _) => old_copy = Some(journal),
         }
     }
+    for (journal, entry) in answers.values().flat_map(|it| &it.1) {
+        if entry.committed.is_some_and(|it| journals.lacks_as_only_voter(*journal, it)) {
+            old_copy = Some(journal);
+        }
+    }
     let Some(journal) = old_copy else {
         return old_storage.map_or(Ok(()), |journal| damaged("storage", journal));
     };
-    let message = format!(
-        "this data directory is older than what node {own} acknowledged for journal {journal}: it \
-                 is an earlier copy, or the disk lost writes. Start the node on its latest data directory, \
-                 or join a new node and run quorate node decommission {own}"
-    );
-    Err(NodeError::DataDirectory(message))
+    Err(mark_outdated(platform, older_than_acknowledged(own, *journal)))
 }

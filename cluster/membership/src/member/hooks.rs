@@ -26,6 +26,10 @@ pub enum Event {
     /// A former member of a journal has removed its log.
     LogRemoved,
     RemoteJournalRead,
+    /// The answer of `peer` to the start check is durable.
+    StartChecked {
+        peer: u64,
+    },
     /// A gain has asked for the rows of `slots` as of `tau`.
     PageRequested {
         slots: SlotSet,
@@ -60,6 +64,10 @@ pub enum Mutation {
     TrustEmptyRead,
     /// Injected bug: a former voter removes its vote together with its log.
     ForgetVote,
+    /// Injected bug: a running node does not compare its logs with its peers' reports.
+    IgnoreLogReports,
+    /// Injected bug: a node that is to wait for all voters does not.
+    SkipWaitForVoters,
 }
 
 /// The simulator's hooks. The default implementations leave the node unchanged.
@@ -94,6 +102,11 @@ pub trait Hooks: Send + Sync {
     /// Whether a gain copies the old versions that do not fit into a page, as from cluster version 4 on.
     fn pages_history(&self) -> bool {
         true
+    }
+
+    /// The peers that the start check reaches.
+    fn peers_at_start(&self, all: Vec<u64>) -> Vec<u64> {
+        all
     }
 
     fn mutation(&self) -> Option<Mutation> {

@@ -26,6 +26,24 @@ pub enum Folder {
     DamagedStorage,
 }
 
+/// Why a data directory must not serve again. An operator can remove the mark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mark {
+    /// It lacks entries that the node has acknowledged.
+    Outdated,
+    /// It has commits that the cluster has lost.
+    LostCommits,
+}
+
+impl Mark {
+    pub fn file_name(self) -> &'static str {
+        match self {
+            Mark::Outdated => "outdated.txt",
+            Mark::LostCommits => "lost-commits.txt",
+        }
+    }
+}
+
 /// A node's access to its data directory and to threads. The `quorate` binary and the simulator
 /// each implement it. Methods may block.
 pub trait Platform: Send + Sync {
@@ -39,10 +57,10 @@ pub trait Platform: Send + Sync {
     fn store_address_cache(&self, bytes: &[u8]) -> Result<(), NodeError>;
 
     /// Records durably why this directory must not serve again.
-    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError>;
+    fn store_mark(&self, mark: Mark, reason: &str) -> Result<(), NodeError>;
 
-    /// Fails with the reason that was given to [`Platform::mark_outdated`], if any.
-    fn check_not_outdated(&self) -> Result<(), NodeError>;
+    /// The reason that was given to [`Platform::store_mark`], if any.
+    fn load_mark(&self, mark: Mark) -> Option<String>;
 
     /// The file system and path of [`Folder::Journal`].
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf);

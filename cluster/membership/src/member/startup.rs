@@ -33,12 +33,15 @@ use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::health::disk::forwarding::DrainService;
 use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
+use crate::health::log_reports::LogReports;
+use crate::health::lost_commits;
 use crate::health::quorum::QuorumMonitor;
 use crate::health::recovery::RecoveryService;
-use crate::health::stale_data_check::{self, PeerEntries, StaleDataService};
+use crate::health::stale_data_check::{self, Answers, StaleDataService};
 use crate::member::clocks::{self, ClockSync};
 use crate::member::cluster_version::{VersionService, Versions};
-use crate::member::platform::{Folder, blocking, open_storage};
+use crate::member::hooks::Mutation;
+use crate::member::platform::{Folder, Mark, blocking, open_storage};
 use crate::member::witness::WitnessSink;
 use crate::placement::handover::HandoverService;
 use crate::placement::placer::{MeteredSink, Placer};
@@ -89,6 +92,11 @@ struct Startup {
 type Unusable = (NodeError, Option<Arc<Storage>>);
 
 pub(super) async fn open(config: MemberConfig) -> Result<Opened, NodeError> {
+    if let Some(reason) = config.platform.load_mark(Mark::LostCommits) {
+        let membership = open_membership(&config, MembershipSnapshot::default());
+        return Err(lost_commits::report(&membership, &reason).await);
+    }
+    stale_data_check::check_not_outdated(&*config.platform)?;
     resync::install_snapshot(&*config.platform)?;
     let mut opened = open_rows(&config).await;
     if matches!(opened, Err((NodeError::Corrupt(_), _))) {
@@ -214,20 +222,20 @@ impl Startup {
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
     async fn finish(self) -> Result<Opened, NodeError> {
-        self.config.platform.check_not_outdated()?;
         let clock_check = async {
             let Some(sync) = &self.clock_sync else { return Ok(()) };
             sync.begin().await
         };
-        let (clock_check, (), (acknowledged, peer_entries), round_trip) = tokio::join!(
+        let peers = self.config.hooks.peers_at_start(self.membership.peers());
+        let (clock_check, (), answers, round_trip) = tokio::join!(
             clock_check,
             self.heartbeats.round(),
-            stale_data_check::ask_peers(&self.membership, &self.config.network),
+            stale_data_check::ask_peers(peers, &self.config.network),
             longest_round_trip(&self.config.network, &self.membership)
         );
         clock_check?;
         let crossbar = self.start_crossbar()?;
-        let journals = match self.open_journals(&crossbar, round_trip, peer_entries).await {
+        let journals = match self.open_journals(&crossbar, round_trip, &answers).await {
             Err(OpenError::Trimmed { journal, trimmed, .. })
                 if !self.membership.peers().is_empty() =>
             {
@@ -241,13 +249,14 @@ impl Startup {
             }
             Ok(journals) => journals,
         };
-        let node = &self.config.identity;
-        if let Err(error) = stale_data_check::check(node, &acknowledged, &journals, &self.positions)
-        {
+        let (node, platform) = (&self.config.identity, &*self.config.platform);
+        let checked = stale_data_check::check(node, platform, &answers, &journals, &self.positions);
+        if let Err(error) = checked {
             crossbar.stop();
             journals.shutdown().await;
             return Err(error);
         }
+        journals.stop_waiting_for(&node.lost_nodes.iter().copied().map(u64::from).collect());
         self.membership.store_cache();
         let member = self.assemble(crossbar, Arc::new(journals));
         let (context, changes) = (member.context.clone(), member.changes.clone());
@@ -255,6 +264,8 @@ impl Startup {
         runtime::spawn(trimmer.clone().report_retention());
         let readers = (self.reading_nodes.subscribe(), self.prompt_nodes.clone());
         streams::start(&member.context, &self.config, member.pusher(), readers);
+        stale_data_check::save_entries(&member.context, &answers).await;
+        self.connect_journals(&member, &trimmer, answers);
         self.register_services(&member, &trimmer);
         self.spawn_tasks(&member);
         self.config.platform.start_maintenance(self.storage, StorageEvents(trimmer))?;
@@ -291,7 +302,7 @@ impl Startup {
         &self,
         crossbar: &Arc<Crossbar>,
         round_trip: Duration,
-        peer_entries: PeerEntries,
+        answers: &Answers,
     ) -> Result<Journals, OpenError> {
         let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
         let (files, directory) = platform.journal_files();
@@ -301,16 +312,23 @@ impl Startup {
         // No leader can repair the only voter, and a cluster of two nodes has only one.
         let may_vote_alone = identity.role.votes()
             && (peers.len() < 2 || self.membership.settings().journal_replicas < 2);
+        let peer_entries = answers.iter().flat_map(|(peer, (_, entries))| {
+            entries.iter().map(|(journal, entry)| ((*journal, *peer), *entry))
+        });
+        let defaults =
+            journal_config(directory, identity, round_trip, self.config.min_election_timeout);
         let config = hooks.journal_config(JournalConfig {
             peers,
-            peer_entries,
+            peer_entries: peer_entries.collect(),
+            peer_wait: if self.waits_for_voters() { Duration::MAX } else { defaults.peer_wait },
+            waits_for_voters: self.waits_for_voters(),
             may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
             version: self.membership.version().clone(),
             stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),
             regions: Some(self.regions.subscribe()),
-            ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
+            ..defaults
         });
         let awaited = self.awaited_commits.clone();
         let sink = NotifyingSink { awaited, sink: hooks.journal_sink(crossbar.clone()) };
@@ -409,6 +427,36 @@ impl Startup {
         }
     }
 
+    fn waits_for_voters(&self) -> bool {
+        self.config.waits_for_voters
+            && self.config.hooks.mutation() != Some(Mutation::SkipWaitForVoters)
+            && !self.membership.peers().is_empty()
+    }
+
+    /// Starts the checks for old copies, and lets Raft messages in as soon as the start check is complete.
+    fn connect_journals(&self, member: &Member, trimmer: &Arc<Trimmer>, answers: Answers) {
+        let (context, failure) = (member.context.clone(), self.failure.clone());
+        let (network, rpc) = (self.config.network.clone(), self.config.services.clone());
+        let reports = LogReports::new(context.clone(), network.clone(), failure.clone());
+        runtime::spawn(reports.clone().run());
+        let (trimmer, changes) = (trimmer.clone(), member.changes.clone());
+        let checks = StaleDataService { context: context.clone(), trimmer, reports, changes };
+        rpc.register(ServiceId::StaleDataCheck, Arc::new(checks));
+        let raft = Arc::new(JournalService::new(context.journals.receiver()));
+        if !self.waits_for_voters() {
+            return rpc.register(ServiceId::Journal, raft);
+        }
+        let identity = self.config.identity.clone();
+        runtime::spawn(async move {
+            match stale_data_check::wait_for_voters(&context, &identity, &network, answers).await {
+                Ok(()) => rpc.register(ServiceId::Journal, raft),
+                // The next start finds the damage before it opens anything, and can join again.
+                Err(NodeError::Corrupt(reason)) => failure.raise(NodeError::Restart(reason)),
+                Err(error) => failure.raise(error),
+            }
+        });
+    }
+
     fn register_services(&self, member: &Member, trimmer: &Arc<Trimmer>) {
         let Member { context, adjudicators, pusher, changes, versions, .. } = member;
         let join = JoinService {
@@ -423,12 +471,7 @@ impl Startup {
             storage: context.storage.clone(),
             pusher: pusher.clone(),
         };
-        let stale_data = StaleDataService::new(context.clone(), trimmer.clone());
         let rpc = &self.config.services;
-        rpc.register(
-            ServiceId::Journal,
-            Arc::new(JournalService::new(context.journals.receiver())),
-        );
         rpc.register(
             ServiceId::Shard,
             Arc::new(ShardService::new(adjudicators.clone(), pusher.clone())),
@@ -456,7 +499,6 @@ impl Startup {
         rpc.register(ServiceId::Comparison, Arc::new(ComparisonService(context.clone())));
         rpc.register(ServiceId::RemoteRead, Arc::new(reads));
         rpc.register(ServiceId::SlotTransfer, Arc::new(TransferService(context.clone())));
-        rpc.register(ServiceId::StaleDataCheck, Arc::new(stale_data));
     }
 
     fn spawn_tasks(&self, member: &Member) {
@@ -464,8 +506,6 @@ impl Startup {
         runtime::inline::spawn(self.heartbeats.clone().run());
         runtime::spawn(streams::regions::publish(self.membership.clone(), self.regions.clone()));
         runtime::spawn(member.placer.clone().run());
-        let network = self.config.network.clone();
-        runtime::spawn(stale_data_check::report_synced_indexes(member.context.clone(), network));
         let (context, failure) = (member.context.clone(), self.failure.clone());
         runtime::spawn(stale_data_check::exit_if_unknown_member_calls(context, failure));
         runtime::spawn(member.disk.clone().run());

@@ -41,6 +41,8 @@ pub enum Command {
     Recover {
         lost: Vec<u32>,
     },
+    /// Ends the alert about lost commits.
+    ClearLostCommits,
     /// Changes the cluster settings. A field that is `None` leaves its setting unchanged.
     Set {
         journal_replicas: Option<u32>,
@@ -81,6 +83,10 @@ pub(crate) fn decide(
             decommission(snapshot, nodes, *force, is_reachable)?
         }
         Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
+        Command::ClearLostCommits => match std::mem::take(&mut settings.lost_commits_on).len() {
+            0 => (Vec::new(), "no lost commits are recorded".to_owned()),
+            _ => (Vec::new(), "the alert about lost commits is cleared".to_owned()),
+        },
         Command::Set { journal_replicas, leader_regions, placement, divide, copies } => {
             let is_leaving = |one: &&NodeRecord| one.is_placed() && one.state == NodeState::Leaving;
             if let Some(NodeRecord { node, .. }) = snapshot.present().find(is_leaving)

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral │ slots
-//! settings   version │ voters per journal, leader regions │ placement mode, preferred voters │ division │ slot weights
+//! settings   version │ voters per journal, leader regions │ placement mode, preferred voters │ division │ slot weights │ lost commits
 //! ```
 //!
 //! A full member without tags is written in version 1, which older binaries also read. The
-//! slots, the placement mode and the preferred voters are written only from cluster version 3 on, and
-//! the division and the weights from version 4 on.
+//! slots, the placement mode and the preferred voters are written only from cluster version 3 on,
+//! the division and the weights from version 4 on, and the lost commits from version 6 on.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use protocol::key::{NODE_TABLE, PRIMARY_INDEX, SystemIndex, prefix};
@@ -343,6 +345,9 @@ pub struct ClusterSettings {
     pub division: Division,
     #[serde(skip)]
     pub weights: Weights,
+    /// The nodes that have proved that the cluster has lost commits, until an operator clears them.
+    #[serde(skip)]
+    pub lost_commits_on: BTreeSet<u32>,
 }
 
 impl Default for ClusterSettings {
@@ -354,6 +359,7 @@ impl Default for ClusterSettings {
             voters: Vec::new(),
             division: Division::default(),
             weights: Weights::default(),
+            lost_commits_on: BTreeSet::new(),
         }
     }
 }
@@ -374,7 +380,8 @@ impl ClusterSettings {
 
     pub fn write(&self) -> Write {
         let mut value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
-        let has_weights = self.weights != Weights::default();
+        let has_losses = !self.lost_commits_on.is_empty();
+        let has_weights = self.weights != Weights::default() || has_losses;
         let has_division = self.division != Division::default() || has_weights;
         if self.is_automatic() || !self.voters.is_empty() || has_division {
             value =
@@ -385,6 +392,9 @@ impl ClusterSettings {
         }
         if has_weights {
             value = postcard::to_extend(&self.weights, value).expect("plain data");
+        }
+        if has_losses {
+            value = postcard::to_extend(&self.lost_commits_on, value).expect("plain data");
         }
         let class = Some(ConflictClass::Exclusive);
         let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());
@@ -397,7 +407,8 @@ impl ClusterSettings {
         let (placement, voters) = take_optional(&mut more).ok()?;
         let division = take_optional(&mut more).ok()?;
         let weights = take_optional(&mut more).ok()?;
-        Some(ClusterSettings { placement, voters, division, weights, ..settings })
+        let lost_commits_on = take_optional(&mut more).ok()?;
+        Some(ClusterSettings { placement, voters, division, weights, lost_commits_on, ..settings })
     }
 }
 
@@ -478,6 +489,10 @@ mod tests {
         let value = divided.write().value.expect("a value");
         assert_eq!(value[6..], [0, 0, 1, 1, 4, 0, 0, 0], "the encoding must not change");
         assert_eq!(ClusterSettings::decode(&value), Some(divided));
+        let with_loss = ClusterSettings { lost_commits_on: [2].into(), ..settings.clone() };
+        let value = with_loss.write().value.expect("a value");
+        assert!(value.ends_with(&[1, 2]), "the encoding must not change");
+        assert_eq!(ClusterSettings::decode(&value), Some(with_loss));
         assert!(ClusterSettings::is_key(&written.key));
         assert!(!ClusterSettings::is_key(&NodeRecord::key(1)));
         assert_eq!(ClusterSettings::decode(&written.value.expect("a value")), Some(settings));

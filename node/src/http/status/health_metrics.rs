@@ -45,6 +45,7 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
     gauge!("quorate_cluster_missing_voters").set(document.redundancy.missing_voters() as f64);
     gauge!("quorate_cluster_missing_copies").set(document.redundancy.missing_copies() as f64);
     gauge!("quorate_cluster_unreachable_slots").set(document.unreachable_slots as f64);
+    gauge!("quorate_cluster_lost_commits").set(f64::from(!document.lost_commits_on.is_empty()));
     gauge!("quorate_cluster_rebalancing").set(f64::from(document.is_rebalancing));
     let to_copy: usize = document.nodes.iter().map(|node| node.slots_to_copy).sum();
     gauge!("quorate_cluster_slots_to_copy").set(to_copy as f64);

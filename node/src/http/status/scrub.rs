@@ -42,6 +42,16 @@ impl NodeStatus {
         }
     }
 
+    pub(super) fn loss_messages(&self) -> Vec<String> {
+        let nodes = self.member.membership().settings().lost_commits_on.into_iter();
+        let message = |node| {
+            format!(
+                "The cluster has lost commits that node {node} had: keep its data directory, and then run quorate cluster clear-lost-commits."
+            )
+        };
+        nodes.map(message).collect()
+    }
+
     pub(super) fn damage_messages(&self) -> Vec<String> {
         let mut messages = Vec::from_iter(self.member.storage().corruption().map(|reason| {
             format!("Storage is corrupt ({reason}): quorate check names the remedy.")

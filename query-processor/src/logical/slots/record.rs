@@ -105,7 +105,7 @@ impl Invalidation {
     pub fn reason(self) -> &'static str {
         match self {
             Invalidation::Size => {
-                "it retained more journal entries than --max-slot-retention or the free disk space allows"
+                "it retained more journal entries than --max-slot-retention or the free disk space allows, or one of them is damaged"
             }
             Invalidation::Age => {
                 "it fell further behind than --max-slot-age or the free disk space allows"

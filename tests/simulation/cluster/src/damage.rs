@@ -4,13 +4,14 @@
 //! holder, the *victim*, then stops and its WAL is damaged. The other holders usually stop too, and
 //! return last. The next round waits until no log lacks entries, so every commit keeps an intact copy.
 //!
-//! Other rounds damage [`several`] nodes, or a running one.
+//! Other rounds damage [`several`] nodes, or a running one, or put back an [`old_copy`].
 //!
 //! A single node must start without an entry that storage has, and refuse to start without its last
 //! write. It then gets its files back.
 //!
 //! Checks: D1, R1
 
+mod old_copy;
 mod oracle;
 mod several;
 
@@ -23,6 +24,7 @@ use runtime::files::{Files, SimulatedFiles};
 use simulation_core::plan::MILLI;
 use simulation_core::random::Random;
 
+pub(crate) use self::old_copy::is_refused;
 use crate::faults::Action;
 use crate::platform::JOURNAL;
 use crate::world::World;
@@ -87,6 +89,7 @@ enum Step {
     },
     /// Some commit has no intact copy.
     Loss(several::Loss),
+    OldCopy(Box<old_copy::Round>),
 }
 
 #[derive(Default)]
@@ -95,6 +98,8 @@ pub(crate) struct Rounds {
     due: u64,
     /// The machines whose WAL has been damaged.
     struck: BTreeSet<usize>,
+    /// The machine that was last replaced by an old copy.
+    old_copy: Option<usize>,
 }
 
 /// Whether the repair of a WAL explains that the machine's process asks for a restart.
@@ -139,6 +144,7 @@ pub(crate) fn advance(world: &mut World) {
         Step::Damage { victim, lagging, earlier } => strike(world, victim, &lagging, earlier),
         Step::DamageSeveral { lagging } => several::strike(world, &lagging),
         Step::Loss(loss) => loss.advance(world),
+        Step::OldCopy(round) => round.advance(world),
         Step::Restart { victim } if world.is_up(victim) => {
             world.kill(victim);
             world.start(victim);
@@ -146,8 +152,11 @@ pub(crate) fn advance(world: &mut World) {
         }
         Step::Lag | Step::Restart { .. } | Step::Refusal { .. } => return,
     };
+    // An old copy is watched at every tick.
+    if !matches!(step, Step::OldCopy(_)) {
+        world.damage.due = world.now + world.random.between(600, 1_500) * MILLI;
+    }
     world.damage.step = step;
-    world.damage.due = world.now + world.random.between(600, 1_500) * MILLI;
 }
 
 /// Puts back the files that cannot be repaired. Returns whether those of a single node were damaged.
@@ -156,6 +165,10 @@ pub(crate) fn undo(world: &mut World) -> bool {
         Step::Refusal { segments, end } => (segments, end),
         Step::Loss(loss) => {
             loss.undo(world);
+            return false;
+        }
+        Step::OldCopy(round) => {
+            round.end(world);
             return false;
         }
         Step::Lag | Step::Damage { .. } | Step::DamageSeveral { .. } | Step::Restart { .. } => {
@@ -173,6 +186,9 @@ fn lag(world: &mut World) -> Step {
     let victim = world.random.index(count);
     if world.machines.iter().any(|machine| machine.has_disk_fault) {
         return Step::Lag;
+    }
+    if world.plan.restores_copies {
+        return old_copy::Round::begin(world, victim);
     }
     if count > 1 && world.random.per_mille(150) {
         tear_all(world);

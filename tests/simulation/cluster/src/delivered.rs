@@ -1,7 +1,7 @@
 //! Records the entries that journals deliver on every node, and checks that all nodes get the same
 //! sequence. A node that follows by stream may lack user rows, but no commit and no system row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ struct State {
     leaders: BTreeMap<(JournalId, u64), u64>,
     /// The term of each node's stored vote, and the incarnation that reported it.
     terms: BTreeMap<(u64, JournalId), (u64, u64)>,
+    /// The nodes that have been replaced by an old copy, and so may have forgotten terms.
+    old_copies: BTreeSet<u64>,
 }
 
 fn transactions(entry: &JournalEntry) -> &[DecidedTransaction] {
@@ -45,8 +47,12 @@ fn slots_of(transaction: &DecidedTransaction) -> SlotSet {
 
 impl Delivered {
     pub fn new(trace: Trace) -> Delivered {
-        let (entries, last, leaders, terms) = Default::default();
-        Delivered(Arc::new(Mutex::new(State { trace, entries, last, leaders, terms })))
+        let (entries, last, leaders, terms, old_copies) = Default::default();
+        Delivered(Arc::new(Mutex::new(State { trace, entries, last, leaders, terms, old_copies })))
+    }
+
+    pub fn note_old_copy(&self, node: u64) {
+        self.0.lock().old_copies.insert(node);
     }
 
     /// Records delivered entries. Positions must be consecutive, and every node must get the same
@@ -147,6 +153,7 @@ impl Delivered {
         let state = &mut *self.0.lock();
         let least = match state.terms.insert((node, journal), (term, incarnation)) {
             Some((before, reported_by)) if reported_by == incarnation => before,
+            Some(_) | None if state.old_copies.contains(&node) => 0,
             Some(_) | None => {
                 let mut terms = state.leaders.range((journal, 0)..=(journal, u64::MAX));
                 terms.rfind(|(_, leader)| **leader == node).map_or(0, |((_, led), _)| *led)

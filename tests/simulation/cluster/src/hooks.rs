@@ -57,6 +57,10 @@ impl Hooks for Setup {
         self.plan.pages_history
     }
 
+    fn peers_at_start(&self, all: Vec<u64>) -> Vec<u64> {
+        if std::mem::take(&mut self.directory.lock().skips_start_check) { Vec::new() } else { all }
+    }
+
     fn mutation(&self) -> Option<Mutation> {
         match self.plan.mutant {
             Some(Mutant::Membership(mutation)) => Some(mutation),
@@ -79,6 +83,7 @@ impl Hooks for Setup {
             Event::Streamed { is_from_leader: false } => {
                 self.trace.mark("streams: entries received from another member than the leader");
             }
+            Event::StartChecked { peer } => drop(self.directory.lock().checked_by.insert(peer)),
             Event::LogRemoved => self.trace.mark("streams: log of a former member removed"),
             Event::RemoteJournalRead => self.trace.mark("streams: whole entries read remotely"),
             Event::PageRequested { slots, tau } => self.omissions.check_page(self, slots, tau),

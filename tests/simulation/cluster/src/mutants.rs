@@ -48,12 +48,18 @@ pub enum Mutant {
 
 impl Mutant {
     /// The fault mix that reaches the mutated code, if the rotation seldom does.
-    pub(crate) fn mix(self) -> Option<&'static str> {
+    pub fn mix(self) -> Option<&'static str> {
+        use journal::Mutation::{AllowAnyReversion, ForgetPeerEntries, IgnorePeerEntries};
         use membership::member::hooks::Mutation::{
-            DropBeforeCopy, LeaveBeforeCopy, RemoveVoterFirst, WitnessSkipsPositions,
+            DropBeforeCopy, IgnoreLogReports, LeaveBeforeCopy, RemoveVoterFirst, SkipWaitForVoters,
+            WitnessSkipsPositions,
         };
         match self {
             Mutant::Replication(_) => Some("standbys"),
+            Mutant::Membership(IgnoreLogReports | SkipWaitForVoters)
+            | Mutant::Journal(IgnorePeerEntries | ForgetPeerEntries | AllowAnyReversion) => {
+                Some("old-copies")
+            }
             Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
             Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
@@ -276,6 +282,20 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
     ("a hole is not fetched", Mutant::Journal(journal::Mutation::LeaveHoles)),
     ("only a leader repairs a log", Mutant::Journal(journal::Mutation::WaitForLeader)),
     ("a lost entry blocks a member for good", Mutant::Journal(journal::Mutation::NeverAbandon)),
+    (
+        "an old copy ignores its peers' entries",
+        Mutant::Journal(journal::Mutation::IgnorePeerEntries),
+    ),
+    ("a restart forgets the peers' entries", Mutant::Journal(journal::Mutation::ForgetPeerEntries)),
+    ("any follower's log may revert", Mutant::Journal(journal::Mutation::AllowAnyReversion)),
+    (
+        "an old copy is noticed only at its start",
+        Mutant::Membership(membership::member::hooks::Mutation::IgnoreLogReports),
+    ),
+    (
+        "a start does not wait for all voters",
+        Mutant::Membership(membership::member::hooks::Mutation::SkipWaitForVoters),
+    ),
     ("a learner counts itself towards a quorum", Mutant::Journal(journal::Mutation::CountLearner)),
     ("a read does not wait for pending writes", Mutant::Pending(Rule::IgnorePendingWrites)),
     (

@@ -203,6 +203,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     let buffer_bytes = [2 << 10, 16 << 10, 1 << 20][(setup.plan.seed % 3) as usize];
     let retention_nanos = setup.plan.retention;
     let storage = StorageOptions { retention_nanos, buffer_bytes, ..StorageOptions::default() };
+    let waits_for_voters = setup.directory.lock().waits_for_voters;
     let config = MemberConfig {
         identity,
         platform,
@@ -219,6 +220,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
             Some(_) | None => Divide::Always,
         },
         is_ephemeral: false,
+        waits_for_voters,
         finalize_after: None,
         max_journal_retention: setup.plan.journal_retention_bytes,
         hooks: setup.clone(),

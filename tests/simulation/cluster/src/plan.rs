@@ -49,6 +49,8 @@ const GAINS: (&str, &str) = ("gains", include_str!("../../plans/gains.toml"));
 const TENANTS: (&str, &str) = ("tenants", include_str!("../../plans/tenants.toml"));
 /// The fault mix in which synced bytes of a WAL are damaged.
 const DAMAGE: (&str, &str) = ("damage", include_str!("../../plans/damage.toml"));
+/// The fault mix in which a data directory is replaced by an old copy.
+const OLD_COPIES: (&str, &str) = ("old-copies", include_str!("../../plans/old-copies.toml"));
 /// The fault mix in which leaders read above their watermark.
 const DISTANT: (&str, &str) = ("distant", include_str!("../../plans/distant.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
@@ -148,6 +150,8 @@ pub struct Mix {
     pub changes_placement: bool,
     /// Whether synced bytes of WALs are damaged. The seed then chooses `nodes` and `roles`.
     pub damages_wal: bool,
+    /// Whether the rounds of that damage put back an old copy of a data directory.
+    pub restores_copies: bool,
     /// The number of regions. With regions, every clock is always at one edge of its bound.
     pub regions: Option<Range>,
     /// The delay from one region to another, in addition to `delay_ms`.
@@ -198,6 +202,7 @@ impl Default for Mix {
             standbys: false,
             changes_placement: false,
             damages_wal: false,
+            restores_copies: false,
             regions: None,
             distance_ms: never,
             splits: 0,
@@ -287,6 +292,7 @@ pub struct Plan {
     pub subjects: Vec<&'static str>,
     pub changes_placement: bool,
     pub damages_wal: bool,
+    pub restores_copies: bool,
     pub regions: Option<Regions>,
     pub rates: Rates,
     pub segment_bytes: u64,
@@ -341,6 +347,7 @@ impl Plan {
                 match MIXES
                     .iter()
                     .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
+                    .chain([&OLD_COPIES])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {
@@ -355,7 +362,8 @@ impl Plan {
         };
         let mut mix: Mix = toml::from_str(&text).map_err(|error| format!("{name}: {error}"))?;
         if mix.damages_wal {
-            mix.nodes = [[3, 3, 3, 1, 3, 4, 3, 3, 3, 5][seed as usize % 10]; 2];
+            let least = if mix.restores_copies { 3 } else { 1 };
+            mix.nodes = [[3, 3, 3, least, 3, 4, 3, 3, 3, 5][seed as usize % 10]; 2];
             if seed % 5 == 1 {
                 mix.roles = ["full", "full", "witness"].map(str::to_owned).into();
             }
@@ -440,6 +448,7 @@ impl Plan {
             subjects: Vec::new(),
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
+            restores_copies: mix.restores_copies,
             regions: Regions::draw(seed, mix),
             rates,
             segment_bytes: random.pick(segment_kib) << 10,

@@ -1,12 +1,12 @@
 //! [`Platform`] on a simulated machine: the data directory is in memory and threads are tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use membership::health::disk::FreeSpace;
-use membership::member::platform::Folder;
+use membership::member::platform::{Folder, Mark};
 use membership::transfer::trimming::StorageEvents;
 use membership::{FailureSignal, Identity, NodeError, Platform};
 use runtime::files::Files;
@@ -26,7 +26,13 @@ const MERGE_STREAM: u64 = 0xD7;
 pub struct DataDirectory {
     pub identity: Option<Identity>,
     pub address_cache: Option<Vec<u8>>,
-    pub outdated: Option<String>,
+    pub marks: BTreeMap<Mark, String>,
+    /// Whether the next start has `--wait-for-all-voters`.
+    pub waits_for_voters: bool,
+    /// Whether the next start reaches no peer, as if the process had been put back with its disk.
+    pub skips_start_check: bool,
+    /// The peers whose answers to a start check are durable.
+    pub checked_by: BTreeSet<u64>,
     pub is_below_reserve: bool,
     pub engines: BTreeMap<Folder, SimulatedEngine>,
     /// How far this machine has read the commit stream. It stands for the end of an archive.
@@ -54,13 +60,13 @@ impl Platform for Setup {
         Ok(())
     }
 
-    fn mark_outdated(&self, reason: &str) -> Result<(), NodeError> {
-        self.directory.lock().outdated = Some(reason.to_owned());
+    fn store_mark(&self, mark: Mark, reason: &str) -> Result<(), NodeError> {
+        self.directory.lock().marks.insert(mark, reason.to_owned());
         Ok(())
     }
 
-    fn check_not_outdated(&self) -> Result<(), NodeError> {
-        self.directory.lock().outdated.clone().map(NodeError::DataDirectory).map_or(Ok(()), Err)
+    fn load_mark(&self, mark: Mark) -> Option<String> {
+        self.directory.lock().marks.get(&mark).cloned()
     }
 
     fn journal_files(&self) -> (Arc<dyn Files>, PathBuf) {

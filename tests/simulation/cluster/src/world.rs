@@ -544,6 +544,9 @@ impl World {
         let Some(exit) = running.failed.get().cloned() else { return };
         let node = machine.node;
         self.trace.line(format_args!("node {node} ends: {exit:?}"));
+        if damage::is_refused(self, index, &exit) {
+            return self.trace.mark("old copy: refused");
+        }
         if matches!(exit, Exit::Error(NodeError::Corrupt(_))) && damage::undo(self) {
             return self.trace.mark("damage: start refused");
         }

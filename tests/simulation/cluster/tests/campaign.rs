@@ -267,6 +267,19 @@ fn damaged_wal_loses_no_commit_and_leaves_the_replicas_equal() {
     assert!(kinds > 3 && done.marks.contains_key("damage: start refused"), "{:?}", done.marks);
 }
 
+/// Checks: D1, R2
+#[test]
+fn old_copy_loses_no_commit_and_each_omitted_rule_is_detected() {
+    let (plan, seeds) = (Some("old-copies"), if is_long() { 100 } else { 4 });
+    let done = assert_passes(&CampaignOptions { plan: plan.map(str::to_owned), ..options(seeds) });
+    let kinds = done.marks.keys().filter(|mark| mark.starts_with("old copy")).count();
+    assert!(kinds >= 3, "{:?}", done.marks);
+    for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
+        let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(60) };
+        assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
+    }
+}
+
 /// In this seed, a restarted node leads a journal while its storage still lists it as joining.
 #[test]
 fn leader_with_an_outdated_membership_table_keeps_all_voters() {
@@ -278,19 +291,19 @@ fn simulator_detects_each_omitted_rule_of_wal_recovery() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
         // The search begins at a seed that is known to detect the bug.
         let first = match mutant {
+            _ if mutant.mix() != Some("damage") => continue,
             Mutant::Journal(journal::Mutation::LastWriteIsTorn) => 68,
             Mutant::Journal(journal::Mutation::DoubtForever) => 26,
             Mutant::Journal(journal::Mutation::SkipStorageCheck) => 23,
+            Mutant::Journal(journal::Mutation::VoteWithShortLog) => 22,
             Mutant::Journal(journal::Mutation::TrustEndFile) => 11,
-            Mutant::Journal(journal::Mutation::NeverAbandon) => 9,
-            Mutant::Journal(journal::Mutation::DiscardKeptEntries) => 7,
-            Mutant::Journal(journal::Mutation::WaitForLeader) => 7,
+            Mutant::Journal(journal::Mutation::NeverAbandon) => 30,
+            Mutant::Journal(journal::Mutation::DiscardKeptEntries) => 8,
+            Mutant::Journal(journal::Mutation::WaitForLeader) => 16,
             Mutant::Journal(journal::Mutation::LeaveHoles) => 5,
-            Mutant::Journal(journal::Mutation::ForgetMissingEntries) => 5,
-            Mutant::Journal(journal::Mutation::CampaignWithShortLog) => 4,
-            Mutant::Journal(journal::Mutation::CountLearner) => continue,
-            Mutant::Journal(_) => 0,
-            _ => continue,
+            Mutant::Journal(journal::Mutation::ForgetMissingEntries) => 8,
+            Mutant::Journal(journal::Mutation::CampaignWithShortLog) => 6,
+            _ => 0,
         };
         let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
         assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");

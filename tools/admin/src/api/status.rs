@@ -88,6 +88,9 @@ pub struct StatusDocument {
     /// The protections of this node that are not in force. Their messages are also in `messages`.
     #[serde(default)]
     pub protection_warnings: Vec<ProtectionWarning>,
+    /// The nodes that have commits which the cluster has lost, until `quorate cluster clear-lost-commits`.
+    #[serde(default)]
+    pub lost_commits_on: Vec<u32>,
     pub messages: Vec<String>,
 }
 

@@ -75,6 +75,7 @@ function verdictBox(snapshot, cluster) {
  */
 function judge({ view: { status, survives }, members }) {
   if (!survives.nothing || status.state === "without quorum" || status.state === "missing rows") return ["bad", `Unavailable, as seen from node ${members.find((node) => node.entry.node_id === status.node_id)?.number}`];
+  if (status.lost_commits_on?.length) return ["bad", "Commits were lost"];
   if (status.journals.some((journal) => journal.leader === null)) return ["warning", "Electing leaders"];
   const spare = status.fault_tolerance.max_node_failures_without_losing_availability;
   if (members.length === 1) return ["neutral", "Single node: it survives no failure"];

@@ -68,7 +68,7 @@ impl Loss {
     }
 }
 
-fn entry_records(segments: &Segments) -> Vec<(PathBuf, RecordPlace)> {
+pub(super) fn entry_records(segments: &Segments) -> Vec<(PathBuf, RecordPlace)> {
     let places = segments.iter().flat_map(|(path, bytes)| {
         record_places(path, bytes).into_iter().map(move |place| (path.clone(), place))
     });
@@ -130,7 +130,7 @@ fn damage(segments: &mut Segments, same: Option<Key>, random: &mut Random) -> Op
 }
 
 /// The ids of each journal's voters; `None` while they change.
-fn voters(node: &Node) -> Option<Vec<(u32, u64)>> {
+pub(super) fn voters(node: &Node) -> Option<Vec<(u32, u64)>> {
     let (journals, mut voters) = (node.member.journals(), Vec::new());
     for id in journals.journal_ids() {
         let status = journals.status(id).ok().filter(|it| !it.is_changing && !it.is_joint)?;

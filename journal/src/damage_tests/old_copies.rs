@@ -1,0 +1,181 @@
+//! Puts back old copies of whole WALs. The tests have one thread, so that a [`Mutation`] reaches all nodes.
+//!
+//! Checks: D1, R2
+
+use std::time::Duration;
+
+use openraft::raft::AppendEntriesRequest;
+use runtime::files::{Files, SimulatedFiles};
+
+use super::{BASE, Cluster, segments};
+use crate::group::types::{Entry, Proposal, log_id, vote};
+use crate::log::EntryId;
+use crate::node_tests::{FIRST, ceiling, journal, until, within};
+use crate::{GroupRequest, LogFailure, Mutation, Node, PeerEntry};
+
+/// Longer than an election takes.
+const ELECTION: Duration = Duration::from_millis(900);
+
+fn copy_of(disk: &SimulatedFiles) -> SimulatedFiles {
+    let copy = SimulatedFiles::new();
+    for (path, bytes) in segments(disk) {
+        copy.create(&path).and_then(|file| file.write_at(&bytes, 0)).expect("copied");
+    }
+    copy
+}
+
+impl Cluster {
+    fn node(&self, place: usize) -> &Node {
+        &self.running[place].0
+    }
+
+    async fn append_five(&self) {
+        for number in 21..=25 {
+            let appended = journal(self.node(0), FIRST).append(ceiling(BASE + number));
+            within(appended).await.expect("appended");
+        }
+        self.wait_for(25).await;
+    }
+
+    async fn elect(&self) {
+        let leads = self.running.iter().map(|(node, _)| journal(node, FIRST).lead());
+        assert!(within(futures::future::select_ok(leads)).await.is_ok());
+    }
+
+    async fn assert_no_leader(&self) {
+        tokio::time::sleep(ELECTION).await;
+        for (node, _) in &self.running {
+            assert!(node.leader(FIRST).is_none_or(|leader| leader == 1));
+        }
+    }
+
+    /// A stopped cluster in which node 3 lags and node 2 is an old copy. Returns what node 1 would tell node 2.
+    async fn with_old_copy() -> (Cluster, PeerEntry) {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        let copy = copy_of(&cluster.disks[1]);
+        cluster.running.pop().expect("three nodes").0.shutdown().await;
+        cluster.append_five().await;
+        let entry = cluster.node(0).entry_for(FIRST, 2).expect("it votes");
+        cluster.stop().await;
+        cluster.disks[1] = copy;
+        (cluster, entry)
+    }
+}
+
+#[tokio::test]
+async fn old_copy_elects_no_log_that_lacks_a_committed_entry_even_after_a_restart() {
+    let (mut cluster, entry) = Cluster::with_old_copy().await;
+    (cluster.peer_entry, cluster.peer_wait) = (Some(entry), Some(Duration::ZERO));
+    cluster.start(2, 0).await;
+    cluster.stop().await;
+    cluster.start(2, 0).await;
+    cluster.start(3, 0).await;
+    cluster.assert_no_leader().await;
+    cluster.start(1, 0).await;
+    cluster.wait_for(25).await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn lagging_node_that_hears_of_a_commit_elects_no_old_copy_until_the_holder_is_declared_lost()
+{
+    let (mut cluster, entry) = Cluster::with_old_copy().await;
+    cluster.start(3, 0).await;
+    cluster.node(0).await_entry(FIRST, 1, entry);
+    cluster.start(2, 0).await;
+    cluster.assert_no_leader().await;
+    cluster.node(0).declare_lost(FIRST, &[1].into()).expect("a majority survives");
+    cluster.elect().await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn election_waits_only_for_a_while_for_the_uncommitted_entry_of_a_silent_peer() {
+    for is_mutant in [false, true] {
+        let (mut cluster, entry) = Cluster::with_old_copy().await;
+        cluster.peer_entry = Some(PeerEntry { committed: None, in_doubt: entry.committed });
+        cluster.peer_wait = Some(Duration::from_millis(100));
+        is_mutant.then(|| Mutation::AwaitSilentPeer.inject());
+        cluster.start(2, 0).await;
+        cluster.start(3, 0).await;
+        match is_mutant {
+            true => cluster.assert_no_leader().await,
+            false => cluster.elect().await,
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn leader_sends_no_entry_to_a_follower_that_is_an_old_copy() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    let copy = copy_of(&cluster.disks[2]);
+    cluster.append_five().await;
+    let last = cluster.node(0).last_index(FIRST);
+    until("it has acknowledged", || cluster.node(0).confirmed_index(FIRST, 3) == last).await;
+    cluster.running.pop().expect("three nodes").0.shutdown().await;
+    cluster.disks[2] = copy;
+    cluster.start(3, 0).await;
+    tokio::time::sleep(ELECTION).await;
+    assert!(cluster.node(2).claimed_index(FIRST) < last);
+    Mutation::AllowAnyReversion.inject();
+    cluster.wait_for(25).await;
+    cluster.stop().await;
+}
+
+/// Node 2 gets entries in the leader's name, as if the leader had sent them and then forgotten them.
+#[tokio::test]
+async fn leader_that_is_put_back_with_its_memory_acknowledges_nothing() {
+    for (forgotten, is_mutant) in [(3, false), (1, false), (1, true)] {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        is_mutant.then(|| Mutation::LeadAsOldCopy.inject());
+        let (leader, follower) = (cluster.node(0), cluster.node(1));
+        let last = leader.log.bounds(0).1.expect("it has entries");
+        let entry = |number: u64| Entry {
+            log_id: log_id(EntryId { index: last.index + number, ..last }),
+            payload: openraft::EntryPayload::Normal(
+                Proposal::new(ceiling(number)).expect("encoded"),
+            ),
+        };
+        let request = AppendEntriesRequest {
+            vote: vote(leader.log.vote(0).expect("it leads")),
+            prev_log_id: Some(log_id(last)),
+            entries: (1..=forgotten).map(entry).collect(),
+            leader_commit: None,
+        };
+        follower.receiver().receive(FIRST, GroupRequest::Append(request)).await.expect("appended");
+        [2, 3].into_iter().for_each(|node| cluster.transport.disconnect(node));
+        let appended = tokio::spawn(journal(leader, FIRST).append(ceiling(BASE + 21)));
+        until("the entry is written", || leader.log.bounds(0).1 > Some(last)).await;
+        // The streams fail meanwhile.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        cluster.transport.connect(2, follower.receiver());
+        let failure = leader.failure();
+        let is_stopped = || matches!(*failure.borrow(), Some(LogFailure::OldCopy { peer: 2, .. }));
+        until("the append ends", || is_stopped() || appended.is_finished()).await;
+        cluster.stop().await;
+        assert_eq!(is_stopped(), !is_mutant);
+        assert_eq!(within(appended).await.expect("ran").is_ok(), is_mutant);
+    }
+}
+
+/// Two nodes return to old copies, which they cannot notice.
+#[tokio::test]
+async fn node_stops_if_the_leader_has_replaced_its_committed_entries() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    let copies = [1, 2].map(|index| copy_of(&cluster.disks[index]));
+    let kept = cluster.node(0).committed_entry(FIRST).expect("it has entries");
+    cluster.append_five().await;
+    let lost = cluster.node(0).committed_entry(FIRST).expect("it has entries");
+    cluster.stop().await;
+    cluster.disks[1..].clone_from_slice(&copies);
+    cluster.start(2, 0).await;
+    cluster.start(3, 0).await;
+    cluster.elect().await;
+    until("the loss is seen", || cluster.node(0).has_replaced(FIRST, lost)).await;
+    assert!(!cluster.node(0).has_replaced(FIRST, kept));
+    cluster.start(1, 0).await;
+    let failure = cluster.node(2).failure();
+    until("the node stops", || matches!(*failure.borrow(), Some(LogFailure::Mismatch(_)))).await;
+    cluster.stop().await;
+}
