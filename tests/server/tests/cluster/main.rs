@@ -14,6 +14,7 @@ mod import;
 mod jobs;
 mod membership;
 mod moves;
+mod old_copies;
 mod placement;
 mod readers;
 mod recovery;

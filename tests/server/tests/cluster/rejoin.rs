@@ -127,7 +127,7 @@ fn sole_voter_keeps_its_corrupt_wal_and_exits_with_code_8() {
 }
 
 /// Copies the data directory while the node is suspended, and returns the copy's path.
-fn copy_directory(server: &Server) -> PathBuf {
+pub fn copy_directory(server: &Server) -> PathBuf {
     let (directory, copy) =
         (server.data_directory(), server.data_directory().with_extension("old"));
     server.signal(Signal::STOP);
@@ -188,7 +188,7 @@ async fn copy_from_before_the_other_nodes_joined_exits_and_does_not_start_again(
     let directory = first.data_directory();
     std::fs::remove_dir_all(&directory).expect("removed");
     std::fs::rename(old, &directory).expect("renamed");
-    for wanted in ["is an earlier copy of node 1", "outdated.txt"] {
+    for wanted in ["is an earlier copy", "outdated.txt"] {
         first.spawn();
         assert_eq!(first.wait_exit().code(), Some(6), "{}", first.log());
         assert!(first.log().contains(wanted), "{}", first.log());

@@ -3,11 +3,15 @@
 //!
 //! Checks: D1, R1
 
+use std::time::Duration;
+
 use tests::bank::connect_soon;
 use tests::command::{assert_intact, run};
 use tests::connect::{connect, failure, rows};
+use tests::wait::{poll, poll_async};
 use tests::{Options, Server, forming, global, wal};
 
+const LIMIT: Duration = Duration::from_secs(60);
 const COUNT: &str = "select count(*) from t";
 
 async fn insert(server: &Server, count: usize) {
@@ -118,6 +122,104 @@ async fn single_node_starts_without_a_stored_entry_and_fails_only_the_slot_that_
     assert_eq!(rows(&client, COUNT).await, ["11"]);
     assert_eq!(rows(&client, CHANGES).await, ["6"]);
     assert_eq!(failure(&client, &CHANGES.replace("feed", "behind")).await, "55000");
+    let lost = "select slot_name from pg_replication_slots where wal_status = 'lost'";
+    let found = poll_async(LIMIT, || async { rows(&client, lost).await.pop() }).await;
+    assert_eq!(found.as_deref(), Some("behind"));
+    assert_eq!(rows(&client, CHANGES).await, ["6"]);
+}
+
+/// The last entries of a node that has only started and stopped have no commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn single_node_starts_without_any_entry_after_a_clean_stop() {
+    let mut server = Server::start(Options::adjudicators(2));
+    insert(&server, 3).await;
+    server.stop();
+    server.restart();
+    server.stop();
+    wal::zero_end(&server, usize::MAX);
+    server.restart();
+    insert(&server, 1).await;
+    assert_eq!(rows(&connect(&server).await, COUNT).await, ["4"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn survivor_with_a_hole_refuses_a_quorum_recovery_and_goes_on_alone() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(1));
+    insert(&servers[0], 0).await;
+    rows(&connect(&servers[0]).await, SLOT).await;
+    insert_notes(&servers[0], 0..5).await;
+    servers[0].stop();
+    servers[1..].iter_mut().for_each(Server::kill);
+    let survivor = &mut servers[0];
+    assert!(wal::flip(survivor, &note(2)));
+    survivor.spawn();
+    let recover =
+        || run(&survivor.data_directory(), &["cluster", "recover", "--lost=2,3", "--dry-run"]);
+    let refused =
+        poll(LIMIT, || Some(recover()).filter(|it| it.stderr.contains("--leave-cluster")));
+    assert_eq!(refused.map(|it| it.code), Some(Some(1)), "{:?}", recover());
+    survivor.stop();
+    reset_wal(survivor, &["--leave-cluster"], 0);
+    survivor.restart();
+    assert_eq!(rows(&connect(survivor).await, COUNT).await, ["5"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn member_at_cluster_version_5_restarts_to_repair_what_a_scrub_has_found() {
+    let mut servers = forming::nodes(3, &Options::adjudicators(1));
+    servers.iter_mut().for_each(Server::kill);
+    for server in &mut servers {
+        let path = server.data_directory().join("quorate.json");
+        let text = std::fs::read(&path).expect("readable");
+        let mut identity: serde_json::Value = serde_json::from_slice(&text).expect("valid");
+        (identity["format"], identity["cluster_version"]) = (8.into(), 5.into());
+        identity["hold_version"] = true.into();
+        std::fs::write(path, identity.to_string()).expect("written");
+        server.spawn();
+    }
+    insert(&servers[0], 0).await;
+    rows(&connect(&servers[0]).await, SLOT).await;
+    insert_notes(&servers[0], 0..5).await;
+    let damaged = &servers[2];
+    assert_eq!(rows(&connect_soon(damaged).await, COUNT).await, ["5"]);
+    assert_eq!(forming::status(damaged)["cluster_version"]["active"], 5);
+    assert!(wal::flip(damaged, &note(2)));
+    assert_eq!(run(&damaged.data_directory(), &["check"]).code, Some(8));
+    let has_restarted = || damaged.log().contains("is repaired from the other nodes").then_some(());
+    assert!(poll(LIMIT, has_restarted).is_some(), "{}", damaged.log());
+    assert_eq!(rows(&connect_soon(damaged).await, CHANGES).await, ["5"]);
+    assert_intact(damaged);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_goes_on_after_a_gap_if_an_unarchived_entry_is_lost() {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    let (archive, away) = (home.path().join("archive"), home.path().join("away"));
+    let url = archive.display().to_string();
+    let mut server = Server::start(Options::adjudicators(1).with(&["--archive", &url]));
+    let wait_until_archived = async |server: &Server| {
+        let client = connect(server).await;
+        let now = rows(&client, "select now()").await.remove(0);
+        let query =
+            format!("select 1 from sys.backups where kind = 'continuous' and latest >= '{now}'");
+        let found = poll_async(LIMIT, || async { rows(&client, &query).await.pop() }).await;
+        assert!(found.is_some(), "{}", server.log());
+    };
+    insert(&server, 0).await;
+    wait_until_archived(&server).await;
+    std::fs::rename(&archive, &away).and_then(|()| std::fs::write(&archive, "")).expect("blocked");
+    insert_notes(&server, 0..5).await;
+    server.stop();
+    std::fs::remove_file(&archive).and_then(|()| std::fs::rename(&away, &archive)).expect("back");
+    assert!(wal::flip(&server, &note(2)));
+    server.restart();
+    wait_until_archived(&server).await;
+    assert!(forming::status(&server)["backup"]["warnings"].to_string().contains("gap from"));
+    let mut restored = Server::prepare(Options::default());
+    let done = run(&restored.data_directory(), &["restore", "--archive", &url]);
+    assert_eq!(done.code, Some(0), "{done:?}");
+    restored.restart();
+    assert_eq!(rows(&connect(&restored).await, COUNT).await, ["5"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
