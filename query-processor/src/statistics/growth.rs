@@ -17,8 +17,8 @@ use limits::shared::RwLock;
 use protocol::TableId;
 use types::Oid;
 
-/// The maximum number of tables that are tracked. When the limit is reached, all entries are
-/// discarded. This also removes the entries of dropped tables.
+/// The maximum number of tables that are tracked. When the limit is reached, an arbitrary eighth of
+/// the entries is discarded. This also removes the entries of dropped tables.
 const MAXIMUM_TABLES: usize = 100_000;
 /// Cached plans are invalidated when a table has doubled and has gained at least this many rows.
 const MINIMUM_GROWTH_ROWS: i64 = 64;
@@ -115,7 +115,8 @@ impl TableGrowth {
         }
         let mut tables = self.tables.write();
         if tables.len() >= MAXIMUM_TABLES {
-            tables.clear();
+            let mut places = (0..8).cycle();
+            tables.retain(|_, _| places.next() != Some(0));
             self.epoch.fetch_add(1, Ordering::Relaxed);
         }
         let new = || Growth {

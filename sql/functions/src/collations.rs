@@ -136,7 +136,7 @@ pub fn of_icu(collation: Oid) -> Option<&'static IcuCollation> {
 
 /// The collator for a locale, from a process-wide cache.
 pub fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
-    /// Users can name any number of locales, so the cache is cleared when it reaches this size.
+    /// Users can name any number of locales, so a cache of this size evicts an arbitrary one.
     const MAXIMUM_COLLATORS: usize = 1_024;
     static CACHE: StaticTable<RwLock<HashMap<String, Arc<CollatorBorrowed<'static>>>>> =
         StaticTable::new(RwLock::default);
@@ -148,8 +148,10 @@ pub fn collator(locale: &str) -> SqlResult<Arc<CollatorBorrowed<'static>>> {
         .map_err(|failure| unusable(locale, &failure.to_string()))?;
     let collator = Arc::new(collator);
     let mut cache = CACHE.write();
-    if cache.len() >= MAXIMUM_COLLATORS {
-        cache.clear();
+    if cache.len() >= MAXIMUM_COLLATORS
+        && let Some(evicted) = cache.keys().next().cloned()
+    {
+        cache.remove(&evicted);
     }
     cache.insert(locale.to_owned(), collator.clone());
     Ok(collator)

@@ -2,8 +2,8 @@
 //! values.
 //!
 //! Outer values match only if they are identical: `1.0` and `1.00` are equal, but a subquery can
-//! tell them apart. A full memo is emptied. If it was rarely hit, it also pauses, so that unique
-//! outer values cost little. A change of a setting also empties it.
+//! tell them apart. A full memo evicts half of its entries. If it was rarely hit, it is emptied and
+//! pauses, so that unique outer values cost little. A change of a setting also empties it.
 
 use encoding::write_datum;
 use planner::expression::{ExecParameter, Expr};
@@ -33,9 +33,12 @@ pub(crate) fn may_keep(held: &Reservation, context: &Context) -> bool {
 }
 
 pub(crate) struct Memo<T> {
-    entries: FastMap<Box<[u8]>, T>,
+    /// Each result with the bytes that are reserved for it.
+    entries: FastMap<Box<[u8]>, (T, usize)>,
     /// The encoded outer values of the current run. Empty unless the run is being recorded.
     key: Vec<u8>,
+    /// The bytes that are reserved for the current run.
+    run_bytes: usize,
     reservation: Reservation,
     hits: usize,
     paused_runs: usize,
@@ -49,6 +52,7 @@ impl<T: Clone> Memo<T> {
         Memo {
             entries: FastMap::default(),
             key: Vec::new(),
+            run_bytes: 0,
             reservation: Reservation::new(context.memory()),
             hits: 0,
             paused_runs: cheap_runs.min(UNRECORDED_RUNS.get()),
@@ -66,6 +70,7 @@ impl<T: Clone> Memo<T> {
         context: &Context,
     ) -> Option<T> {
         self.key.clear();
+        self.run_bytes = 0;
         if self.paused_runs > 0 {
             self.paused_runs -= 1;
             return None;
@@ -81,7 +86,7 @@ impl<T: Clone> Memo<T> {
         for value in parameters.iter().map(|(slot, _)| &slots[*slot]).chain(operands) {
             write_datum(value, &mut self.key);
         }
-        let found = self.entries.get(self.key.as_slice())?.clone();
+        let found = self.entries.get(self.key.as_slice())?.0.clone();
         self.hits += 1;
         self.key.clear();
         Some(found)
@@ -100,23 +105,41 @@ impl<T: Clone> Memo<T> {
     /// the run, if the memo is full.
     pub fn reserve(&mut self, bytes: usize, context: &Context) -> bool {
         self.reservation.grow(bytes);
+        self.run_bytes += bytes;
         let capacity = BYTES_MAX.get().min(self.reservation.budget() / BUDGET_DIVISOR);
         if self.reservation.bytes() <= capacity && may_keep(&self.reservation, context) {
             return true;
         }
         let entries = self.entries.len() + 1;
-        if self.hits * ENTRIES_PER_HIT < entries {
+        let is_useful = self.hits * ENTRIES_PER_HIT >= entries;
+        if !is_useful {
             self.paused_runs = entries * ENTRIES_PER_HIT;
         }
-        (self.entries, self.key, self.hits) = (FastMap::default(), Vec::new(), 0);
-        self.reservation.clear();
+        self.shrink_to(if is_useful { self.reservation.bytes().min(capacity) / 2 } else { 0 });
+        if !may_keep(&self.reservation, context) {
+            self.shrink_to(0);
+        }
+        (self.key, self.hits) = (Vec::new(), 0);
         false
+    }
+
+    /// Keeps arbitrary entries that take at most `bytes_max`.
+    fn shrink_to(&mut self, bytes_max: usize) {
+        let mut kept = 0;
+        self.entries.retain(|_, (_, bytes)| {
+            let fits = kept + *bytes <= bytes_max;
+            kept += if fits { *bytes } else { 0 };
+            fits
+        });
+        self.entries.shrink_to_fit();
+        self.reservation.clear();
+        self.reservation.grow(kept);
     }
 
     /// Ends a recorded run. `bytes` is the size of `result` that has not been reserved yet.
     pub fn store(&mut self, result: T, bytes: usize, context: &Context) {
         if self.reserve(bytes + self.key.len() + 64, context) {
-            self.entries.insert(self.key.as_slice().into(), result);
+            self.entries.insert(self.key.as_slice().into(), (result, self.run_bytes));
             self.key.clear();
         }
     }
