@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use types::oid::FIRST_USER_OID;
 use types::{Datum, Oid};
 
-use self::Kind::{ConstraintName, Dependency, Name, OptionalOwn, Own, TypeName, Used, UsedName};
+use self::Kind::{
+    ConstraintName, Dependency, Name, OptionalOwn, Own, TypeKind, TypeName, Used, UsedName,
+};
 pub use self::patterns::NamePattern;
 use crate::descriptor::Relation;
 use crate::snapshot::{Catalog, INFORMATION_SCHEMA, PG_CATALOG};
@@ -25,6 +27,9 @@ pub const UNKNOWN_ROWS: f64 = 500.0;
 const BUILT_IN_SCHEMAS: f64 = 6.0;
 /// About how many built-in functions `pg_proc` lists.
 const BUILT_IN_FUNCTIONS: usize = 3_000;
+
+/// The `typtype` of a relation's row type, and of the array of that.
+const RELATION_TYPE_KINDS: [u8; 2] = *b"cb";
 
 /// How a condition compares a column with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +77,8 @@ pub enum Kind {
     ConstraintName,
     /// The name of the table, or of a table that it references.
     UsedName,
+    /// `pg_type.typtype`. Only base and composite types can be made by a relation.
+    TypeKind,
 }
 
 /// A key's column, its kind, and the typical number of rows with one value. Of several keys in a
@@ -109,9 +116,17 @@ fn layout_in_pg_catalog(name: &str) -> (Keys, f64) {
             ],
             2.0,
         ),
-        "pg_type" => {
-            (&[("oid", Own, 1.0), ("typrelid", OptionalOwn, 1.0), ("typname", TypeName, 1.0)], 2.0)
-        }
+        "pg_type" => (
+            &[
+                ("oid", Own, 1.0),
+                ("typrelid", OptionalOwn, 1.0),
+                ("typname", TypeName, 1.0),
+                ("typelem", OptionalOwn, 1.0),
+                ("typarray", OptionalOwn, 1.0),
+                ("typtype", TypeKind, 20.0),
+            ],
+            2.0,
+        ),
         "pg_description" => (&[("objoid", Own, 2.0)], 2.0),
         "pg_depend" => (&[("objid", Own, 2.0), ("refobjid", Dependency, 8.0)], 10.0),
         "pg_inherits" => (&[("inhrelid", Own, 1.0), ("inhparent", Used, 2.0)], 1.0),
@@ -218,6 +233,7 @@ pub fn rows_per_value(catalog: &Catalog, relation: &Relation, key: Key) -> Optio
         _ if is_pattern => return None,
         Used if rows == PER_SCHEMA => estimated_rows(catalog, relation) / user_schemas,
         TypeName | ConstraintName | UsedName => rows * user_schemas.sqrt(),
+        TypeKind => rows + catalog.counts()[2] as f64,
         Own | OptionalOwn | Used | Dependency => rows,
     })
 }
@@ -227,6 +243,7 @@ pub fn rows_per_value(catalog: &Catalog, relation: &Relation, key: Key) -> Optio
 pub fn is_common(relation: &Relation, key: Key, value: &Datum) -> bool {
     key_at(relation, key.column).is_some_and(|(kind, rows)| match (kind, value) {
         (OptionalOwn, Datum::Oid(oid)) => *oid == 0,
+        (TypeKind, Datum::Char(kind)) => RELATION_TYPE_KINDS.contains(kind),
         (Used | Dependency, Datum::Oid(oid)) => *oid < FIRST_USER_OID && rows != PER_SCHEMA,
         _ => false,
     })
@@ -238,7 +255,7 @@ pub fn is_direct(relation: &Relation, key: Key, value: &Datum) -> bool {
         && key_at(relation, key.column).is_some_and(|(kind, _)| match kind {
             Own | Name | TypeName | ConstraintName => true,
             OptionalOwn => !matches!(value, Datum::Oid(0)),
-            Used | Dependency | UsedName => false,
+            Used | Dependency | UsedName | TypeKind => false,
         })
 }
 
@@ -297,6 +314,9 @@ fn add_equal(catalog: &Catalog, kind: Kind, value: &Datum, to: &mut BTreeSet<Oid
         }
         (UsedName, Datum::Text(name)) => {
             to.extend(catalog.named(name).flat_map(|table| catalog.mentioning(table)));
+        }
+        (TypeKind, Datum::Char(kind)) if !RELATION_TYPE_KINDS.contains(kind) => {
+            to.extend(catalog.user_types().map(|user_type| user_type.oid));
         }
         _ => return None,
     }

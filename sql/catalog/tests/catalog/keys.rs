@@ -1,6 +1,6 @@
 //! The columns and name patterns by which system catalogs are searched.
 
-use catalog::keys::Kind::{Dependency, OptionalOwn, Own, Used};
+use catalog::keys::Kind::{Dependency, OptionalOwn, Own, TypeKind, Used};
 use catalog::keys::{NamePattern, Test, layout};
 
 #[test]
@@ -8,8 +8,11 @@ fn every_key_is_a_column_of_its_catalog() {
     for relation in catalog::system_relations() {
         for (name, kind, _) in layout(&relation).0 {
             let column = relation.column(name).map(|column| column.type_oid);
-            let is_oid = matches!(kind, Own | OptionalOwn | Used | Dependency);
-            let expected = if is_oid { types::oid::OID } else { types::oid::NAME };
+            let expected = match kind {
+                Own | OptionalOwn | Used | Dependency => types::oid::OID,
+                TypeKind => types::oid::CHAR,
+                _ => types::oid::NAME,
+            };
             assert_eq!(column, Some(expected), "{}.{name}", relation.name);
         }
     }

@@ -106,7 +106,11 @@ fn condition(planner: &Planner<'_>, table: &Table, term: &Expr) -> Option<Condit
     let is_plain = match Family::of_operator(function)? {
         family @ (Family::Text | Family::Integer) => Family::of(ty) == family,
         _ if test == Test::Equal => type_of(&value).oid == ty,
-        family => test == Test::AnyOf && family == Family::Single(oid::OID) && ty == oid::OID,
+        family => {
+            test == Test::AnyOf
+                && family == Family::Single(ty)
+                && matches!(ty, oid::OID | oid::CHAR)
+        }
     };
     let key = Key { column: id - table.first, test };
     let rows = has_keys(table)
