@@ -131,7 +131,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let commit = commit_path(server, storage.clone(), view.clone());
     let (clock, sessions) = (member.clock().clone(), status.sessions.clone());
     let services = Services::new(storage, commit, clock, sessions, view, config);
-    runtime::spawn(garbage.run(services.clone()));
+    services.spawn_job(garbage.run(services.clone()));
     query_processor::services::notifications::start(&services, |sink| member.subscribe(sink));
     Ok(services)
 }

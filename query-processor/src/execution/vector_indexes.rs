@@ -26,9 +26,8 @@ use crate::execution::bulk_load::{Batches, new_sorter};
 use crate::execution::ddl::row_work;
 use crate::execution::environment::StatementEnvironment;
 
-/// The centroid cache is cleared when it holds this many vector indexes, or bytes.
-const MAXIMUM_CACHED: Threshold = Threshold::new(1_024, 1..=2);
-const MAXIMUM_CACHED_BYTES: usize = 256 << 20;
+/// The capacity of the centroid cache.
+const MAXIMUM_CACHED_BYTES: Threshold = Threshold::new(256 << 20, 512..=4_096);
 /// The maximum number of lists of an `hnsw` index without quantized vectors. Up to this limit, the
 /// number of lists is the square root of the row count.
 const LISTS_MAX: u64 = 1_000;
@@ -89,15 +88,11 @@ fn cached(
     }
     let (cache, index) = (&environment.services.vector_lists, &relation.indexes[position]);
     let key = (index.oid, relation.table_id, index.number);
-    if let Some(found) = cache.held().get(&key).filter(|found| found.0 == version) {
-        return Ok(Arc::clone(&found.1));
+    if let Some((_, lists)) = cache.get(&key).filter(|found| found.0 == version) {
+        return Ok(lists);
     }
     let lists = Arc::new(read()?);
-    let bytes = cache.held().iter().map(|other| other.1.bytes()).sum::<usize>() + lists.bytes();
-    if cache.held().len() >= MAXIMUM_CACHED.get() || bytes > MAXIMUM_CACHED_BYTES {
-        cache.held().clear();
-    }
-    cache.held().insert(key, (version, Arc::clone(&lists)));
+    cache.insert(key, (version, Arc::clone(&lists)), lists.bytes(), MAXIMUM_CACHED_BYTES.get());
     Ok(lists)
 }
 

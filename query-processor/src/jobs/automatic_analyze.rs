@@ -4,13 +4,13 @@
 //! `autovacuum_analyze_threshold + autovacuum_analyze_scale_factor * rows`. The node counts only
 //! the changes of its own commits. The job conflicts with no transaction and uses at most a fifth
 //! of a core. A restart loses the counts, so the job also analyzes any large table that has no
-//! statistics.
+//! statistics. It visits only the tables that were written, created or altered.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Relation, RelationKind};
+use catalog::{Catalog, Relation};
 use executor::large_values::LargeValues;
 use protocol::storage::{Direction, ScanRequest};
 use protocol::{TableId, Timestamp};
@@ -18,6 +18,7 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::services::{Services, statistics_cache};
 use crate::statistics::analyzed::Cause;
+use crate::statistics::changes::Follower;
 use crate::statistics::sample::{self, Sampler};
 use crate::{errors, settings};
 
@@ -26,8 +27,8 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 const REST_FACTOR: u32 = 4;
 /// Automatic ANALYZE skips a table that any node has analyzed within this interval.
 const MINIMUM_INTERVAL_MICROSECONDS: i64 = 30_000_000;
-/// In one round, the automatic ANALYZE job checks the size of at most this many relations that have
-/// no statistics.
+/// In one round, the automatic ANALYZE job checks the size of at most this many relations, the newest
+/// first.
 const SIZE_CHECKS_PER_ROUND: usize = 100;
 /// The automatic ANALYZE job deletes the statistics of dropped relations every `CLEANUP_ROUNDS`
 /// rounds.
@@ -36,7 +37,7 @@ const CLEANUP_ROUNDS: u64 = 60;
 /// Starts the background task that runs ANALYZE automatically. It runs until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak: Weak<Services> = Arc::downgrade(services);
-    services.spawn(async move {
+    services.spawn_job(async move {
         let mut job = Job::default();
         loop {
             tokio::time::sleep(statistics_cache::AGE).await;
@@ -54,83 +55,123 @@ struct Job {
     /// round too, so that a node that cannot commit does not sample a table again and again.
     idle_at: Option<Timestamp>,
     rounds: u64,
-    /// Relations without statistics that are too small to analyze.
-    small: HashSet<Oid>,
+    /// The relations that may have enough changed rows.
+    written: BTreeSet<Oid>,
+    /// The relations that may be large and have no statistics.
+    unchecked: BTreeSet<Oid>,
+    /// The relations that are in no catalog, and may have statistics.
+    missing: BTreeSet<Oid>,
 }
 
 impl Job {
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<()> {
-        // Even without a new commit: a session may have cached what it read before the last one.
-        let analyzed = services.statistics.compare(services)?;
+        self.follow_changes(services)?;
+        if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
+            services.with_relations(|all| self.missing.retain(|oid| all.by_oid(*oid).is_none()))?;
+            match services.statistics.remove(services, &self.missing).await {
+                Ok(kept) => self.missing = kept,
+                Err(error) => tracing::warn!(%error, "could not delete unused statistics"),
+            }
+        }
+        self.rounds += 1;
         let changed = services.storage.changed_at();
-        if self.idle_at == Some(changed) || services.node.is_standby() {
+        if self.idle_at == Some(changed)
+            || services.node.is_standby()
+            || configured(services, "autovacuum") == "off"
+        {
             return Ok(());
         }
         self.idle_at = Some(changed);
-        let tau = services.storage.watermark();
-        let catalogs = services.all_catalogs(tau)?;
-        if self.rounds.is_multiple_of(CLEANUP_ROUNDS) {
-            let is_missing = |oid: &Oid| catalogs.iter().all(|one| one.relation(*oid).is_none());
-            let missing = analyzed.into_iter().filter(is_missing).collect();
-            services.statistics.remove(services, missing).await?;
-        }
-        self.rounds += 1;
-        if configured(services, "autovacuum") == "off" {
-            return Ok(());
-        }
-        let threshold = number(services, "autovacuum_analyze_threshold");
-        let scale = number(services, "autovacuum_analyze_scale_factor");
-        let (mut size_checks, mut has_outdated) = (0, false);
-        let mut relations: Vec<(&Arc<Catalog>, &Arc<Relation>)> = Vec::new();
-        for catalog in &catalogs {
-            relations.extend(catalog.relations().map(|relation| (catalog, relation)));
-        }
-        for (catalog, relation) in relations {
-            if !matches!(relation.kind, RelationKind::Table | RelationKind::MaterializedView)
-                || relation.options.iter().any(turns_autovacuum_off)
-            {
-                continue;
-            }
-            let known = services.statistics.of(services, relation.oid);
-            let changes = services.shared.monitor.changed_rows(relation.table_id);
-            let is_due = match &known {
-                Some(known) => {
-                    let last = known.times.last.max(known.times.last_automatic);
-                    let is_outdated = changes as f64 > threshold + scale * known.statistics.rows;
-                    has_outdated |= is_outdated;
-                    is_outdated && services.now() - last > MINIMUM_INTERVAL_MICROSECONDS.min(last)
-                }
-                None if changes as f64 > threshold => true,
-                None if self.small.contains(&relation.oid)
-                    || size_checks == SIZE_CHECKS_PER_ROUND =>
-                {
-                    false
-                }
-                None => {
-                    size_checks += 1;
-                    let is_large = has_rows(services, relation, threshold as u64 + 1)?;
-                    if !is_large {
-                        self.small.insert(relation.oid);
-                    }
-                    is_large
-                }
-            };
-            if is_due {
-                let cause = Cause::Automatic { replaces: known.map(|known| known.stamp) };
-                analyze_throttled(services, relation, catalog, cause).await?;
+        let unchecked = self.unchecked.iter().rev().take(SIZE_CHECKS_PER_ROUND);
+        for oid in BTreeSet::from_iter(self.written.iter().chain(unchecked).copied()) {
+            let must_wait = visit(services, oid, self.unchecked.contains(&oid)).await?;
+            self.unchecked.remove(&oid);
+            if !must_wait {
+                self.written.remove(&oid);
             }
         }
-        if has_outdated {
-            // A table may have to wait for a later round, even if no commit follows.
+        if !self.written.is_empty() || !self.unchecked.is_empty() {
+            // These tables need a later round, even if no commit follows.
             self.idle_at = None;
         }
         Ok(())
     }
+
+    /// Notes the tables whose rows, definitions or statistics have changed since the last round.
+    fn follow_changes(&mut self, services: &Services) -> SqlResult<()> {
+        let monitor = &services.shared.monitor;
+        let analyzed = match services.statistics.compare(services)? {
+            Some(changed) => changed,
+            None => statistics_cache::analyzed_relations(services)?,
+        };
+        services.with_relations(|all| {
+            for (oid, old_table) in std::mem::take(&mut all.changed_relations) {
+                if let Some(table) = old_table.filter(|table| all.by_table(*table).is_none()) {
+                    monitor.forget_changed_rows(table, u64::MAX);
+                }
+                match all.by_oid(oid) {
+                    Some(relation) if relation.is_analyzed_automatically => {
+                        self.unchecked.insert(oid);
+                        self.written
+                            .extend((monitor.changed_rows(relation.table) > 0).then_some(oid));
+                    }
+                    Some(_) => {}
+                    None => {
+                        self.written.remove(&oid);
+                        self.unchecked.remove(&oid);
+                        self.missing.insert(oid);
+                    }
+                }
+            }
+            let written = monitor.take_written_tables(Follower::Analyze).into_iter();
+            self.written.extend(written.filter_map(|table| Some(all.by_table(table)?.oid)));
+            for oid in analyzed {
+                // New statistics lower or raise the number of changes that a table needs.
+                match all.by_oid(oid).map(|relation| monitor.changed_rows(relation.table)) {
+                    Some(changes) => self.written.extend((changes > 0).then_some(oid)),
+                    None => self.missing.extend([oid]),
+                }
+            }
+        })
+    }
 }
 
-fn turns_autovacuum_off((name, value): &(String, String)) -> bool {
-    name == "autovacuum_enabled"
-        && ["false", "off", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
+/// Analyzes the relation if it is due. Returns whether it is outdated, but was analyzed too recently.
+async fn visit(services: &Arc<Services>, oid: Oid, checks_size: bool) -> SqlResult<bool> {
+    let found = services.with_relations(|all| all.by_oid(oid).cloned())?;
+    let Some(found) = found.filter(|found| found.is_analyzed_automatically) else {
+        return Ok(false);
+    };
+    let threshold = number(services, "autovacuum_analyze_threshold");
+    let changes = services.shared.monitor.changed_rows(found.table) as f64;
+    let is_changed = changes > threshold;
+    let may_be_due = is_changed
+        || checks_size
+            && !statistics_cache::is_analyzed(services, oid)?
+            && table_has_rows(services, found.table, threshold as u64 + 1)?;
+    if !may_be_due {
+        return Ok(false);
+    }
+    let known = services.statistics.of(services, oid);
+    if let Some(known) = &known {
+        let scale = number(services, "autovacuum_analyze_scale_factor");
+        if changes <= threshold + scale * known.statistics.rows {
+            return Ok(false);
+        }
+        let last = known.times.last.max(known.times.last_automatic);
+        if services.now() - last <= MINIMUM_INTERVAL_MICROSECONDS.min(last) {
+            return Ok(true);
+        }
+    }
+    if services.latest_shared_catalog()?.database_by_oid(found.database).is_none() {
+        return Ok(false);
+    }
+    let catalog = services.latest_catalog(found.database)?;
+    if let Some(relation) = catalog.relation(oid) {
+        let cause = Cause::Automatic { replaces: known.map(|known| known.stamp) };
+        analyze_throttled(services, relation, &catalog, cause).await?;
+    }
+    Ok(false)
 }
 
 /// The node-wide value of a setting.
@@ -148,7 +189,11 @@ fn number(services: &Services, setting: &str) -> f64 {
 
 /// Whether a relation has at least `rows` rows.
 pub fn has_rows(services: &Services, relation: &Relation, rows: u64) -> SqlResult<bool> {
-    let request = table_scan(relation.table_id, services.storage.watermark(), Some(rows));
+    table_has_rows(services, relation.table_id, rows)
+}
+
+fn table_has_rows(services: &Services, table: TableId, rows: u64) -> SqlResult<bool> {
+    let request = table_scan(table, services.storage.watermark(), Some(rows));
     let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
     let mut found = 0;
     while cursor

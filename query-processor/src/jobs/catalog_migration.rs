@@ -32,7 +32,7 @@ const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_p
 /// runs until `services` is dropped.
 pub(super) fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
-    services.spawn(async move {
+    services.spawn_job(async move {
         let (mut migrator, mut pause) = (Migrator::default(), RETRY);
         loop {
             tokio::time::sleep(pause).await;
@@ -52,6 +52,8 @@ pub(super) fn start(services: &Arc<Services>) {
 #[derive(Default)]
 struct Migrator {
     logged: BTreeSet<String>,
+    /// The databases that may have definitions in the old format.
+    unchecked: BTreeSet<Oid>,
 }
 
 impl Migrator {
@@ -62,8 +64,8 @@ impl Migrator {
         }
     }
 
-    /// Makes one pass over all databases, and converts the definitions that are still in the format
-    /// of cluster version 1. Returns true if none were left.
+    /// Makes one pass over the unchecked databases, and converts the definitions that are still in the
+    /// format of cluster version 1. Returns true if none were left.
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
         // Do nothing before the upgrade is finalized, on a standby, or while an online schema
         // change is running. A schema change job holds its own copy of its table's descriptor,
@@ -74,8 +76,16 @@ impl Migrator {
         {
             return Ok(false);
         }
-        let mut is_done = true;
-        for catalog in services.all_catalogs(services.storage.watermark())? {
+        services.with_relations(|all| self.unchecked.append(&mut all.outdated_databases))?;
+        for oid in self.unchecked.clone() {
+            let pin = services.storage.pin_snapshot(services.storage.watermark());
+            let tau = services.storage.watermark();
+            if services.catalog_at(tau)?.database_by_oid(oid).is_none() {
+                self.unchecked.remove(&oid);
+                continue;
+            }
+            let (catalog, mut is_done) = (services.visit_catalog(oid, tau)?, true);
+            drop(pin);
             let database = catalog.own_database().map_or("", |database| &database.name);
             for (role, descriptors) in ddl::unmigrated(&catalog) {
                 let session = owner_session(services, &catalog, role).await?;
@@ -93,8 +103,11 @@ impl Migrator {
                     }
                 }
             }
+            if is_done {
+                self.unchecked.remove(&oid);
+            }
         }
-        Ok(is_done)
+        Ok(self.unchecked.is_empty())
     }
 
     /// Converts the stored definitions of the objects in `batch` to the current format, in one

@@ -32,6 +32,7 @@ use protocol::threshold::Threshold;
 use protocol::transaction::Write;
 
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
+use crate::services::catalogs::relations::RelationSummary;
 use crate::services::{Services, temporary_tables};
 
 /// How often the garbage collector checks the cluster's oldest snapshot, and whether the cluster is
@@ -178,22 +179,17 @@ impl GarbageCollector {
         // them yet. Read the jobs before the catalog: if a rewrite finishes between the two reads,
         // its new table is then found in the catalog.
         let has_no_job = crate::jobs::is_rewrite_target(services, table) == Ok(false);
-        let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else {
-            return false;
-        };
-        if catalogs.iter().any(|catalog| catalog.check_complete().is_err()) {
-            return false;
-        }
-        match catalogs.iter().find_map(|catalog| catalog.relation_of_table(table)) {
-            None => has_no_job,
-            Some(relation) => !has_index(relation, prefix),
-        }
+        let is_garbage = services.with_relations(|all| {
+            all.is_complete()
+                && all.by_table(table).map_or(has_no_job, |relation| !has_index(relation, prefix))
+        });
+        is_garbage.unwrap_or(false)
     }
 
     /// Queues the tables and indexes that are in storage but in no database's catalog.
     fn find_leftovers(&self, services: &Services) {
+        let _pin = services.storage.pin_snapshot(services.storage.watermark());
         let tau = services.storage.watermark();
-        let Ok(catalogs) = services.all_catalogs(tau) else { return };
         let mut start = Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes());
         let mut found = Vec::new();
         loop {
@@ -215,9 +211,11 @@ impl GarbageCollector {
             else {
                 break;
             };
-            let relation = catalogs.iter().find_map(|catalog| catalog.relation_of_table(table));
+            let Ok(relation) = services.with_relations(|all| all.by_table(table).cloned()) else {
+                return;
+            };
             let prefix = if relation.is_some() { index } else { &index[..size_of_val(&table)] };
-            if relation.is_none_or(|relation| !has_index(relation, prefix)) {
+            if relation.is_none_or(|relation| !has_index(&relation, prefix)) {
                 found.push(prefix.to_vec());
             }
             match prefix_end(prefix) {
@@ -233,11 +231,11 @@ impl GarbageCollector {
 
 /// Whether `relation` still uses the key prefix `prefix`. That is the case if `prefix` is the
 /// prefix of the whole relation, of its rows, of their large values, or of a current index.
-fn has_index(relation: &catalog::Relation, prefix: &[u8]) -> bool {
+fn has_index(relation: &RelationSummary, prefix: &[u8]) -> bool {
     let Some(number) = prefix.get(4..PREFIX_BYTES) else { return true };
     let number = u16::from_be_bytes(number.try_into().expect("two bytes"));
     matches!(number, protocol::key::PRIMARY_INDEX | protocol::key::LARGE_VALUE_INDEX)
-        || relation.indexes.iter().any(|index| index.number == number)
+        || relation.indexes.contains(&number)
 }
 
 /// Removes the temporary tables left by sessions from before this node's restart.

@@ -62,7 +62,7 @@ pub fn start(services: &Arc<Services>) {
     vector_lists::start(services);
     slot_keeper::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);
-    services.spawn(async move {
+    services.spawn_job(async move {
         let mut worker = Worker::default();
         loop {
             let Some(services) = weak.upgrade() else { return };

@@ -40,13 +40,11 @@ impl LiveTables {
             return None;
         }
         let unreadable = || SqlError::new(sqlstate::IO_ERROR, "could not read the catalog");
-        let load = |database: Oid| {
-            let loaded = Catalog::load(Timestamp::ZERO, database, |prefix| {
-                scan(prefix).ok_or_else(unreadable)
-            });
-            loaded.ok().flatten().filter(|catalog| catalog.check_complete().is_ok())
-        };
-        let first = load(BOOTSTRAP_DATABASE)?;
+        let scan = |prefix| scan(prefix).ok_or_else(unreadable);
+        let is_complete = |catalog: &Catalog| catalog.check_complete().is_ok();
+        let first = Catalog::load(Timestamp::ZERO, scan).ok().filter(is_complete)?;
+        let load =
+            |database: Oid| first.load_other(database, scan).ok().flatten().filter(is_complete);
         let others = first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE);
         let mut catalogs = others.map(|database| load(database.oid)).collect::<Option<Vec<_>>>()?;
         catalogs.push(first);

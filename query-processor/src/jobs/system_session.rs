@@ -39,11 +39,10 @@ impl SystemSession {
     /// A session for work on one relation. It runs as the relation's owner, in the relation's
     /// database.
     pub fn new(services: &Arc<Services>, relation: Oid) -> SqlResult<SystemSession> {
-        let catalogs = services.all_catalogs(services.storage.watermark())?;
-        let has_it = |catalog: &&Arc<Catalog>| catalog.relation(relation).is_some();
-        // If the relation was dropped in the meantime, no catalog has it, so fall back to the first
-        // catalog.
-        let catalog = catalogs.iter().find(has_it).unwrap_or(&catalogs[0]);
+        // If the relation was dropped in the meantime, fall back to the first database.
+        let database =
+            services.with_relations(|all| all.by_oid(relation).map(|one| one.database))?;
+        let catalog = &services.latest_catalog(database.unwrap_or(catalog::BOOTSTRAP_DATABASE))?;
         let mut session = match catalog.relation(relation) {
             Some(relation) => SystemSession::with_role(services, catalog, relation.owner)
                 .inspect(|session| session.cell.audit.announce_rewrite(relation.oid)),

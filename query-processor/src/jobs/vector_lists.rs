@@ -10,7 +10,8 @@
 mod growing;
 mod reorganize;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ use executor::{Environment, RowCodec};
 use protocol::key::{PREFIX_BYTES, prefix, prefix_end};
 use protocol::storage::{Direction, StoredRow};
 use protocol::transaction::{Check, ConflictClass, Refusal, Write};
-use protocol::{Feature, Timestamp};
+use protocol::{Feature, TableId, Timestamp};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
@@ -35,8 +36,13 @@ use crate::execution::privileges::table_owner::as_owner;
 use crate::execution::vector_indexes::{centres, class};
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
+use crate::services::catalogs::relations::{AllRelations, RelationSummary};
+use crate::statistics::changes::Follower;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+/// A round visits the tables that this node has written, and this many others in turn. Those cover the
+/// writes of a node that has stopped.
+const TABLES_IN_TURN: usize = 8;
 const STEP_ENTRIES: usize = 1_000;
 /// A vector index's centroids are retrained when its number of entries has grown by this factor
 /// since the last training.
@@ -50,44 +56,80 @@ const CONTENDED_MAX: usize = 32;
 /// `services` is dropped.
 pub fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
-    services.spawn(async move {
-        let mut seen = Timestamp::ZERO;
+    services.spawn_job(async move {
+        let mut job = Job::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
             let Some(services) = weak.upgrade() else { return };
-            let changed = services.storage.changed_at();
-            if changed == seen
-                || services.node.is_standby()
-                || !services.has(Feature::GrowingVectorIndexes)
-            {
-                continue;
-            }
-            seen = changed;
-            for (table, index, is_growing) in hnsw_indexes(&services) {
-                let result = match is_growing {
-                    true => growing::maintain(&services, table, index).await,
-                    false => maintain(&services, table, index).await,
-                };
-                if let Err(error) = result {
-                    tracing::warn!(%error, index, "could not maintain a vector index");
-                }
+            if let Err(error) = job.round(&services).await {
+                tracing::warn!(%error, "could not find the vector indexes");
             }
         }
     });
 }
 
-/// The table and the OID of each `hnsw` index, and whether it is a growing one.
-fn hnsw_indexes(services: &Services) -> Vec<(Oid, Oid, bool)> {
-    let catalogs = services.all_catalogs(services.storage.watermark()).unwrap_or_default();
-    let tables = catalogs.iter().flat_map(|catalog| catalog.relations());
-    let tables = tables.filter(|table| !table.is_partitioned());
-    tables
-        .flat_map(|table| {
-            let indexes = table.indexes.iter().filter(|index| index.access_method() == "hnsw");
-            let growing = Some(VectorLayout::Growing);
-            indexes.map(move |index| (table.oid, index.oid, index.vector_layout() == growing))
-        })
-        .collect()
+/// Chooses the tables whose indexes a round visits.
+#[derive(Default)]
+struct Job {
+    /// The latest change in storage at the last round.
+    seen: Timestamp,
+    /// The tables that this node wrote before the last round. Those commits may have been undecided then.
+    written: HashSet<TableId>,
+    /// The tables whose indexes had work in the last round.
+    busy: BTreeSet<Oid>,
+    /// The last table that was visited in turn, and how many are left before all have been visited
+    /// since the latest change.
+    in_turn: (Oid, usize),
+}
+
+impl Job {
+    async fn round(&mut self, services: &Arc<Services>) -> SqlResult<()> {
+        let written = services.shared.monitor.take_written_tables(Follower::VectorIndexes);
+        let written_before = std::mem::replace(&mut self.written, written);
+        if services.node.is_standby() || !services.has(Feature::GrowingVectorIndexes) {
+            return Ok(());
+        }
+        let changed = services.storage.changed_at();
+        for table in services.with_relations(|all| self.choose(all, changed, &written_before))? {
+            for &(index, is_growing) in &table.vector_indexes {
+                let result = match is_growing {
+                    true => growing::maintain(services, table.oid, index).await,
+                    false => maintain(services, table.oid, index).await,
+                };
+                match result {
+                    Ok(had_work) => self.busy.extend(had_work.then_some(table.oid)),
+                    Err(error) => {
+                        tracing::warn!(%error, index, "could not maintain a vector index")
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn choose(
+        &mut self,
+        all: &AllRelations,
+        changed: Timestamp,
+        written_before: &HashSet<TableId>,
+    ) -> Vec<RelationSummary> {
+        let (indexed, mut chosen) = (all.with_vector_indexes(), BTreeSet::new());
+        let (last, left) = &mut self.in_turn;
+        if std::mem::replace(&mut self.seen, changed) != changed {
+            let written =
+                self.written.union(written_before).filter_map(|table| all.by_table(*table));
+            chosen.extend(written.map(|table| table.oid));
+            chosen.append(&mut self.busy);
+            *left = indexed.len();
+        }
+        let in_turn = indexed.range((Excluded(*last), Unbounded)).chain(indexed);
+        for table in in_turn.take(TABLES_IN_TURN.min(*left)) {
+            chosen.insert(*table);
+            (*last, *left) = (*table, *left - 1);
+        }
+        chosen.retain(|table| indexed.contains(table));
+        chosen.into_iter().filter_map(|table| all.by_oid(table)).cloned().collect()
+    }
 }
 
 /// The progress of one maintenance pass over a vector index.
@@ -101,9 +143,10 @@ struct Progress {
     contended: HashSet<Bytes>,
 }
 
-async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult<()> {
+/// Returns whether there was work to do.
+async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult<bool> {
     let system = SystemSession::new(services, table)?;
-    let mut progress = Progress::default();
+    let (mut progress, mut had_work) = (Progress::default(), false);
     while progress.contended.len() < CONTENDED_MAX {
         let (environment, began) = (system.begin().await?, Instant::now());
         let (context, before) = (Arc::clone(&environment), progress.clone());
@@ -112,6 +155,7 @@ async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult
             None => Ok(None),
         };
         let Some(after) = system.run(step).await? else { break };
+        had_work = true;
         match system.commit(&environment).await {
             Ok(_) => progress = after,
             Err(CommitFailure::Refused(
@@ -125,7 +169,7 @@ async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult
         }
         pause(began).await;
     }
-    Ok(())
+    Ok(had_work)
 }
 
 /// Sleeps for as long as the step took, so that the job uses at most half of a core. The sleep is

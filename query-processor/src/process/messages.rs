@@ -146,7 +146,7 @@ impl NodeFlags {
 impl NodeProgress {
     pub fn now(services: &Services) -> NodeProgress {
         // The watermark must include the statistics of this version.
-        let statistics = services.statistics.version();
+        let statistics = services.statistics.epoch();
         // Read the watermark next, so that no other field is older than the watermark.
         let watermark = services.storage.watermark();
         NodeProgress {
@@ -364,6 +364,9 @@ pub enum Request {
     ChangedRows { table: TableId },
     /// Subtracts `rows` from the count of changed rows in `table`. Response: `()`.
     ForgetChanges { table: TableId, rows: u64 },
+    /// Lists the descriptor keys that begin with `start` and have changed since `tau`. Response:
+    /// `Option<Vec<Bytes>>`.
+    ChangedDescriptors { tau: Timestamp, start: Vec<u8> },
     /// Applies the LISTEN statements among `actions`. Response: `Result<Listening, WireError>`.
     Listen { process_id: i32, database: Oid, actions: Vec<ListenAction> },
     /// Applies the UNLISTEN statements among `actions`. Response: `()`.

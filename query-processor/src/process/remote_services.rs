@@ -1,13 +1,15 @@
 //! RPC clients through which a query processor in a child process uses the services that exist once
 //! per node.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use catalog::SessionActivity;
 use commit::outcome::Xid;
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
-use protocol::{TableId, TransactionId};
+use protocol::{TableId, Timestamp, TransactionId};
 use types::{Oid, Row, SqlResult};
 
 use crate::admission::UsageByRole;
@@ -16,6 +18,7 @@ use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteLocks;
 use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
+use crate::services::catalogs::changes::DescriptorLog;
 use crate::services::commit::history::{SubmittedCommit, commit_number};
 use crate::services::identifiers::IdAllocator;
 use crate::services::monitor::{Monitor, StatementFilter};
@@ -25,6 +28,7 @@ use crate::services::notifications::{
 use crate::services::peers::{self, Broadcast, Replies};
 use crate::services::temporary_rows::{TemporaryRowService, Update};
 use crate::services::{Services, SharedServices};
+use crate::statistics::changes::Follower;
 use crate::statistics::conflicts::Conflict;
 use crate::statistics::trace::Origin;
 
@@ -38,6 +42,7 @@ pub fn connect(rpc: &Arc<RpcClient>) -> SharedServices {
         ids: node.clone(),
         temporary_rows: node.clone(),
         monitor: node.clone(),
+        descriptors: node.clone(),
         cluster: node,
     }
 }
@@ -56,6 +61,17 @@ impl IdAllocator for RemoteNode {
 
     fn temporary_table(&self, _: &Services) -> SqlResult<TableId> {
         self.requests.call(&self.rpc, &Request::TemporaryTable)
+    }
+}
+
+impl DescriptorLog for RemoteNode {
+    fn changed_since(
+        &self,
+        _: &Services,
+        tau: Timestamp,
+        start: &[u8],
+    ) -> SqlResult<Option<Vec<Bytes>>> {
+        Ok(self.rpc.call(&Request::ChangedDescriptors { tau, start: start.to_vec() })?)
     }
 }
 
@@ -106,6 +122,11 @@ impl Monitor for RemoteNode {
     }
 
     fn count_changed_rows(&self, _: &CommitRequest) {}
+
+    /// Returns nothing, because background jobs run in the node.
+    fn take_written_tables(&self, _: Follower) -> HashSet<TableId> {
+        HashSet::new()
+    }
 
     fn commit_submitted(
         &self,

@@ -170,6 +170,10 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::ChangedRows { table } => {
             respond(services, &services.shared.monitor.changed_rows(table))
         }
+        Request::ChangedDescriptors { tau, start } => {
+            let keys = services.shared.descriptors.changed_since(services, tau, &start);
+            respond(services, &keys.unwrap_or_default())
+        }
         Request::ForgetChanges { table, rows } => {
             respond(services, &services.shared.monitor.forget_changed_rows(table, rows))
         }

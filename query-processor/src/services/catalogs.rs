@@ -1,8 +1,14 @@
 //! Loads and caches catalog snapshots.
+//!
+//! The cache has the newest catalog of each recently used database, and the last older one that was
+//! asked for. Either is made from the newest by reading the descriptors that have changed. A
+//! database takes its roles and databases from the catalog of `postgres`, so that they exist once.
 
-mod changes;
+pub(crate) mod changes;
+pub(crate) mod relations;
+mod source;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,59 +16,108 @@ use catalog::databases::{cluster_descriptors, own_rows};
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor};
 use commit::snapshots::Age;
 use executor::vector_lists::Lists;
-use limits::shared::Mutex;
 use protocol::Timestamp;
-use protocol::storage::StoredRow;
 use protocol::threshold::Threshold;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use self::changes::DescriptorChanges;
-use crate::errors;
-use crate::governor::counted_map::CountedMap;
+use self::relations::AllRelations;
+use self::source::{Source, Wanted, key_prefix};
 use crate::services::Services;
-use crate::services::interruptible::WaitMutex;
+use crate::services::byte_cache::{ByteCache, share_of_memory};
+use crate::services::interruptible::{self, WaitMutex};
 
 /// The centroids of vector indexes, by the index's OID and its key prefix in storage. Those of a growing
 /// index follow their version.
-pub type CentroidCache =
-    CountedMap<(Oid, protocol::TableId, u16), (Option<bytes::Bytes>, Arc<Lists>)>;
+pub type CentroidCache = ByteCache<(Oid, protocol::TableId, u16), (Option<Bytes>, Arc<Lists>)>;
 
-/// How many catalog snapshots are cached per database: the newest, and older ones that open
-/// transactions may still read.
-const KEPT_CATALOGS: Threshold = Threshold::new(4, 1..=2);
+const MAXIMUM_BYTES: Threshold = Threshold::unlimited((2 << 10)..=(64 << 10));
+/// The cache takes at most this part of the node's memory.
+const MEMORY_DIVISOR: usize = 8;
+/// One catalog counts as at most this part of the cache, so that a few very large ones do not displace
+/// each other.
+const ENTRY_DIVISOR: usize = 8;
 
-/// The most catalog snapshots that are cached, over all databases.
-const MAXIMUM_KEPT_CATALOGS: Threshold = Threshold::new(256, 4..=8);
-
-/// A catalog with the descriptor rows that it was built from.
-#[derive(Clone)]
-struct Source {
-    catalog: Arc<Catalog>,
-    rows: BTreeMap<Bytes, Bytes>,
-    read_at: Timestamp,
-}
-
-#[derive(Default)]
-struct Sources {
-    /// The most recently loaded catalog of each database. The next load of that database starts
-    /// from it.
-    last: HashMap<Oid, Option<Source>>,
-    changes: DescriptorChanges,
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Snapshot {
+    Newest,
+    Older,
 }
 
 #[derive(Default)]
 pub struct CatalogCache {
-    /// The cached catalog snapshots, newest first.
-    recent: Mutex<VecDeque<Arc<Catalog>>>,
+    sources: ByteCache<(Oid, Snapshot), Arc<Source>>,
     /// Locked while a catalog is loaded, so that concurrent sessions wait for that load instead of
     /// repeating it.
-    sources: WaitMutex<Sources>,
+    loading: WaitMutex<()>,
+    relations: WaitMutex<AllRelations>,
+}
+
+impl CatalogCache {
+    fn find(&self, database: Oid, version: Timestamp) -> Option<Arc<Catalog>> {
+        [Snapshot::Newest, Snapshot::Older].into_iter().find_map(|snapshot| {
+            let source = self.sources.get(&(database, snapshot))?;
+            (source.catalog.version == version).then(|| Arc::clone(&source.catalog))
+        })
+    }
+
+    /// Stores `source`, which was made from `base`, the database's newest catalog so far.
+    fn store(&self, source: &Arc<Source>, base: Option<&Source>) {
+        let catalog = &source.catalog;
+        let snapshot = match base {
+            Some(base) if source.read_at < base.read_at => Snapshot::Older,
+            Some(base) => {
+                self.forget_outdated(&base.catalog, catalog);
+                Snapshot::Newest
+            }
+            None => Snapshot::Newest,
+        };
+        let capacity = share_of_memory(MEMORY_DIVISOR, MAXIMUM_BYTES.get());
+        let bytes = source.bytes.min(capacity / ENTRY_DIVISOR);
+        self.sources.insert((catalog.database, snapshot), Arc::clone(source), bytes, capacity);
+    }
+
+    /// Removes the catalogs of dropped databases, and the older catalog that was made from `old`. That
+    /// one would become expensive to compare with the newest.
+    fn forget_outdated(&self, old: &Catalog, new: &Catalog) {
+        self.sources.remove(&(new.database, Snapshot::Older));
+        if new.database != BOOTSTRAP_DATABASE {
+            return;
+        }
+        for oid in new.changed_since(old) {
+            if old.database_by_oid(oid).is_some() && new.database_by_oid(oid).is_none() {
+                self.sources.remove(&(oid, Snapshot::Newest));
+                self.sources.remove(&(oid, Snapshot::Older));
+            }
+        }
+    }
+}
+
+/// The catalog of `postgres`, from which that of any other `database` takes roles and databases.
+fn first_catalog(
+    services: &Services,
+    database: Oid,
+    tau: Timestamp,
+) -> SqlResult<Option<Arc<Catalog>>> {
+    (database != BOOTSTRAP_DATABASE).then(|| services.catalog_at(tau)).transpose()
+}
+
+/// Builds the `wanted` catalog, from any snapshot `base` of its database.
+fn build(services: &Services, wanted: Wanted<'_>, base: Option<&Source>) -> SqlResult<Arc<Source>> {
+    // Even without `base`, this starts the log in time for the next refresh.
+    let since = base.map_or(wanted.tau, |base| base.read_at.min(wanted.tau));
+    let start = key_prefix(wanted.database);
+    let changed = services.shared.descriptors.changed_since(services, since, &start)?;
+    Source::build(services, wanted, base, changed)
 }
 
 /// The successive catalogs of one database, for a reader of commits. Once that reader has been behind,
 /// they are built apart from the cache, so that they neither block nor displace the sessions' loads.
 #[derive(Default)]
-pub struct CatalogHistory(Option<Source>);
+pub struct CatalogHistory {
+    own: Option<Arc<Source>>,
+    /// The catalog of `postgres`, if the database is another one.
+    first: Option<Arc<Source>>,
+}
 
 impl CatalogHistory {
     /// The catalog as of `tau`. `written` has the descriptor keys that have changed since the
@@ -74,20 +129,26 @@ impl CatalogHistory {
         tau: Timestamp,
         written: BTreeSet<Bytes>,
     ) -> SqlResult<Arc<Catalog>> {
-        if self.0.is_none() && services.storage.catalog_changed_at() <= tau {
+        if self.own.is_none() && services.storage.catalog_changed_at() <= tau {
             return services.catalog_of(database, tau);
         }
-        let mut changed = Some(written);
-        if self.0.is_none() {
-            let mut sources = crate::services::interruptible::lock(&services.catalogs.sources)?;
-            sources.changes.update(&*services.storage);
-            self.0 = sources.last.get(&database).cloned().flatten();
-            let keys =
-                self.0.as_ref().and_then(|last| sources.changes.since(last.read_at.min(tau)));
-            changed = keys.map(|keys| keys.into_iter().cloned().collect());
-        }
-        let changed = changed.as_ref().map(|keys| keys.iter().collect());
-        services.rebuild(&mut self.0, changed, database, tau, tau)
+        let next = |last: Option<&Source>, database: Oid, first: Option<&Catalog>| {
+            let wanted = Wanted { database, tau, version: tau, first };
+            if last.is_none() {
+                let newest = services.catalogs.sources.peek(&(database, Snapshot::Newest));
+                return build(services, wanted, newest.as_deref());
+            }
+            let start = key_prefix(database);
+            let keys = written.iter().filter(|key| key.starts_with(&start)).cloned().collect();
+            Source::build(services, wanted, last, Some(keys))
+        };
+        let first = (database != BOOTSTRAP_DATABASE)
+            .then(|| next(self.first.as_deref(), BOOTSTRAP_DATABASE, None))
+            .transpose()?;
+        let own = next(self.own.as_deref(), database, first.as_ref().map(|first| &*first.catalog))?;
+        let catalog = Arc::clone(&own.catalog);
+        *self = CatalogHistory { own: Some(own), first };
+        Ok(catalog)
     }
 }
 
@@ -103,10 +164,16 @@ impl Services {
     pub fn apply_present_access(&self, catalog: &mut Arc<Catalog>, age: Age) -> SqlResult<()> {
         if self.has_newer_access(catalog) {
             let present = self.latest_catalog(catalog.database)?;
-            *catalog = Arc::new(match age {
-                Age::Now => catalog.with_access_changes(&present),
-                Age::At(_) | Age::AtMost(_) => catalog.with_access_of(&present),
-            });
+            *catalog = match age {
+                Age::Now => Arc::new(catalog.with_access_changes(&present)),
+                Age::At(_) | Age::AtMost(_) => {
+                    let older = self.catalogs.sources.peek(&(catalog.database, Snapshot::Older));
+                    match older.filter(|older| Arc::ptr_eq(&older.catalog, catalog)) {
+                        Some(older) => older.with_access_of(&present),
+                        None => Arc::new(catalog.with_access_of(&present)),
+                    }
+                }
+            };
         }
         Ok(())
     }
@@ -138,102 +205,52 @@ impl Services {
 
     /// The catalog of a database as of `tau`. Storage must have reached `tau`.
     pub fn catalog_of(&self, database: Oid, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
-        let changed = self.storage.catalog_changed_at();
-        let is_wanted = |known: &Catalog| known.version == changed && known.database == database;
-        if changed <= tau {
-            let known = self.catalogs.recent.lock();
-            if let Some(found) = known.iter().find(|known| is_wanted(known)) {
-                return Ok(Arc::clone(found));
-            }
+        let (cache, version) = (&self.catalogs, self.storage.catalog_changed_at().min(tau));
+        if let Some(found) = cache.find(database, version) {
+            return Ok(found);
         }
-        let loaded = self.load_catalog(database, tau, changed.min(tau))?;
-        if changed <= tau {
-            let mut known = self.catalogs.recent.lock();
-            known.retain(|one| !is_wanted(one));
-            known.push_front(Arc::clone(&loaded));
-            let mut of_database = 0;
-            known.retain(|one| {
-                of_database += usize::from(one.database == database);
-                one.database != database || of_database <= KEPT_CATALOGS.get()
-            });
-            known.truncate(MAXIMUM_KEPT_CATALOGS.get());
+        let first = first_catalog(self, database, tau)?;
+        let _loading = interruptible::lock(&cache.loading)?;
+        if let Some(found) = cache.find(database, version) {
+            return Ok(found);
         }
-        Ok(loaded)
+        let newest = cache.sources.peek(&(database, Snapshot::Newest));
+        let wanted = Wanted { database, tau, version, first: first.as_deref() };
+        let source = build(self, wanted, newest.as_deref())?;
+        cache.store(&source, newest.as_deref());
+        Ok(Arc::clone(&source.catalog))
     }
 
-    /// The catalogs of all databases, for cluster-wide background work.
+    /// As [`Services::catalog_of`], for work that visits many databases once. It does not displace the
+    /// catalogs that sessions use.
+    pub fn visit_catalog(&self, database: Oid, tau: Timestamp) -> SqlResult<Arc<Catalog>> {
+        if database == BOOTSTRAP_DATABASE
+            || self.catalogs.sources.peek(&(database, Snapshot::Newest)).is_some()
+        {
+            return self.catalog_of(database, tau);
+        }
+        metrics::counter!("quorate_catalog_loads_total").increment(1);
+        let scan = |start| self.rows_with_prefix(start, tau);
+        let catalog = self.catalog_at(tau)?.load_other(database, scan)?;
+        catalog.map(Arc::new).ok_or_else(crate::errors::no_such_database)
+    }
+
+    /// The catalogs of all databases. Periodic work must use [`Services::with_relations`] instead.
     pub fn all_catalogs(&self, tau: Timestamp) -> SqlResult<Vec<Arc<Catalog>>> {
         let first = self.catalog_at(tau)?;
         let others = first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE);
-        let others = others.map(|database| self.catalog_of(database.oid, tau));
+        let others = others.map(|database| self.visit_catalog(database.oid, tau));
         std::iter::once(Ok(Arc::clone(&first))).chain(others).collect()
     }
 
-    fn load_catalog(
+    /// Calls `work`, which must not wait, with the relations of all databases as of the watermark.
+    pub(crate) fn with_relations<T>(
         &self,
-        database: Oid,
-        tau: Timestamp,
-        version: Timestamp,
-    ) -> SqlResult<Arc<Catalog>> {
-        let mut sources = crate::services::interruptible::lock(&self.catalogs.sources)?;
-        let Sources { last, changes } = &mut *sources;
-        if last.len() >= MAXIMUM_KEPT_CATALOGS.get() && !last.contains_key(&database) {
-            last.clear();
-        }
-        let source = last.entry(database).or_default();
-        if let Some(source) = source.as_ref().filter(|source| source.catalog.version == version) {
-            return Ok(Arc::clone(&source.catalog));
-        }
-        changes.update(&*self.storage);
-        let changed = source.as_ref().and_then(|source| changes.since(source.read_at.min(tau)));
-        self.rebuild(source, changed, database, tau, version)
-    }
-
-    /// Replaces `last` by the catalog as of `tau`. `changed` includes the descriptor keys in which the
-    /// two differ; without it, all descriptors are read.
-    fn rebuild(
-        &self,
-        last: &mut Option<Source>,
-        changed: Option<BTreeSet<&Bytes>>,
-        database: Oid,
-        tau: Timestamp,
-        version: Timestamp,
-    ) -> SqlResult<Arc<Catalog>> {
-        let source = last.as_ref();
-        let mut prefixes = vec![cluster_descriptors()];
-        prefixes.extend((database != BOOTSTRAP_DATABASE).then(|| own_rows(database)[0].clone()));
-        let (mut before, mut after) = (Vec::new(), Vec::new());
-        let stored =
-            |(key, value): (&Bytes, &Bytes)| StoredRow { key: key.clone(), value: value.clone() };
-        if let Some((source, keys)) = source.zip(changed) {
-            for key in
-                keys.into_iter().filter(|key| prefixes.iter().any(|one| key.starts_with(one)))
-            {
-                before.extend(source.rows.get_key_value(key).map(stored));
-                after.extend(self.read_row(key, tau)?.map(|value| stored((key, &value))));
-            }
-        } else {
-            before.extend(source.into_iter().flat_map(|source| &source.rows).map(stored));
-            for prefix in prefixes {
-                after.extend(self.rows_with_prefix(prefix, tau)?);
-            }
-            after.sort_by(|left, right| left.key.cmp(&right.key));
-        }
-        let catalog = match source
-            .and_then(|source| source.catalog.refresh(version, &before, &after))
-        {
-            Some(refreshed) => Some(refreshed),
-            None => Catalog::load(version, database, |start| self.rows_with_prefix(start, tau))?,
-        };
-        let catalog = Arc::new(catalog.ok_or_else(errors::no_such_database)?);
-        if !catalog.unreadable().is_empty() {
-            tracing::error!(database, objects = ?catalog.unreadable(), "catalog entries are unreadable");
-        }
-        let mut rows = last.take().map(|source| source.rows).unwrap_or_default();
-        before.iter().for_each(|row| drop(rows.remove(&row.key)));
-        rows.extend(after.into_iter().map(|row| (row.key, row.value)));
-        *last = Some(Source { catalog: Arc::clone(&catalog), rows, read_at: tau });
-        Ok(catalog)
+        work: impl FnOnce(&mut AllRelations) -> T,
+    ) -> SqlResult<T> {
+        let mut relations = interruptible::lock(&self.catalogs.relations)?;
+        relations.update(self)?;
+        Ok(work(&mut relations))
     }
 
     /// The stored descriptors of one database, without the shared objects.

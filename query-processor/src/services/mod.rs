@@ -6,6 +6,7 @@
 //! clients instead. Callers do not know which implementation they use.
 
 pub(crate) mod advisory;
+pub(crate) mod byte_cache;
 pub(crate) mod catalogs;
 pub mod commit;
 mod deadlocks;
@@ -52,6 +53,7 @@ use types::{SqlError, SqlResult, sqlstate};
 use crate::admission::Admission;
 use crate::errors;
 use crate::services::advisory::{AdvisoryLocks, LockService};
+use crate::services::catalogs::changes::{DescriptorLog, LocalDescriptorLog};
 use crate::services::catalogs::{CatalogCache, CentroidCache};
 use crate::services::commit::reservations::Reservations;
 use crate::services::diagnosis::Diagnosis;
@@ -111,6 +113,7 @@ pub(crate) struct SharedServices {
     pub temporary_rows: Arc<dyn TemporaryRowService>,
     pub monitor: Arc<dyn Monitor>,
     pub cluster: Arc<dyn Broadcast>,
+    pub descriptors: Arc<dyn DescriptorLog>,
 }
 
 impl SharedServices {
@@ -127,6 +130,7 @@ impl SharedServices {
             temporary_rows,
             monitor: Arc::new(LocalMonitor::default()),
             cluster: Arc::new(LocalBroadcast),
+            descriptors: Arc::new(LocalDescriptorLog::default()),
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Node-wide monitoring state: sessions, recent commits, usage counters and changed rows.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use catalog::SessionActivity;
+use catalog::{BOOTSTRAP_DATABASE, SessionActivity};
 use protocol::key::DESCRIPTOR_TABLE;
 use protocol::transaction::CommitRequest;
 use protocol::{TableId, TransactionId};
@@ -11,7 +12,7 @@ use types::{Datum, Oid, Row};
 use crate::admission::UsageByRole;
 use crate::services::commit::history::SubmittedCommit;
 use crate::services::{Services, diagnosis, micros_of};
-use crate::statistics::changes::ChangeCounts;
+use crate::statistics::changes::{ChangeCounts, Follower};
 use crate::statistics::conflicts::Conflict;
 use crate::statistics::database::Counter;
 use crate::statistics::trace::Origin;
@@ -44,6 +45,9 @@ pub trait Monitor: Send + Sync {
     /// Counts the rows that a submitted commit writes.
     fn count_changed_rows(&self, request: &CommitRequest);
 
+    /// The tables that were written through this node since the last call for `follower`.
+    fn take_written_tables(&self, follower: Follower) -> HashSet<TableId>;
+
     /// The caller must call [`Monitor::commit_decided`] later, and add a result of `Some` to the
     /// history of commits.
     fn commit_submitted(
@@ -71,18 +75,21 @@ pub struct LocalMonitor {
 /// Reads of the catalog count for the first database.
 fn collect_page_reads(services: &Services) {
     // After an error, the counts stay in storage until the next call.
-    let Ok(catalogs) = services.all_catalogs(services.storage.watermark()) else { return };
-    for row in services.node.system_rows("new_page_reads").unwrap_or_default() {
-        if let [Datum::Oid(table), Datum::Int8(hits), Datum::Int8(loads)] = row[..]
-            && let Some(catalog) = catalogs.iter().find(|catalog| {
-                table == DESCRIPTOR_TABLE.0 || catalog.relation_of_table(TableId(table)).is_some()
-            })
-        {
-            let counters = services.usage.database(catalog.database);
-            counters.add(Counter::PageHits, hits.cast_unsigned());
-            counters.add(Counter::PagesLoaded, loads.cast_unsigned());
+    let _ = services.with_relations(|relations| {
+        let database_of = |table: TableId| match table {
+            DESCRIPTOR_TABLE => Some(BOOTSTRAP_DATABASE),
+            table => relations.by_table(table).map(|relation| relation.database),
+        };
+        for row in services.node.system_rows("new_page_reads").unwrap_or_default() {
+            if let [Datum::Oid(table), Datum::Int8(hits), Datum::Int8(loads)] = row[..]
+                && let Some(database) = database_of(TableId(table))
+            {
+                let counters = services.usage.database(database);
+                counters.add(Counter::PageHits, hits.cast_unsigned());
+                counters.add(Counter::PagesLoaded, loads.cast_unsigned());
+            }
         }
-    }
+    });
 }
 
 impl Monitor for LocalMonitor {
@@ -134,6 +141,10 @@ impl Monitor for LocalMonitor {
 
     fn count_changed_rows(&self, request: &CommitRequest) {
         self.changes.count(request);
+    }
+
+    fn take_written_tables(&self, follower: Follower) -> HashSet<TableId> {
+        self.changes.take_written(follower)
     }
 
     fn commit_submitted(

@@ -1,63 +1,42 @@
-//! The storage of the plan cache: a map of shared values that is bounded in bytes, and evicts the
-//! least recently used ones.
+//! The storage of the plan cache: shared values of any type, in a cache that is bounded in bytes.
 
 use std::any::Any;
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use limits::shared::Mutex;
+use protocol::splitmix::mix;
 use protocol::threshold::Threshold;
 
-use crate::governor::counted_map::CountedMap;
+use crate::services::byte_cache::{ByteCache, share_of_memory};
 
 const MAXIMUM_BYTES: Threshold = Threshold::new(256 << 20, (256 << 10)..=(2 << 20));
 /// The cache takes at most this part of the node's memory.
 const MEMORY_DIVISOR: usize = 16;
 /// One entry takes at most this part of the cache.
 const ENTRY_DIVISOR: usize = 8;
-/// The memory of an entry besides its key and what its value has allocated.
-const ENTRY_BYTES: usize = 512;
 /// The most keys that [`PlanCache::recurs`] remembers.
 const MAXIMUM_SEEN: usize = 28_000;
 
 type Value = Arc<dyn Any + Send + Sync>;
 
-struct Entry {
-    value: Value,
-    bytes: usize,
-    /// The cache's `clock` at the last use.
-    used_at: AtomicU64,
-}
-
 /// The statements, plans and compiled functions that the sessions of a process share.
 #[derive(Default)]
 pub struct PlanCache {
-    entries: CountedMap<Box<[u8]>, Entry>,
-    bytes: AtomicUsize,
-    /// Counts insertions, so that a hit usually writes nothing.
-    clock: AtomicU64,
-    evicting: Mutex<()>,
+    entries: ByteCache<Box<[u8]>, Value>,
     /// The hashes of the keys that were recently given to [`PlanCache::recurs`].
     seen: Mutex<HashSet<u64>>,
 }
 
 fn capacity() -> usize {
-    let share = MAXIMUM_BYTES.get().min(limits::Budget::installed().node_bytes / MEMORY_DIVISOR);
-    if limits::memory_is_short() { share / 4 } else { share }
+    share_of_memory(MEMORY_DIVISOR, MAXIMUM_BYTES.get())
 }
 
 impl PlanCache {
     /// The value of `key`, if it has the type `T`.
     pub(crate) fn get<T: Any + Send + Sync>(&self, key: &[u8]) -> Option<Arc<T>> {
-        let entries = self.entries.held();
-        let entry = entries.get(key)?;
-        let now = self.clock.load(Ordering::Relaxed);
-        if entry.used_at.load(Ordering::Relaxed) != now {
-            entry.used_at.store(now, Ordering::Relaxed);
-        }
-        Arc::clone(&entry.value).downcast().ok()
+        self.entries.get(key)?.downcast().ok()
     }
 
     /// Whether this was recently asked about the same key. Statements that run only once are many, and
@@ -65,11 +44,12 @@ impl PlanCache {
     pub(crate) fn recurs(&self, key: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
-        let mut seen = self.seen.lock();
-        if seen.len() == MAXIMUM_SEEN {
-            seen.clear();
+        let (hash, mut seen) = (hasher.finish(), self.seen.lock());
+        if seen.len() >= MAXIMUM_SEEN {
+            // Forget an eighth of the keys, and other ones each time.
+            seen.retain(|known| !mix(known ^ hash).is_multiple_of(8));
         }
-        !limits::uncharged(|| seen.insert(hasher.finish()))
+        !limits::uncharged(|| seen.insert(hash))
     }
 
     /// Stores a value for which the running statement has allocated `bytes`. The statement is then
@@ -96,11 +76,8 @@ impl PlanCache {
             return false;
         }
         limits::release(bytes);
-        limits::uncharged(|| {
-            let entry = self.counted_entry(value, largest.min(key.len() + bytes + held));
-            self.forget(self.entries.held().insert(key.into(), entry));
-            self.evict_if_full(capacity);
-        });
+        let bytes = largest.min(key.len() + bytes + held);
+        limits::uncharged(|| self.entries.insert(key.into(), value, bytes, capacity));
         true
     }
 
@@ -117,61 +94,18 @@ impl PlanCache {
             return value;
         }
         let stored: Value = limits::uncharged(|| {
-            let new = || self.counted_entry(Arc::<T>::clone(&value), key.len() + bytes);
-            let stored =
-                Arc::clone(&self.entries.held().entry(key.into()).or_insert_with(new).value);
-            self.evict_if_full(capacity);
-            stored
+            self.entries.get_or_insert(
+                key.into(),
+                Arc::<T>::clone(&value),
+                key.len() + bytes,
+                capacity,
+            )
         });
         let Ok(stored) = stored.downcast::<T>() else { return value };
         if Arc::ptr_eq(&stored, &value) {
             limits::release(bytes);
         }
         stored
-    }
-
-    /// A new entry, whose size is added to the cache's.
-    fn counted_entry(&self, value: Value, bytes: usize) -> Entry {
-        let bytes = ENTRY_BYTES + bytes;
-        let used_at = (self.clock.fetch_add(1, Ordering::Relaxed) + 1).into();
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        Entry { value, bytes, used_at }
-    }
-
-    fn evict_if_full(&self, capacity: usize) {
-        if self.bytes.load(Ordering::Relaxed) > capacity {
-            self.shrink_to(capacity / 8 * 7);
-        }
-    }
-
-    fn forget(&self, removed: impl IntoIterator<Item = Entry>) {
-        for entry in removed {
-            self.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
-        }
-    }
-
-    fn shrink_to(&self, wanted: usize) {
-        let Some(_only) = self.evicting.try_lock() else { return };
-        let used_at = |entry: &Entry| entry.used_at.load(Ordering::Relaxed);
-        let mut ages: Vec<_> =
-            self.entries.held().iter().map(|one| (used_at(&one), one.bytes)).collect();
-        ages.sort_unstable_by(|left, right| right.cmp(left));
-        let mut kept = 0;
-        let is_beyond = |(_, bytes): &(u64, usize)| {
-            kept += bytes;
-            kept > wanted
-        };
-        let Some((newest, _)) = ages.into_iter().find(is_beyond) else { return };
-        // The values are dropped after the map's locks have been released.
-        let mut removed = Vec::new();
-        self.entries.held().retain(|_, entry| {
-            let is_kept = used_at(entry) > newest;
-            if !is_kept {
-                self.bytes.fetch_sub(entry.bytes, Ordering::Relaxed);
-                removed.push(Arc::clone(&entry.value));
-            }
-            is_kept
-        });
     }
 }
 
@@ -180,15 +114,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_cache_stays_within_its_capacity_and_keeps_what_is_used() {
+    fn plan_cache_refuses_a_value_that_would_displace_many_others() {
         const CAPACITY: usize = 100_000;
         let cache = PlanCache::default();
-        for number in 0..1_000_u32 {
-            cache.insert_within(&number.to_be_bytes(), Arc::new(number), (1_000, 0), CAPACITY);
-            assert_eq!(cache.get::<u32>(&[0; 4]).as_deref(), Some(&0));
-            assert!(cache.bytes.load(Ordering::Relaxed) <= CAPACITY);
-        }
-        assert!(cache.get::<u32>(&1_u32.to_be_bytes()).is_none());
         assert!(!cache.insert_within(b"large", Arc::new(1_u32), (CAPACITY / 4, 0), CAPACITY));
         assert!(cache.get::<u32>(b"large").is_none());
     }
@@ -198,7 +126,6 @@ mod tests {
         let cache = PlanCache::default();
         for value in 1..=2_u32 {
             assert_eq!(*cache.get_or_insert(b"key", Arc::new(value), 10), 1);
-            assert_eq!(cache.bytes.load(Ordering::Relaxed), ENTRY_BYTES + 13);
         }
     }
 
@@ -209,7 +136,7 @@ mod tests {
         for key in 0..100_u8 {
             assert!(cache.insert_within(&[key], Arc::new(key), (10, CAPACITY / 4), CAPACITY));
         }
-        assert!(cache.entries.held().len() <= ENTRY_DIVISOR);
+        assert!(cache.entries.keys().len() <= ENTRY_DIVISOR);
         assert!(cache.get::<u8>(&[99]).is_some());
     }
 }

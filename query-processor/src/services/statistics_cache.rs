@@ -6,24 +6,27 @@
 //! ```
 //!
 //! A *stamp* identifies the ANALYZE that produced the statistics. Every [`AGE`] the node compares
-//! the cached stamps with the stored ones, and evicts what another node has analyzed since. The
-//! *epoch* counts such changes and invalidates cached plans. A query processor process has its own
-//! cache, and compares it whenever the node's *version* rises.
+//! the stamps that have changed with the cached ones, and evicts what another node has analyzed since. The
+//! *epoch* counts such changes and makes cached plans check their statistics. A query processor process
+//! has its own cache, and compares all of it whenever the node's epoch rises.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{BufMut, Bytes};
+use catalog::databases::trailing_oid;
+use limits::shared::Mutex;
 use planner::Statistics;
-use protocol::Timestamp;
-use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, STATISTICS_TABLE, SystemIndex, prefix};
-use protocol::storage::StoredRow;
+use protocol::key::{PRIMARY_INDEX, STATISTICS_TABLE, SystemIndex, prefix};
+use protocol::storage::ChangeWatch;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlResult};
 
-use crate::governor::counted_map::CountedMap;
+use crate::errors;
 use crate::services::Services;
+use crate::services::byte_cache::{ByteCache, share_of_memory};
 use crate::statistics::analyzed::{Analyzed, Cause, decode, encode};
 use crate::statistics::growth::{Table, TableGrowth};
 
@@ -33,18 +36,25 @@ pub const AGE: Duration = Duration::from_secs(10);
 /// The statistics of a relation that is in no catalog are kept for this long after its ANALYZE,
 /// because the transaction that creates the relation may still be open.
 const UNCOMMITTED_MICROSECONDS: i64 = 3_600_000_000;
+/// The cache takes at most this part of the node's memory.
+const MEMORY_DIVISOR: usize = 16;
+/// The estimated memory of statistics for each byte that they take in storage.
+const BYTES_PER_STORED_BYTE: usize = 6;
+/// The number of stamps that are read at a time.
+const BATCH_STAMPS: usize = 1_000;
 
 /// This process's cache of planner statistics.
 #[derive(Default)]
 pub struct StatisticsCache {
     /// The cached statistics by relation. The value is `None` for a relation that has no
     /// statistics.
-    known: CountedMap<Oid, Option<Arc<Analyzed>>>,
+    known: ByteCache<Oid, Option<Arc<Analyzed>>>,
     epoch: AtomicU64,
-    /// A checksum of the stored stamps at the last comparison.
-    checksum: AtomicU64,
-    /// How many comparisons have found another checksum.
-    stored_changes: AtomicU64,
+    /// Reports the stamps that change. Only the node has it, from its first comparison on.
+    watch: Mutex<Option<Arc<dyn ChangeWatch>>>,
+    /// With a `watch`, the relations that were cached since the last comparison. Their statistics may
+    /// have been read before a change that this comparison has seen.
+    unverified: Mutex<Option<BTreeSet<Oid>>>,
     pub growth: TableGrowth,
 }
 
@@ -54,31 +64,44 @@ fn key(index: u16, relation: Oid) -> Bytes {
     key.into()
 }
 
-impl StatisticsCache {
-    /// Rises whenever cached statistics change.
-    pub fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Relaxed)
-    }
+fn stamp_key(relation: Oid) -> Bytes {
+    key(SystemIndex::StatisticsStamps.number(), relation)
+}
 
-    /// Rises whenever stored statistics are seen to change, even those that this process has not cached.
-    pub fn version(&self) -> u64 {
-        self.epoch() + self.stored_changes.load(Ordering::Acquire)
+fn capacity() -> usize {
+    share_of_memory(MEMORY_DIVISOR, usize::MAX)
+}
+
+impl StatisticsCache {
+    /// Rises whenever statistics are seen to change, even those that this process has not cached.
+    pub fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Acquire)
     }
 
     pub fn of(&self, services: &Services, relation: Oid) -> Option<Arc<Analyzed>> {
-        if let Some(known) = self.known.held().get(&relation) {
-            return known.clone();
+        if let Some(known) = self.known.get(&relation) {
+            return known;
         }
-        let found = match read(services, relation) {
-            Ok(found) => found.map(Arc::new),
+        let (found, stored_bytes) = match read(services, relation) {
+            Ok(Some((found, stored_bytes))) => (Some(Arc::new(found)), stored_bytes),
+            Ok(None) => (None, 0),
             // Log the error and plan without statistics, instead of failing the statement.
             Err(error) => {
                 tracing::warn!(%error, relation, "could not read statistics");
-                None
+                (None, 0)
             }
         };
         // An ANALYZE that ended during the read has cached newer statistics.
-        self.known.held().entry(relation).or_insert(found).clone()
+        let bytes = stored_bytes * BYTES_PER_STORED_BYTE;
+        let known = self.known.get_or_insert(relation, found, bytes, capacity());
+        self.note_cached(relation);
+        known
+    }
+
+    fn note_cached(&self, relation: Oid) {
+        if let Some(unverified) = &mut *self.unverified.lock() {
+            unverified.insert(relation);
+        }
     }
 
     /// Stores the result of an ANALYZE, and waits for the commit. Returns `false` if the result of
@@ -112,56 +135,75 @@ impl StatisticsCache {
             })
             .await?;
         let is_stored = Arc::ptr_eq(&analyzed.statistics, &statistics);
-        self.known.held().insert(relation, Some(Arc::new(analyzed)));
+        let bytes = encode(&analyzed).len() * BYTES_PER_STORED_BYTE;
+        self.known.insert(relation, Some(Arc::new(analyzed)), bytes, capacity());
+        self.note_cached(relation);
         self.growth.forget(relation);
-        self.epoch.fetch_add(1, Ordering::Relaxed);
+        self.epoch.fetch_add(1, Ordering::Release);
         Ok(is_stored)
     }
 
-    /// Evicts the cached statistics whose version stamp differs from the stored one. Returns the
-    /// relations that have stored statistics.
-    pub fn compare(&self, services: &Services) -> SqlResult<Vec<Oid>> {
-        let mut stored = std::collections::HashMap::new();
-        for row in
-            rows(services, SystemIndex::StatisticsStamps.number(), services.storage.watermark())?
-        {
-            let (mut relation, mut stamp) = (&row.key[PREFIX_BYTES..], &row.value[..]);
-            if relation.len() == 4 && stamp.len() == 8 {
-                stored.insert(relation.get_u32(), stamp.get_u64());
+    /// Evicts the cached statistics whose stamp differs from the stored one. Returns the relations whose
+    /// stored statistics have changed since the last call, if these are known.
+    pub fn compare(&self, services: &Services) -> SqlResult<Option<Vec<Oid>>> {
+        let storage = &services.storage;
+        // The watch is put back only on success, so that the comparison after an error is complete.
+        let mut watch = self.watch.lock().take();
+        let mut relations = self.unverified.lock().as_mut().map(std::mem::take).unwrap_or_default();
+        let keys = watch.as_ref().and_then(|watch| watch.take(storage.watermark()));
+        let changed: Option<Vec<Oid>> =
+            keys.map(|keys| keys.iter().map(|key| trailing_oid(key)).collect());
+        if let Some(changed) = &changed {
+            relations.extend(changed);
+        } else {
+            watch = storage.watch(stamp_key(0), stamp_key(Oid::MAX));
+            *self.unverified.lock() = watch.is_some().then(BTreeSet::new);
+            relations.extend(self.known.keys());
+        }
+        let mut has_changed = changed.is_none();
+        for batch in Vec::from_iter(relations).chunks(BATCH_STAMPS) {
+            let keys: Vec<Bytes> = batch.iter().copied().map(stamp_key).collect();
+            let stamps =
+                storage.multi_get(&keys, storage.watermark()).map_err(errors::from_read)?;
+            for (relation, stored) in batch.iter().zip(stamps) {
+                let stored =
+                    stored.and_then(|stamp| stamp.first_chunk().copied()).map(u64::from_be_bytes);
+                let cached = self.known.peek(relation).map(|known| known.map(|known| known.stamp));
+                if cached != Some(stored) {
+                    self.known.remove(relation);
+                    self.growth.forget(*relation);
+                    has_changed = true;
+                }
             }
         }
-        let checksum = stored.values().fold(0, |sum: u64, stamp| sum.wrapping_add(*stamp));
-        if self.checksum.swap(checksum, Ordering::Relaxed) != checksum {
-            self.stored_changes.fetch_add(1, Ordering::Release);
-        }
-        let mut has_evicted = false;
-        self.known.held().retain(|relation, known| {
-            let is_same = known.as_ref().map(|known| known.stamp) == stored.get(relation).copied();
-            if !is_same {
-                self.growth.forget(*relation);
-                has_evicted = true;
-            }
-            is_same
-        });
-        if has_evicted {
-            self.epoch.fetch_add(1, Ordering::Relaxed);
-        }
-        Ok(stored.into_keys().collect())
+        self.epoch.fetch_add(has_changed.into(), Ordering::Release);
+        *self.watch.lock() = watch;
+        Ok(changed)
     }
 
-    /// Deletes the statistics of relations that are in no catalog, unless they are recent.
-    pub async fn remove(&self, services: &Services, missing: Vec<Oid>) -> SqlResult<()> {
+    /// Deletes the statistics of relations that are in no catalog, unless they are recent or the cluster
+    /// is a standby. Returns the relations that still have statistics.
+    pub async fn remove(
+        &self,
+        services: &Services,
+        missing: &BTreeSet<Oid>,
+    ) -> SqlResult<BTreeSet<Oid>> {
         let recent = services.now() - UNCOMMITTED_MICROSECONDS;
-        let mut relations = Vec::new();
-        for relation in missing {
-            self.known.held().remove(&relation);
-            if read(services, relation)?.is_none_or(|stored| stored.times.last < recent) {
-                relations.push(relation);
+        let (mut relations, mut kept) = (Vec::new(), BTreeSet::new());
+        for &relation in missing {
+            self.known.remove(&relation);
+            if !is_analyzed(services, relation)? {
+                continue;
             }
-            tokio::task::yield_now().await;
+            let is_old =
+                read(services, relation)?.is_none_or(|(stored, _)| stored.times.last < recent);
+            match is_old && !services.node.is_standby() {
+                true => relations.push(relation),
+                false => kept.extend([relation]),
+            }
         }
         if relations.is_empty() {
-            return Ok(());
+            return Ok(kept);
         }
         let remove =
             |index, relation| Write { key: key(index, relation), value: None, class: None };
@@ -176,15 +218,25 @@ impl StatisticsCache {
                 };
                 Ok((relations.iter().flat_map(of).collect(), ()))
             })
-            .await
+            .await?;
+        Ok(kept)
     }
 }
 
-fn rows(services: &Services, index: u16, tau: Timestamp) -> SqlResult<Vec<StoredRow>> {
-    services.rows_with_prefix(prefix(STATISTICS_TABLE, index).to_vec(), tau)
+/// Whether the relation has stored statistics.
+pub fn is_analyzed(services: &Services, relation: Oid) -> SqlResult<bool> {
+    Ok(services.read_row(&stamp_key(relation), services.storage.watermark())?.is_some())
 }
 
-fn read(services: &Services, relation: Oid) -> SqlResult<Option<Analyzed>> {
+/// All relations that have stored statistics.
+pub fn analyzed_relations(services: &Services) -> SqlResult<Vec<Oid>> {
+    let start = SystemIndex::StatisticsStamps.prefix().to_vec();
+    let rows = services.rows_with_prefix(start, services.storage.watermark())?;
+    Ok(rows.iter().map(|row| trailing_oid(&row.key)).collect())
+}
+
+/// The stored statistics of a relation, and their size in storage.
+fn read(services: &Services, relation: Oid) -> SqlResult<Option<(Analyzed, usize)>> {
     let stored = services.read_row(&key(PRIMARY_INDEX, relation), services.storage.watermark())?;
-    Ok(stored.and_then(|bytes| decode(&bytes)))
+    Ok(stored.and_then(|bytes| Some((decode(&bytes)?, bytes.len()))))
 }

@@ -110,6 +110,14 @@ impl Services {
         self.tasks.runtime.spawn(Box::pin(work) as futures::future::BoxFuture<'static, ()>);
     }
 
+    /// Runs a background job on a thread of its own, so that its computations and reads do not delay
+    /// the runtime's workers, which also run Raft.
+    pub fn spawn_job(&self, job: impl Future<Output = ()> + Send + 'static) {
+        let (runtime, job) =
+            (self.tasks.runtime.clone(), Box::pin(job) as futures::future::BoxFuture<'static, ()>);
+        self.tasks.runtime.spawn_blocking(move || runtime.block_on(job));
+    }
+
     /// Blocks a statement's thread until `future` completes. If the thread is a tokio worker, tokio
     /// first moves its other tasks to another thread.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {

@@ -1,8 +1,12 @@
-//! Counts the rows written to each table, to trigger auto-analyze.
+//! Counts the rows written to each table, to trigger auto-analyze and the maintenance of vector
+//! indexes.
 //!
 //! Each node counts only its own commits. With n writing nodes, an ANALYZE can therefore take n
 //! times as many changes, but no election is needed.
 
+use std::collections::HashSet;
+
+use limits::shared::Mutex;
 use protocol::TableId;
 use protocol::key::{
     FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, table_of,
@@ -17,10 +21,28 @@ fn is_counted(table: TableId) -> bool {
     (FIRST_USER_TABLE..FIRST_TEMPORARY_TABLE).contains(&table.0)
 }
 
+/// A background job that visits the tables that were written.
+#[derive(Clone, Copy)]
+pub enum Follower {
+    Analyze,
+    VectorIndexes,
+}
+
+const FOLLOWERS: usize = 2;
+
+#[derive(Default)]
+struct Count {
+    rows: u64,
+    /// For each [`Follower`], whether the table is in its list.
+    is_listed: [bool; FOLLOWERS],
+}
+
 /// Rows written through this node to each table since its last ANALYZE.
 #[derive(Default)]
 pub struct ChangeCounts {
-    changes: CountedMap<TableId, u64>,
+    changes: CountedMap<TableId, Count>,
+    /// For each [`Follower`], the tables that were written since it last asked.
+    written: [Mutex<HashSet<TableId>>; FOLLOWERS],
 }
 
 impl ChangeCounts {
@@ -47,19 +69,44 @@ impl ChangeCounts {
     }
 
     fn add_changes(&self, run: Option<(TableId, u64)>) {
-        if let Some((table, rows)) = run {
-            *self.changes.held().entry(table).or_default() += rows;
+        let Some((table, rows)) = run else { return };
+        let was_listed = {
+            let changes = self.changes.held();
+            let mut count = changes.entry(table).or_default();
+            count.rows += rows;
+            std::mem::replace(&mut count.is_listed, [true; FOLLOWERS])
+        };
+        for (written, _) in
+            self.written.iter().zip(was_listed).filter(|(_, was_listed)| !was_listed)
+        {
+            written.lock().insert(table);
         }
+    }
+
+    /// The tables that were written since the last call for `follower`. The commits may not be
+    /// decided yet.
+    pub fn take_written(&self, follower: Follower) -> HashSet<TableId> {
+        let written = std::mem::take(&mut *self.written[follower as usize].lock());
+        for table in &written {
+            self.changes
+                .held()
+                .entry(*table)
+                .and_modify(|count| count.is_listed[follower as usize] = false);
+        }
+        written
     }
 
     /// Rows written through this node since the table was analyzed.
     pub fn changes(&self, table: TableId) -> u64 {
-        self.changes.held().get(&table).map_or(0, |rows| *rows)
+        self.changes.held().get(&table).map_or(0, |count| count.rows)
     }
 
     /// Subtracts `rows` from the table's count of changed rows. `rows` is the number of changes
     /// that a finished ANALYZE has taken into account.
     pub fn forget_changes(&self, table: TableId, rows: u64) {
-        self.changes.held().entry(table).and_modify(|left| *left -= rows.min(*left));
+        self.changes.held().remove_if_mut(&table, |_, count| {
+            count.rows -= rows.min(count.rows);
+            count.rows == 0
+        });
     }
 }

@@ -51,6 +51,20 @@ pub fn own_rows(database: Oid) -> [Vec<u8>; 2] {
     [start(DESCRIPTOR_TABLE, &next), start(NAME_TABLE, &next)]
 }
 
+/// The database whose catalog is loaded from the descriptor with this key or key prefix.
+pub fn database_of(key: &[u8]) -> Oid {
+    match key.get(PREFIX_BYTES..) {
+        Some(&[OF_DATABASE, a, b, c, d, ..]) => Oid::from_be_bytes([a, b, c, d]),
+        _ => BOOTSTRAP_DATABASE,
+    }
+}
+
+/// Reads an OID from the last four bytes of `bytes`. The input is either the key of a descriptor,
+/// or a value from the system table that maps names to OIDs.
+pub fn trailing_oid(bytes: &[u8]) -> Oid {
+    bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
+}
+
 /// Converts a descriptor key or name key of the database `postgres` to the corresponding key of
 /// `database`.
 pub fn key_in(database: Oid, key: Bytes) -> Bytes {
@@ -148,7 +162,7 @@ pub fn templates() -> [Database; 2] {
 
 /// Whether `template0` or `template1` exists.
 pub fn has_templates(catalog: &Catalog) -> bool {
-    catalog.databases().any(|database| matches!(database.oid, TEMPLATE_0 | TEMPLATE_1))
+    [TEMPLATE_0, TEMPLATE_1].iter().any(|oid| catalog.database_by_oid(*oid).is_some())
 }
 
 /// The catalog rows of a new database, apart from its own descriptor.

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use protocol::Timestamp;
 use types::Oid;
 
-use crate::descriptor::{Descriptor, Grant, Relation, Routine};
+use crate::descriptor::{Descriptor, Grant, Relation, Role, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
@@ -38,6 +38,8 @@ pub struct PresentAccess {
     superseded: BTreeSet<Oid>,
     /// Whether the catalog is used by a historical read, such as AS OF SYSTEM TIME.
     is_past: bool,
+    /// The descriptors whose rules [`Catalog::with_access_of`] may have replaced.
+    merged: Arc<BTreeSet<Oid>>,
     /// If this catalog belongs to an open transaction, the field holds the committed catalog from
     /// which the transaction last took its privileges. `None` if this catalog is itself a committed
     /// one.
@@ -89,23 +91,23 @@ impl Catalog {
     }
 
     /// Returns this catalog's definitions combined with the roles, owners and grants of the later
-    /// catalog `present`, for a historical read.
+    /// catalog `present`, for a historical read. It visits only the descriptors that have changed.
     pub fn with_access_of(&self, present: &Catalog) -> Catalog {
-        // Remove all roles first, because a name may have moved from one role to another.
-        let mut changes: Vec<_> =
-            self.roles().map(|role| DescriptorChange::Remove(role.oid)).collect();
-        let roles = present.roles().filter_map(|role| present.descriptor(role.oid));
-        changes.extend(roles.map(DescriptorChange::Put));
-        let changed = present.changed_since(self);
+        let mut changed = present.changed_since_base_of(self);
+        changed.extend(self.present_access.merged.iter());
+        // Remove the roles first, because a name may have moved from one role to another.
+        let roles = changed.iter().filter_map(|oid| self.role(*oid));
+        let mut changes: Vec<_> = roles.map(|role| DescriptorChange::Remove(role.oid)).collect();
+        let roles = changed.iter().filter_map(|oid| present.role(*oid));
+        changes
+            .extend(roles.map(|role| DescriptorChange::Put(Descriptor::Role(Role::clone(role)))));
         let objects = changed.iter().filter_map(|oid| self.descriptor(*oid));
         for past in objects.filter(|one| !one.is_temporary()) {
             let merged = with_access(past.clone(), present.descriptor(past.oid()));
             changes.extend((merged != past).then_some(DescriptorChange::Put(merged)));
         }
         let mut changed_policies = self.present_access.changed_policies.clone();
-        for table in
-            self.relations().map(|one| one.oid).filter(|oid| present.relation(*oid).is_some())
-        {
+        for table in tables_with_changed_security(self, present, &changed) {
             let past = self.row_security(table);
             changes.extend(past.map(|past| DescriptorChange::Remove(past.oid)));
             let Some(now) = present.row_security(table) else { continue };
@@ -124,7 +126,7 @@ impl Catalog {
         let access = &mut catalog.present_access;
         (access.version, access.changed_policies) = (present.version, changed_policies);
         access.superseded.extend(superseded(self, present, &changed));
-        access.is_past = true;
+        (access.is_past, access.merged) = (true, Arc::new(changed));
         catalog
     }
 
@@ -140,6 +142,21 @@ impl Catalog {
             (None, _) | (_, None) => false,
         }
     }
+}
+
+/// The tables of both catalogs whose row security may differ, or whose policies call a changed routine.
+fn tables_with_changed_security(
+    past: &Catalog,
+    present: &Catalog,
+    changed: &BTreeSet<Oid>,
+) -> BTreeSet<Oid> {
+    let both = [past, present];
+    let is_routine = |oid: &&Oid| both.iter().any(|catalog| catalog.routine(**oid).is_some());
+    let callers = changed.iter().filter(is_routine).flat_map(|oid| present.mentioning(*oid));
+    let descriptors = changed.iter().copied().chain(callers);
+    let versions = descriptors.flat_map(|oid| both.map(|catalog| catalog.row_security_by_oid(oid)));
+    let tables = versions.flatten().map(|security| security.table);
+    tables.filter(|table| both.iter().all(|catalog| catalog.relation(*table).is_some())).collect()
 }
 
 /// The relations and routines of `old` that are dropped, renamed or redefined in `present`.

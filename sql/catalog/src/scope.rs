@@ -8,7 +8,9 @@ use std::vec::IntoIter;
 use functions::TypeCatalog;
 use types::{Array, Datum, Oid, Row, oid};
 
-use crate::descriptor::{AttributeNumber, Grant, Relation, Routine, Schema, UserType};
+use crate::descriptor::{
+    AttributeNumber, Database, Grant, Relation, Role, Routine, Schema, UserType,
+};
 use crate::facts::{self, text};
 use crate::keys::{self, Search, Test};
 use crate::row_security::RowSecurity;
@@ -145,6 +147,20 @@ impl<'a> Scope<'a> {
                 .schema(oid)
                 .filter(|_| oid != TEMPORARY_SCHEMA || catalog.has_temporary_objects())
         })
+    }
+
+    /// The roles that can give a wanted row of a catalog that has the columns `oid` and `rolname`.
+    pub(crate) fn roles(&self) -> IntoIter<&'a Arc<Role>> {
+        let by_name = self.equal_text("rolname").map(|name| self.catalog.role_by_name(name));
+        let one = by_name.or_else(|| Some(self.catalog.role(self.equal_oid("oid")?)));
+        one.map_or_else(|| self.catalog.roles().collect(), Vec::from_iter).into_iter()
+    }
+
+    /// The databases that can give a wanted row of `pg_database`.
+    pub(crate) fn databases(&self) -> IntoIter<&'a Arc<Database>> {
+        let by_name = self.equal_text("datname").map(|name| self.catalog.database_by_name(name));
+        let one = by_name.or_else(|| Some(self.catalog.database_by_oid(self.equal_oid("oid")?)));
+        one.map_or_else(|| self.catalog.databases().collect(), Vec::from_iter).into_iter()
     }
 
     pub fn role_name(&self, role: Oid) -> String {

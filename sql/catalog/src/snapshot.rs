@@ -7,6 +7,7 @@ mod history;
 mod lookups;
 pub mod own_changes;
 mod relation_parts;
+mod shared;
 mod stored;
 mod type_numbers;
 
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use functions::static_tables::StaticTable;
 use functions::{BuiltinTypes, CastDef, TypeCatalog, TypeFacts, TypeKind};
 use protocol::{TableId, Timestamp};
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -75,7 +77,8 @@ impl DescriptorChange {
 
 /// A snapshot of the catalog: all descriptors as of one timestamp, together with the built-in
 /// system relations. The maps that grow with the number of tables, types, routines, schemas and
-/// roles are persistent data structures, so a clone shares their memory.
+/// roles are persistent data structures, so a clone shares their memory. All catalogs share the
+/// built-in relations.
 #[derive(Clone, Default)]
 pub struct Catalog {
     /// The commit timestamp of the newest descriptor. The running transaction's own changes do not
@@ -84,10 +87,9 @@ pub struct Catalog {
     /// The database that these definitions belong to. Roles and databases are shared by the
     /// cluster.
     pub database: Oid,
-    databases: BTreeMap<Oid, Arc<Database>>,
+    shared: shared::SharedObjects,
     schemas: RedBlackTreeMapSync<Oid, Arc<Schema>>,
     relations: RedBlackTreeMapSync<Oid, Arc<Relation>>,
-    roles: RedBlackTreeMapSync<Oid, Arc<Role>>,
     types: RedBlackTreeMapSync<Oid, Arc<UserType>>,
     extensions: BTreeMap<Oid, Arc<Extension>>,
     routines: RedBlackTreeMapSync<Oid, Arc<Routine>>,
@@ -106,7 +108,6 @@ pub struct Catalog {
     schema_names: HashTrieMapSync<String, Oid>,
     relation_names: HashTrieMapSync<(Oid, String), Oid>,
     parts: relation_parts::RelationParts,
-    role_names: HashTrieMapSync<String, Oid>,
     type_names: HashTrieMapSync<(Oid, String), Oid>,
     /// Maps the OID of an array type to the OID of its element type, for arrays of user-defined
     /// types and of row types.
@@ -184,22 +185,28 @@ fn take<T>(map: &mut RedBlackTreeMapSync<Oid, Arc<T>>, oid: Oid) -> Option<Arc<T
     map.get(&oid).cloned().filter(|_| map.remove_mut(&oid))
 }
 
+/// The catalog from which all others are made, so that they share the built-in relations.
+static BUILT_IN: StaticTable<Catalog> = StaticTable::new(|| {
+    let mut catalog = Catalog { database: BOOTSTRAP_DATABASE, ..Catalog::default() };
+    for relation in crate::system_relations() {
+        catalog.put(Descriptor::Relation(Box::new(relation)));
+    }
+    catalog.put(Descriptor::Schema(Schema {
+        oid: TEMPORARY_SCHEMA,
+        name: TEMPORARY_SCHEMA_NAME.to_owned(),
+        owner: BOOTSTRAP_ROLE,
+        grants: None,
+        comment: None,
+        built_ins: Default::default(),
+    }));
+    catalog.schema_names.insert_mut("pg_temp".to_owned(), TEMPORARY_SCHEMA);
+    catalog
+});
+
 impl Catalog {
     /// Builds a catalog from `descriptors` and the built-in virtual relations.
     pub fn new(version: Timestamp, descriptors: impl IntoIterator<Item = Descriptor>) -> Catalog {
-        let mut catalog = Catalog { version, database: BOOTSTRAP_DATABASE, ..Catalog::default() };
-        for relation in crate::system_relations() {
-            catalog.put(Descriptor::Relation(Box::new(relation)));
-        }
-        catalog.put(Descriptor::Schema(Schema {
-            oid: TEMPORARY_SCHEMA,
-            name: TEMPORARY_SCHEMA_NAME.to_owned(),
-            owner: BOOTSTRAP_ROLE,
-            grants: None,
-            comment: None,
-            built_ins: Default::default(),
-        }));
-        catalog.schema_names.insert_mut("pg_temp".to_owned(), TEMPORARY_SCHEMA);
+        let mut catalog = Catalog { version, ..Catalog::clone(&BUILT_IN) };
         for descriptor in descriptors {
             catalog.put(descriptor);
         }
@@ -228,7 +235,7 @@ impl Catalog {
         if let Some(schema) = self.schemas.get(&oid) {
             return Some(Descriptor::Schema((**schema).clone()));
         }
-        if let Some(role) = self.roles.get(&oid) {
+        if let Some(role) = self.role(oid) {
             return Some(Descriptor::Role((**role).clone()));
         }
         if let Some(user_type) = self.types.get(&oid) {
@@ -267,7 +274,7 @@ impl Catalog {
         if let Some(member) = self.publications.members.get(&oid) {
             return Some(Descriptor::PublicationMember((**member).clone()));
         }
-        self.databases.get(&oid).map(|database| Descriptor::Database((**database).clone()))
+        self.database_by_oid(oid).map(|database| Descriptor::Database((**database).clone()))
     }
 
     /// Whether `oid` has a stored descriptor.
@@ -277,7 +284,7 @@ impl Catalog {
 
     /// The key under which the descriptor of `oid` is stored, if it has one.
     pub fn key_of(&self, oid: Oid) -> Option<Bytes> {
-        let is_shared = self.roles.contains_key(&oid) || self.databases.contains_key(&oid);
+        let is_shared = self.shared.lookups.contains(oid);
         let database = if is_shared { BOOTSTRAP_DATABASE } else { self.database };
         self.has_descriptor(oid).then(|| key_in(database, descriptor_key(oid)))
     }
@@ -287,7 +294,8 @@ impl Catalog {
         oid == TEMPORARY_SCHEMA || self.temporary.contains(&oid)
     }
 
-    /// Two catalogs with the same stamp differ only in relations and their row security.
+    /// Two catalogs with the same stamp differ only in roles, databases, relations and their row
+    /// security.
     pub fn definitions_stamp(&self) -> u64 {
         self.definitions_stamp
     }
@@ -305,6 +313,9 @@ impl Catalog {
     /// Removes a descriptor, but leaves its entries in `lookups`, most of which its next version
     /// keeps.
     fn unlink(&mut self, oid: Oid) {
+        if self.shared.lookups.contains(oid) {
+            return self.shared.remove(oid);
+        }
         if !self.contains(oid) {
             return;
         }
@@ -314,9 +325,6 @@ impl Catalog {
         self.temporary.remove_mut(&oid);
         if let Some(schema) = take(&mut self.schemas, oid) {
             self.schema_names.remove_mut(&schema.name);
-        }
-        if let Some(role) = take(&mut self.roles, oid) {
-            self.role_names.remove_mut(&role.name);
         }
         if let Some(user_type) = take(&mut self.types, oid) {
             self.type_names.remove_mut(&(user_type.schema, user_type.name.clone()));
@@ -353,7 +361,6 @@ impl Catalog {
         {
             named.retain(|known| *known != oid);
         }
-        self.databases.remove(&oid);
     }
 
     fn put(&mut self, mut descriptor: Descriptor) {
@@ -391,25 +398,22 @@ impl Catalog {
 
     /// Adds a descriptor that is new, or whose earlier version has been unlinked.
     fn link(&mut self, mut descriptor: Descriptor) {
-        self.lookups.put(&mut descriptor);
-        if !matches!(descriptor, Descriptor::Relation(_) | Descriptor::RowSecurity(_)) {
-            self.renew_definitions_stamp();
+        if !descriptor.is_shared() {
+            self.lookups.put(&mut descriptor);
+            if !matches!(descriptor, Descriptor::Relation(_) | Descriptor::RowSecurity(_)) {
+                self.renew_definitions_stamp();
+            }
         }
         if descriptor.schema() == Some(TEMPORARY_SCHEMA) {
             self.temporary.insert_mut(descriptor.oid());
         }
         match descriptor {
-            Descriptor::Database(database) => {
-                self.databases.insert(database.oid, Arc::new(database));
-            }
+            Descriptor::Database(database) => self.shared.add_database(database),
             Descriptor::Schema(schema) => {
                 self.schema_names.insert_mut(schema.name.clone(), schema.oid);
                 self.schemas.insert_mut(schema.oid, Arc::new(schema));
             }
-            Descriptor::Role(role) => {
-                self.role_names.insert_mut(role.name.clone(), role.oid);
-                self.roles.insert_mut(role.oid, Arc::new(role));
-            }
+            Descriptor::Role(role) => self.shared.add_role(role, self.database),
             Descriptor::Type(user_type) => {
                 self.type_names
                     .insert_mut((user_type.schema, user_type.name.clone()), user_type.oid);
@@ -580,12 +584,16 @@ impl Catalog {
     }
 
     pub fn databases(&self) -> impl Iterator<Item = &Arc<Database>> {
-        self.databases.values()
+        self.shared.databases.values()
+    }
+
+    pub fn database_by_oid(&self, oid: Oid) -> Option<&Arc<Database>> {
+        self.shared.databases.get(&oid)
     }
 
     /// The database that this catalog describes.
     pub fn own_database(&self) -> Option<&Arc<Database>> {
-        self.databases.get(&self.database)
+        self.database_by_oid(self.database)
     }
 
     /// Resolves `pg_database_owner` to the owner of the database. Other roles are returned
@@ -598,7 +606,7 @@ impl Catalog {
     }
 
     pub fn database_by_name(&self, name: &str) -> Option<&Arc<Database>> {
-        self.databases.values().find(|database| database.name == name)
+        self.database_by_oid(*self.shared.database_names.get(name)?)
     }
 
     /// All schemas. The temporary schema is included only if it has objects.
@@ -678,15 +686,15 @@ impl Catalog {
     }
 
     pub fn roles(&self) -> impl Iterator<Item = &Arc<Role>> {
-        self.roles.values()
+        self.shared.roles()
     }
 
     pub fn role(&self, oid: Oid) -> Option<&Arc<Role>> {
-        self.roles.get(&oid)
+        self.shared.role(oid)
     }
 
     pub fn role_by_name(&self, name: &str) -> Option<&Arc<Role>> {
-        self.roles.get(self.role_names.get(name)?)
+        self.role(*self.shared.role_names.get(name)?)
     }
 
     pub fn user_types(&self) -> impl Iterator<Item = &Arc<UserType>> {
@@ -750,7 +758,7 @@ impl Catalog {
         let mut next = 0;
         while let Some(current) = seen.get(next).copied() {
             next += 1;
-            if let Some(role) = self.roles.get(&current) {
+            if let Some(role) = self.role(current) {
                 for membership in &role.member_of {
                     if !seen.contains(&membership.role) {
                         seen.push(membership.role);

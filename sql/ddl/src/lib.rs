@@ -26,7 +26,8 @@ pub use placement_option::leading_type;
 pub use range_type::multirange_name;
 pub use sequence::check_sequence_value;
 pub use stored::{
-    Migration, StaleIndex, migrate, recorded_reindex_reason, stale_indexes, unmigrated,
+    Migration, StaleIndex, may_be_outdated, migrate, recorded_reindex_reason, stale_indexes,
+    unmigrated,
 };
 pub use vacuum::may_store_dropped_columns;
 

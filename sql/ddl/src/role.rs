@@ -332,7 +332,7 @@ pub(crate) fn drop_role(ddl: &mut DdlContext<'_>, drop: &DropRole) -> SqlResult<
         }
         let members: Vec<Role> = ddl
             .catalog()
-            .roles()
+            .roles_mentioning(oid)
             .filter(|role| role.member_of.iter().any(|member| member.role == oid))
             .map(|role| (**role).clone())
             .collect();
@@ -342,7 +342,7 @@ pub(crate) fn drop_role(ddl: &mut DdlContext<'_>, drop: &DropRole) -> SqlResult<
         }
         let has_settings =
             |database: &&Arc<Database>| database.role_settings.iter().any(|(role, _)| *role == oid);
-        let databases = ddl.catalog().databases().filter(has_settings);
+        let databases = ddl.catalog().databases_mentioning(oid).filter(has_settings);
         let databases: Vec<Database> = databases.map(|database| (**database).clone()).collect();
         for mut database in databases {
             database.role_settings.retain(|(role, _)| *role != oid);

@@ -166,8 +166,11 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn policies(&self, relation: &Relation, role: Option<Oid>) -> SqlResult<Option<Vec<Policy>>> {
-        note(|reads| reads.relation(&self.catalog, relation.oid));
         let role = role.unwrap_or(self.role.oid());
+        note(|reads| {
+            reads.relation(&self.catalog, relation.oid);
+            reads.policy_roles.insert(role);
+        });
         let Some(found) = row_security::enforced(&self.catalog, relation, role) else {
             return Ok(None);
         };

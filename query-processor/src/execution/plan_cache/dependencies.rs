@@ -1,17 +1,21 @@
 //! Decides whether a cached value is still valid for a statement.
 //!
 //! A value is checked once against each catalog: its recorded lookups must give the same
-//! definitions, and all objects other than relations must be unchanged. After that, a comparison of
-//! addresses is enough. Statistics are likewise compared only when some have changed.
+//! definitions, the roles that it was made for must be unchanged, and so must all other objects of the
+//! database apart from relations. After that, a comparison of addresses is enough.
+//! Statistics are likewise compared only when some have changed.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use catalog::Catalog;
+use catalog::databases::DATABASE_OWNER;
+use catalog::{Catalog, Database, Role};
 use functions::EvalContext;
 use limits::shared::RwLock;
 use planner::CatalogView;
 use planner::plan::Statement;
+use types::Oid;
 
 use super::reads::{Reads, is_same};
 use crate::execution::environment::StatementEnvironment;
@@ -25,6 +29,7 @@ const GROWTH_ROWS: f64 = 32.0;
 pub(super) struct Dependencies {
     pub reads: Reads,
     definitions_stamp: u64,
+    access: Access,
     /// The last committed catalog, and the last other one, for which the value was valid. The
     /// references are weak, so that they keep no old catalog alive.
     valid_for: RwLock<[Weak<Catalog>; 2]>,
@@ -33,6 +38,32 @@ pub(super) struct Dependencies {
     planned_at: i64,
     /// The value of `'now'`.
     literal_time: i64,
+}
+
+/// The roles and the database, as far as they can affect planning. The privileges on a plan's
+/// relations and routines are checked anew for each catalog.
+struct Access {
+    /// The current role, the roles whose policies were applied, and all that they are members of.
+    roles: Vec<(Oid, Option<Arc<Role>>)>,
+    database: Option<Arc<Database>>,
+}
+
+impl Access {
+    fn of(reads: &Reads, environment: &StatementEnvironment) -> Access {
+        let catalog = &environment.catalog;
+        let own = [environment.role.oid(), DATABASE_OWNER];
+        let members = reads.policy_roles.iter().copied().chain(own);
+        let roles: BTreeSet<Oid> = members.flat_map(|role| catalog.memberships(role)).collect();
+        Access {
+            roles: roles.into_iter().map(|oid| (oid, catalog.role(oid).cloned())).collect(),
+            database: catalog.own_database().cloned(),
+        }
+    }
+
+    fn is_in(&self, catalog: &Catalog) -> bool {
+        self.database.as_ref() == catalog.own_database()
+            && self.roles.iter().all(|(oid, role)| role.as_ref() == catalog.role(*oid))
+    }
 }
 
 /// Whether other sessions may have the same catalog.
@@ -50,6 +81,7 @@ impl Dependencies {
         environment: &StatementEnvironment,
     ) -> Dependencies {
         let dependencies = Dependencies {
+            access: Access::of(&reads, environment),
             reads,
             definitions_stamp: environment.catalog.definitions_stamp(),
             valid_for: RwLock::default(),
@@ -87,6 +119,7 @@ impl Dependencies {
         }
         let fits = !reads.whole_catalog
             && self.definitions_stamp == catalog.definitions_stamp()
+            && self.access.is_in(catalog)
             && !reads.has_superseded_routine(catalog)
             && reads.relations.iter().all(|(oid, definition)| definition.is_in(catalog, *oid))
             && reads.names.iter().all(|((schema, name), found)| {

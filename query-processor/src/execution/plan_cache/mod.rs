@@ -10,7 +10,8 @@
 //!
 //! A prepared statement keeps its plan itself if the cache does not take it: see [`prepared_plan`].
 //!
-//! A change of an object that is not recorded, such as a role or a function, outdates all plans.
+//! A change of an object that is not recorded, such as a function, outdates all plans of its
+//! database. A change of a role outdates only the plans that were made for it or for its members.
 //!
 //! A literal becomes a parameter only after it has been seen with two values, so a constant
 //! `state = 'open'` still selects a partial index. It must also be compared with a column, stored,

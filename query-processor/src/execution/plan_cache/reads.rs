@@ -56,6 +56,8 @@ pub struct Reads {
     /// The value of each literal of a type such as `regclass`.
     pub(super) objects: HashMap<(Oid, String), Option<Oid>>,
     pub(super) estimates: Estimates,
+    /// The roles whose policies were applied. These can be the owners of views.
+    pub policy_roles: HashSet<Oid>,
     /// The settings that are not part of the cache's key.
     pub(super) settings: HashMap<String, Option<String>>,
     /// The functions whose bodies are part of the plan.

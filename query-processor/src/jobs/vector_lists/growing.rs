@@ -57,15 +57,17 @@ struct Pass {
     contended: HashSet<Bytes>,
 }
 
-pub(super) async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult<()> {
+/// Returns whether there was work to do.
+pub(super) async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -> SqlResult<bool> {
     let system = SystemSession::new(services, table)?;
-    let contended = HashSet::new();
+    let (contended, mut had_work) = (HashSet::new(), false);
     let mut pass = Pass { phase: Phase::Removals, next: None, rows: STEP_ENTRIES, contended };
     for _ in 0..PASS_STEPS {
         let (environment, began) = (system.begin().await?, Instant::now());
         let (context, before) = (Arc::clone(&environment), pass.clone());
         let step = move || step(&context, table, index, before);
         let Some(after) = system.run(step).await? else { break };
+        had_work = true;
         match system.commit(&environment).await {
             Ok(_) => pass = after,
             Err(CommitFailure::Refused(
@@ -81,7 +83,7 @@ pub(super) async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -
         }
         pause(began).await;
     }
-    Ok(())
+    Ok(had_work)
 }
 
 /// Leaves the writes of one step in the transaction. Returns `None` if there is nothing to do.

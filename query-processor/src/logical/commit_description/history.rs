@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::databases::cluster_descriptors;
+use catalog::databases::database_of;
 use catalog::{BOOTSTRAP_DATABASE, Catalog, Descriptor, Relation};
 use commit::{export_markers, previous_definitions};
-use protocol::key::{DESCRIPTOR_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of};
+use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix, table_of};
 use protocol::run::DecidedRunWrite;
 use protocol::storage::StoredRow;
 use protocol::transaction::DecidedTransaction;
@@ -50,11 +50,6 @@ pub struct History {
 
 fn descriptor_writes(commit: &DecidedTransaction) -> impl Iterator<Item = DecidedRunWrite<'_>> {
     commit.writes.system_writes().filter(|write| table_of(write.key) == Some(DESCRIPTOR_TABLE))
-}
-
-fn database_of(key: &[u8]) -> Oid {
-    let own = key.get(PREFIX_BYTES + 1..).filter(|_| !key.starts_with(&cluster_descriptors()));
-    own.and_then(<[u8]>::first_chunk).map_or(BOOTSTRAP_DATABASE, |oid| Oid::from_be_bytes(*oid))
 }
 
 impl History {
@@ -112,15 +107,12 @@ impl History {
                 .map(|(key, value)| StoredRow { key: key.clone(), value: value.clone() })
                 .collect())
         };
-        let (mut catalogs, mut wanted) = (Catalogs::new(), vec![BOOTSTRAP_DATABASE]);
-        while let Some(database) = wanted.pop() {
-            let Some(catalog) = Catalog::load(version, database, scan)? else { continue };
-            if database == BOOTSTRAP_DATABASE {
-                wanted
-                    .extend(catalog.databases().map(|one| one.oid).filter(|oid| *oid != database));
-            }
-            catalogs.insert(database, Arc::new(catalog));
+        let (first, mut catalogs) = (Arc::new(Catalog::load(version, scan)?), Catalogs::new());
+        for database in first.databases().filter(|one| one.oid != BOOTSTRAP_DATABASE) {
+            let catalog = first.load_other(database.oid, scan)?;
+            catalogs.extend(catalog.map(|catalog| (database.oid, Arc::new(catalog))));
         }
+        catalogs.insert(BOOTSTRAP_DATABASE, first);
         self.catalogs = catalogs;
         Ok(())
     }

@@ -16,7 +16,6 @@ fn masked_password() -> Datum {
 
 pub fn pg_authid(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .roles()
         .map(|role| {
             vec![
@@ -39,7 +38,6 @@ pub fn pg_authid(scope: &Scope<'_>) -> Vec<Row> {
 
 pub fn pg_roles(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .roles()
         .map(|role| {
             vec![
@@ -136,7 +134,6 @@ fn limit(limit: Option<u32>) -> i32 {
 
 pub fn pg_database(scope: &Scope<'_>) -> Vec<Row> {
     scope
-        .catalog
         .databases()
         .map(|database| {
             vec![

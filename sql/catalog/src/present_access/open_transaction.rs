@@ -20,7 +20,7 @@ use types::Oid;
 
 use super::{PresentAccess, superseded};
 use crate::built_in_functions::grants;
-use crate::descriptor::{Database, Descriptor, Grant, Relation, Role, Routine, Schema};
+use crate::descriptor::{Descriptor, Grant, Relation, Role, Routine, Schema};
 use crate::privileges::{
     database_grants, relation_grants, routine_grants, schema_grants, type_grants,
 };
@@ -50,7 +50,7 @@ impl Catalog {
         let changed = now.changed_since(base);
         access.superseded.extend(superseded(base, now, &changed));
         let mut merge = Merge { own: self, base, now, access, changes: Vec::new() };
-        merge.roles();
+        merge.roles(&changed);
         merge.objects(&changed);
         merge.row_security(&changed);
         let mut catalog = self.with_changes(&merge.changes);
@@ -123,10 +123,6 @@ fn versions<'c, T: Clone>(
     Some((T::clone(own()?), &**base, &**now))
 }
 
-fn find_database(catalog: &Catalog, oid: Oid) -> Option<&Arc<Database>> {
-    catalog.databases().find(|database| database.oid == oid)
-}
-
 fn row_security_parts(security: Option<&Arc<RowSecurity>>) -> (bool, bool, &[Policy]) {
     match security {
         Some(security) => (security.enabled, security.forced, security.policies.as_slice()),
@@ -141,11 +137,10 @@ impl Merge<'_> {
         }
     }
 
-    fn roles(&mut self) {
+    fn roles(&mut self, changed: &BTreeSet<Oid>) {
         let (own, base, now) = (self.own, self.base, self.now);
-        let oids: BTreeSet<Oid> = base.roles().chain(now.roles()).map(|role| role.oid).collect();
         let mut merged = Vec::new();
-        for oid in oids.into_iter().filter(|oid| base.role(*oid) != now.role(*oid)) {
+        for oid in changed.iter().copied().filter(|oid| base.role(*oid) != now.role(*oid)) {
             // Remove the old role now and store its merged version only after all removals, because
             // a name may have moved from one role to another.
             self.changes.push(DescriptorChange::Remove(oid));
@@ -210,8 +205,10 @@ impl Merge<'_> {
 
     fn objects(&mut self, changed: &BTreeSet<Oid>) {
         let (own, base, now) = (self.own, self.base, self.now);
-        for (mut own, base, now) in base.databases().filter_map(|one| {
-            versions(one, find_database(now, one.oid), || find_database(own, one.oid))
+        for (mut own, base, now) in changed.iter().filter_map(|oid| {
+            versions(base.database_by_oid(*oid)?, now.database_by_oid(*oid), || {
+                own.database_by_oid(*oid)
+            })
         }) {
             let grants = [&own, base, now].map(database_grants);
             self.grants(&mut own.grants, grants);

@@ -96,7 +96,7 @@ impl Descriptor {
 
     /// Decodes the fields that this binary knows. Also returns any trailing bytes, which hold
     /// fields that a newer binary has appended.
-    pub(super) fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
+    pub fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
         let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
         let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {
             Err(postcard::Error::DeserializeUnexpectedEnd) => {

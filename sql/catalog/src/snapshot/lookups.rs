@@ -13,7 +13,7 @@ use types::oid::FIRST_USER_OID;
 
 use super::Catalog;
 use crate::bound;
-use crate::descriptor::{Descriptor, Relation, Routine, UserType, UserTypeKind};
+use crate::descriptor::{Database, Descriptor, Relation, Role, Routine, UserType, UserTypeKind};
 use crate::renumber::oids_in;
 use crate::row_security::RowSecurity;
 use crate::scope::{first_part_oid, part_oid};
@@ -100,8 +100,14 @@ impl Lookups {
     }
 
     pub fn remove(&mut self, oid: Oid) {
-        self.replace(oid, &Entry::default());
-        self.entries.remove_mut(&oid);
+        if self.contains(oid) {
+            self.replace(oid, &Entry::default());
+            self.entries.remove_mut(&oid);
+        }
+    }
+
+    pub fn contains(&self, oid: Oid) -> bool {
+        self.entries.contains_key(&oid)
     }
 
     fn replace(&mut self, oid: Oid, new: &Entry) {
@@ -125,7 +131,7 @@ impl Lookups {
         }
     }
 
-    fn mentioning(&self, object: Oid) -> impl Iterator<Item = Oid> {
+    pub fn mentioning(&self, object: Oid) -> impl Iterator<Item = Oid> {
         let object = first_part_oid(object);
         self.mentions.range((object, 0)..=(object, Oid::MAX)).map(|(_, descriptor)| *descriptor)
     }
@@ -134,12 +140,12 @@ impl Lookups {
 impl Catalog {
     /// The OIDs of all descriptors and system relations.
     pub fn all_oids(&self) -> impl Iterator<Item = Oid> {
-        self.lookups.entries.keys().copied()
+        self.lookups.entries.keys().chain(self.shared.lookups.entries.keys()).copied()
     }
 
     /// Whether a descriptor or a system relation has this OID.
     pub fn contains(&self, oid: Oid) -> bool {
-        self.lookups.entries.contains_key(&oid)
+        self.lookups.contains(oid) || self.shared.lookups.contains(oid)
     }
 
     /// The descriptors that may hold or use the object. For a built-in object, these are all.
@@ -147,7 +153,12 @@ impl Catalog {
         if object < FIRST_USER_OID {
             return self.all_oids().collect();
         }
-        self.lookups.mentioning(object).chain(self.lookups.unbound.iter().copied()).collect()
+        let shared = self.shared.lookups.mentioning(object);
+        self.lookups
+            .mentioning(object)
+            .chain(shared)
+            .chain(self.lookups.unbound.iter().copied())
+            .collect()
     }
 
     /// The descriptors that may hold the object, which is a descriptor itself or a part of one.
@@ -185,6 +196,14 @@ impl Catalog {
 
     pub fn routines_mentioning(&self, object: Oid) -> impl Iterator<Item = &Arc<Routine>> {
         self.mentioning(object).into_iter().filter_map(|oid| self.routine(oid))
+    }
+
+    pub fn roles_mentioning(&self, object: Oid) -> impl Iterator<Item = &Arc<Role>> {
+        self.mentioning(object).into_iter().filter_map(|oid| self.role(oid))
+    }
+
+    pub fn databases_mentioning(&self, object: Oid) -> impl Iterator<Item = &Arc<Database>> {
+        self.mentioning(object).into_iter().filter_map(|oid| self.database_by_oid(oid))
     }
 
     pub fn relations_holding(&self, part: Oid) -> impl Iterator<Item = &Arc<Relation>> {

@@ -61,11 +61,7 @@ pub(crate) fn record(old: &Catalog, new: &mut Catalog, changes: &[DescriptorChan
 /// The permanent objects that other transactions may have changed between the snapshot of a
 /// transaction's catalog `own` and the committed catalog `now`.
 pub fn changed_by_others(own: &Catalog, now: &Catalog) -> BTreeSet<Oid> {
-    let known = now.history.since(own.history.or(&own.base_history));
-    let mut changed = known.unwrap_or_else(|| {
-        let dropped = own.own_changes.keys().copied();
-        now.all_oids().chain(own.all_oids()).chain(dropped).collect()
-    });
+    let mut changed = now.changed_since_base_of(own);
     // The privileges in `own` may be from a catalog that is later than `now`.
     changed.extend(now.changed_since(own.committed()));
     changed.retain(|oid| !own.is_temporary(*oid));

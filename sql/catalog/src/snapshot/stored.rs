@@ -10,18 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::Timestamp;
-use protocol::key::PREFIX_BYTES;
+use protocol::key::{NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::StoredRow;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use super::Catalog;
 use super::encoding::name_key;
-use super::{BOOTSTRAP_DATABASE, Catalog};
-use crate::databases::{cluster_descriptors, key_in, own_rows};
+use super::history::History;
+use crate::databases::{cluster_descriptors, database_of, key_in, own_rows, trailing_oid};
 use crate::descriptor::{ConstraintKind, Descriptor, Relation};
 
 /// The objects whose stored descriptors this catalog could not decode (`unreadable`), or that have
 /// extra fields from a newer release (`newer`).
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Gaps {
     newer: BTreeSet<Oid>,
     unreadable: BTreeSet<Oid>,
@@ -40,12 +41,6 @@ fn newer(oid: Oid) -> SqlError {
     let message = format!("object {oid} was defined by a newer version of Quorate");
     SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .hint("Upgrade this node to change or copy it.")
-}
-
-/// Reads an OID from the last four bytes of `bytes`. The input is either the key of a descriptor,
-/// or a value from the system table that maps names to OIDs.
-fn trailing_oid(bytes: &[u8]) -> Oid {
-    bytes.last_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))
 }
 
 /// The objects that a relation needs in order to be usable. If the descriptor of one of them were
@@ -70,60 +65,81 @@ fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
 }
 
 impl Catalog {
-    /// The catalog of `database`; `None` if there is no such database. `scan` returns the rows
-    /// under a key prefix.
+    /// The catalog of the database `postgres`. `scan` returns the rows under a key prefix.
     pub fn load(
         version: Timestamp,
+        scan: impl Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>,
+    ) -> SqlResult<Catalog> {
+        let all_names = prefix(NAME_TABLE, PRIMARY_INDEX).to_vec();
+        Catalog::from_rows(version, [cluster_descriptors(), all_names], scan)
+    }
+
+    /// The catalog of another database, with the version, roles and databases of this catalog of
+    /// `postgres`. `None` if there is no such database.
+    pub fn load_other(
+        &self,
         database: Oid,
         scan: impl Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>,
     ) -> SqlResult<Option<Catalog>> {
-        let is_bootstrap = database == BOOTSTRAP_DATABASE;
-        let (mut descriptors, mut gaps) = (Vec::new(), Gaps::default());
-        let [own_descriptors, own_names] = own_rows(database);
-        let own = (!is_bootstrap).then_some((own_descriptors, true));
-        for (prefix, is_own) in [(cluster_descriptors(), is_bootstrap)].into_iter().chain(own) {
-            for row in scan(prefix)? {
-                match Descriptor::decode_prefix(&row.value) {
-                    Some((descriptor, extra)) if is_own || descriptor.is_shared() => {
-                        gaps.newer
-                            .extend(extra.iter().any(|byte| *byte != 0).then(|| descriptor.oid()));
-                        descriptors.push(descriptor.as_seen_by(BOOTSTRAP_DATABASE, database));
-                    }
-                    None if is_own => gaps.unreadable.extend([trailing_oid(&row.key)]),
-                    // A descriptor in the cluster-wide key range could not be decoded. That range
-                    // holds all roles and databases, and also the objects of the database
-                    // `postgres`. This catalog is for another database, so it does not need the
-                    // objects of `postgres`. If the descriptor is a role or a database, keep its
-                    // name reserved.
-                    None => {
-                        let oid = trailing_oid(&row.key);
-                        for kind in [b'a', b'd'] {
-                            let names = scan(name_key(kind, 0, "").to_vec())?.into_iter();
-                            gaps.names.extend(
-                                names
-                                    .filter(|name| trailing_oid(&name.value) == oid)
-                                    .map(|name| (name.key, oid)),
-                            );
-                        }
-                    }
-                    Some(_) => {}
-                }
+        if self.database_by_oid(database).is_none() {
+            return Ok(None);
+        }
+        let own = Catalog::from_rows(self.version, own_rows(database), scan)?;
+        Ok(own.with_shared_objects_of(self))
+    }
+
+    /// This catalog with the roles and databases of `first`, the catalog of `postgres`. `None` if
+    /// `first` does not have this catalog's database.
+    pub fn with_shared_objects_of(mut self, first: &Catalog) -> Option<Catalog> {
+        first.database_by_oid(self.database)?;
+        self.shared = first.shared.seen_by(self.database);
+        self.history.shared = first.history.shared.clone();
+        let newer = first.gaps.newer.iter().filter(|oid| first.shared.lookups.contains(**oid));
+        for oid in newer {
+            Arc::make_mut(&mut self.gaps).newer.insert(*oid);
+        }
+        // The name of an unreadable role or database stays reserved.
+        for (name, oid) in &first.gaps.names {
+            if [b'a', b'd'].iter().any(|kind| name.starts_with(&name_key(*kind, 0, ""))) {
+                Arc::make_mut(&mut self.gaps).names.insert(name.clone(), *oid);
             }
         }
-        let mut catalog = Catalog { database, ..Catalog::new(version, descriptors) };
+        Some(self)
+    }
+
+    fn from_rows(
+        version: Timestamp,
+        [descriptor_prefix, name_prefix]: [Vec<u8>; 2],
+        scan: impl Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>,
+    ) -> SqlResult<Catalog> {
+        let database = database_of(&descriptor_prefix);
+        let (mut descriptors, mut gaps) = (Vec::new(), Gaps::default());
+        for row in scan(descriptor_prefix)? {
+            match Descriptor::decode_prefix(&row.value) {
+                Some((descriptor, extra)) => {
+                    gaps.newer
+                        .extend(extra.iter().any(|byte| *byte != 0).then(|| descriptor.oid()));
+                    descriptors.push(descriptor);
+                }
+                None => gaps.unreadable.extend([trailing_oid(&row.key)]),
+            }
+        }
+        let history = History::start();
+        let mut catalog = Catalog { database, history, ..Catalog::new(version, descriptors) };
         if !gaps.unreadable.is_empty() {
-            let prefix = if is_bootstrap { own_names[..PREFIX_BYTES].to_vec() } else { own_names };
-            let names = scan(prefix)?.into_iter().map(|row| (row.key, trailing_oid(&row.value)));
+            let names =
+                scan(name_prefix)?.into_iter().map(|row| (row.key, trailing_oid(&row.value)));
             gaps.names.extend(names.filter(|(_, oid)| gaps.unreadable.contains(oid)));
             catalog.hide_dependents(&mut gaps);
         }
         catalog.gaps = Arc::new(gaps);
-        Ok((is_bootstrap || catalog.own_database().is_some()).then_some(catalog))
+        Ok(catalog)
     }
 
     /// Like [`Catalog::load`], but decodes only the rows that have changed. `before` holds the
     /// descriptor rows that this catalog was loaded from, and `after` holds the current rows, both
-    /// in key order. Returns `None` if the catalog must be loaded in full.
+    /// in key order. Returns `None` if the catalog must be loaded in full. Except in `postgres`, roles
+    /// and databases are not among the rows: see [`Catalog::with_shared_objects_of`].
     pub fn refresh(
         &self,
         version: Timestamp,
@@ -143,35 +159,30 @@ impl Catalog {
                 _ => added.extend(new.next()),
             }
         }
-        let decode = |row: &StoredRow| {
-            let (descriptor, extra) = Descriptor::decode_prefix(&row.value)?;
-            let is_own =
-                self.database == BOOTSTRAP_DATABASE || !row.key.starts_with(&cluster_descriptors());
-            extra
-                .iter()
-                .all(|byte| *byte == 0)
-                .then(|| (is_own || descriptor.is_shared()).then_some(descriptor))
-        };
+        let decode = |row: &StoredRow| Descriptor::decode(&row.value);
         let mut catalog = Catalog { version, ..self.clone() };
         // Apply all removals before the additions, because a name may have moved from one object to
         // another.
         let mut dropped = BTreeSet::new();
         for row in removed {
-            dropped.extend(decode(row)?.map(|descriptor| descriptor.oid()));
+            dropped.insert(decode(row)?.oid());
         }
         dropped.iter().for_each(|oid| catalog.unlink(*oid));
         let mut changed = dropped.clone();
         for row in added {
-            let Some(descriptor) = decode(row)? else { continue };
+            let descriptor = decode(row)?;
             if !dropped.remove(&descriptor.oid()) {
                 catalog.unlink(descriptor.oid());
                 changed.insert(descriptor.oid());
             }
-            catalog.link(descriptor.as_seen_by(BOOTSTRAP_DATABASE, self.database));
+            catalog.link(descriptor);
         }
         dropped.into_iter().for_each(|oid| catalog.lookups.remove(oid));
-        catalog.history = self.history.followed_by(changed);
-        (self.database == BOOTSTRAP_DATABASE || catalog.own_database().is_some()).then_some(catalog)
+        let is_shared =
+            |oid: &Oid| [self, &catalog].iter().any(|one| one.shared.lookups.contains(*oid));
+        let (shared, own) = changed.into_iter().partition(is_shared);
+        catalog.history = self.history.followed_by(own, shared);
+        Some(catalog)
     }
 
     fn hide_dependents(&mut self, gaps: &mut Gaps) {

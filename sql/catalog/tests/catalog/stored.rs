@@ -50,7 +50,11 @@ fn catalogs(changed: Oid, change: fn(&mut Vec<u8>)) -> [Catalog; 2] {
             });
             Ok(rows.collect())
         };
-        Catalog::load(Timestamp(1), database, scan).expect("loads").expect("exists")
+        let first = Catalog::load(Timestamp(1), scan).expect("loads");
+        match database {
+            BOOTSTRAP_DATABASE => first,
+            other => first.load_other(other, scan).expect("loads").expect("exists"),
+        }
     })
 }
 
@@ -72,13 +76,25 @@ fn catalog_refresh_sees_renamed_created_and_dropped_tables() {
     };
     let before = rows(&[(PLAIN, "a"), (PARENT, "b"), (CHILD, "c")]);
     let mut after = rows(&[(PLAIN, "b"), (PARENT, "a"), (POLICIES, "d")]);
-    let old = Catalog::load(Timestamp(1), BOOTSTRAP_DATABASE, |_| Ok(before.clone()));
-    let old = old.expect("loads").expect("exists");
+    let old = Catalog::load(Timestamp(1), |_| Ok(before.clone())).expect("loads");
     let new = old.refresh(Timestamp(2), &before, &after).expect("nothing is unreadable");
     let named = |name| new.relation_by_name(catalog::PUBLIC, name).map(|found| found.oid);
     assert_eq!(["a", "b", "c", "d"].map(named), [Some(PARENT), Some(PLAIN), None, Some(POLICIES)]);
+    // Two refreshes of one catalog are compared without visiting the other descriptors.
+    let other = old.refresh(Timestamp(0), &before[..1], &[]).expect("nothing is unreadable");
+    assert_eq!(Vec::from_iter(new.changed_since(&other)), [PLAIN, PARENT, CHILD, POLICIES]);
+    assert_eq!(Vec::from_iter(old.changed_since(&other)), [PLAIN]);
     after[0].value = Bytes::from_static(b"?");
     assert!(old.refresh(Timestamp(2), &before, &after).is_none());
+}
+
+#[test]
+fn catalogs_of_different_databases_share_the_built_in_relations() {
+    let [first, other] = catalogs(PLAIN, |_| {});
+    let [one, two] = [&first, &other].map(|catalog| {
+        catalog.relation_by_name(catalog::PG_CATALOG, "pg_class").expect("it is built in")
+    });
+    assert!(std::sync::Arc::ptr_eq(one, two));
 }
 
 #[test]

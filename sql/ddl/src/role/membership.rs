@@ -228,7 +228,7 @@ pub(crate) fn remove_member(
 
 /// The memberships that `grantor` has granted, as pairs of role and member.
 pub(crate) fn memberships_granted_by(catalog: &Catalog, grantor: Oid) -> Vec<(Oid, Oid)> {
-    let granted = catalog.roles().flat_map(|member| {
+    let granted = catalog.roles_mentioning(grantor).flat_map(|member| {
         member
             .member_of
             .iter()

@@ -10,7 +10,7 @@ use crate::{default_privileges, display, large_object, text_search};
 /// object in this database, and a count of dependent objects for each other database.
 pub(crate) fn describe_dependents(scope: &Scope<'_>, role: Oid) -> SqlResult<Vec<String>> {
     let mut uses = Vec::new();
-    for database in scope.catalog().databases() {
+    for database in scope.catalog().databases_mentioning(role) {
         let is_granted = |grant: &catalog::Grant| grant.grantee == role;
         if database.owner == role {
             uses.push(format!("owner of database {}", database.name));
@@ -37,7 +37,9 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
     let granted = |grants: &Option<Vec<catalog::Grant>>| {
         grants.iter().flatten().any(|grant| grant.grantee == role || grant.grantor == role)
     };
-    let mut uses = Vec::new();
+    let (catalog, mut uses) = (scope.catalog(), Vec::new());
+    let mentioning = catalog.mentioning(role);
+    let candidates = || mentioning.iter().copied();
     let mut note = |owner: Oid, grants: &Option<Vec<catalog::Grant>>, object: String| {
         if owner == role {
             uses.push(format!("owner of {object}"));
@@ -45,14 +47,16 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
             uses.push(format!("privileges for {object}"));
         }
     };
-    for schema in scope.catalog().schemas() {
+    for schema in candidates().filter_map(|oid| catalog.schema(oid)) {
         note(schema.owner, &schema.grants, format!("schema {}", schema.name));
     }
     for (function, change) in catalog::built_in_functions::all_changes(scope.catalog()) {
         let shown = catalog::objects::function_signature(scope.catalog(), function);
         note(0, &change.grants, format!("function {shown}"));
     }
-    for relation in scope.catalog().relations().filter(|relation| !relation.is_virtual()) {
+    for relation in
+        candidates().filter_map(|oid| catalog.relation(oid)).filter(|one| !one.is_virtual())
+    {
         let kind = display::relation_kind_name(relation.kind);
         let shown = display::relation_name(scope, relation);
         note(relation.owner, &relation.grants, format!("{kind} {shown}"));
@@ -60,11 +64,11 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
             note(0, &column.grants, format!("column {} of table {shown}", column.name));
         }
     }
-    for user_type in scope.catalog().user_types() {
+    for user_type in candidates().filter_map(|oid| catalog.user_type(oid)) {
         let shown = display::visible_name(scope, user_type.schema, &user_type.name);
         note(user_type.owner, &user_type.grants, format!("type {shown}"));
     }
-    for routine in scope.catalog().routines() {
+    for routine in candidates().filter_map(|oid| catalog.routine(oid)) {
         let kind = if routine.procedure { "procedure" } else { "function" };
         let shown = display::routine_signature(scope, routine);
         note(routine.owner, &routine.grants, format!("{kind} {shown}"));
@@ -95,17 +99,17 @@ fn describe_in_database(scope: &Scope<'_>, role: Oid) -> Vec<String> {
             format!("operator {}", display::operator_signature(scope, operator)),
         );
     }
-    for statistics in scope.catalog().extended_statistics() {
+    for statistics in candidates().filter_map(|oid| catalog.statistics(oid)) {
         let shown = display::visible_name(scope, statistics.schema, &statistics.name);
         note(statistics.owner, &None, format!("statistics object {shown}"));
     }
-    for security in scope.catalog().all_row_security() {
+    for security in candidates().filter_map(|oid| catalog.row_security_by_oid(oid)) {
         for policy in security.policies.iter().filter(|policy| policy.roles.contains(&role)) {
             let object = Object::Policy(security.table, policy.oid);
             uses.push(format!("target of {}", display::describe_object(scope, object)));
         }
     }
-    for owner in scope.catalog().roles() {
+    for owner in candidates().filter_map(|oid| catalog.role(oid)) {
         for one in &owner.default_privileges {
             let schema = match one.schema {
                 0 => String::new(),

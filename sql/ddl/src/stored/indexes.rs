@@ -87,6 +87,23 @@ pub(crate) fn adopt_collations(
 /// Whether the entries of an index depend on Unicode data. Sort keys do not count, because
 /// each key column records their version.
 pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
+    uses_unicode_if(table, index, |ty| is_citext(base_type(catalog, ty)))
+}
+
+/// As [`uses_unicode`], but assumes that any user-defined type is a domain over `citext`.
+pub(crate) fn may_use_unicode(table: &Relation, index: &Index) -> bool {
+    uses_unicode_if(table, index, |ty| is_citext(ty) || ty >= oid::FIRST_USER_OID)
+}
+
+fn is_citext(ty: types::Oid) -> bool {
+    matches!(ty, oid::CITEXT | oid::CITEXT_ARRAY)
+}
+
+fn uses_unicode_if(
+    table: &Relation,
+    index: &Index,
+    ignores_case: impl Fn(types::Oid) -> bool,
+) -> bool {
     let folds_case = index.columns.iter().any(|part| {
         let ty = match part.key {
             IndexKey::Column(number) => {
@@ -94,7 +111,7 @@ pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -
             }
             IndexKey::Expression { type_oid, .. } => type_oid,
         };
-        matches!(base_type(catalog, ty), oid::CITEXT | oid::CITEXT_ARRAY)
+        ignores_case(ty)
     });
     !table.is_partitioned() && (folds_case || maps_text(table, index))
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::bound::{self, IndexBuild, Owner};
-use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
+use catalog::{Catalog, Descriptor, DescriptorChange, Index, Relation};
 use planner::bind::stored::Input;
 use types::{Oid, SqlError, sqlstate};
 
@@ -34,15 +34,32 @@ pub fn unmigrated(catalog: &Catalog) -> BTreeMap<Oid, BTreeSet<Oid>> {
         }
     }
     for table in catalog.relations() {
-        let mut unrecorded = table
-            .indexes
-            .iter()
-            .filter(|index| table.index_builds.iter().all(|build| build.index != index.oid));
-        if unrecorded.any(|index| indexes::uses_unicode(catalog, table, index)) {
+        if unrecorded_indexes(table).any(|index| indexes::uses_unicode(catalog, table, index)) {
             pending.entry(table.owner).or_default().insert(table.oid);
         }
     }
     pending
+}
+
+fn unrecorded_indexes(table: &Relation) -> impl Iterator<Item = &Index> {
+    table
+        .indexes
+        .iter()
+        .filter(|index| table.index_builds.iter().all(|build| build.index != index.oid))
+}
+
+/// Whether [`unmigrated`] may list the descriptor, or one of its indexes is known to need REINDEX. This
+/// needs no catalog, and does not change the descriptor.
+pub fn may_be_outdated(descriptor: &mut Descriptor) -> bool {
+    if bound::texts_mut(descriptor).iter().any(|text| !bound::is_bound(text)) {
+        return true;
+    }
+    let Descriptor::Relation(table) = &*descriptor else { return false };
+    unrecorded_indexes(table).any(|index| indexes::may_use_unicode(table, index))
+        || table
+            .indexes
+            .iter()
+            .any(|index| indexes::recorded_reindex_reason(table, index).is_some())
 }
 
 /// Migrates the given descriptors by binding the definitions that they store as SQL text. A

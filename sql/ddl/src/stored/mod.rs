@@ -24,7 +24,7 @@ use crate::errors::error;
 
 pub(crate) use indexes::adopt_collations;
 pub use indexes::{StaleIndex, recorded_reindex_reason, stale_indexes};
-pub use migration::{Migration, migrate, unmigrated};
+pub use migration::{Migration, may_be_outdated, migrate, unmigrated};
 
 /// Builds the context for binding a stored definition against the session's catalog.
 pub(crate) fn context_of<'a>(

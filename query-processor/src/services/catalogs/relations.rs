@@ -1,0 +1,174 @@
+//! A summary of the relations of all databases, with which background jobs find a relation without
+//! loading every catalog.
+//!
+//! All descriptors are read once. After that, only those that have changed are read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use catalog::databases::{database_of, trailing_oid};
+use catalog::{Descriptor, Relation, VectorLayout};
+use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix};
+use protocol::storage::{Direction, ScanRequest};
+use protocol::{TableId, Timestamp};
+use types::{Oid, SqlResult};
+
+use super::source::read_keys;
+use crate::errors;
+use crate::services::Services;
+
+/// The number of descriptors that a scan holds at a time.
+const BATCH_ROWS: usize = 1_000;
+
+#[derive(Clone, PartialEq)]
+pub struct RelationSummary {
+    pub oid: Oid,
+    pub database: Oid,
+    pub table: TableId,
+    /// The numbers of the indexes in storage.
+    pub indexes: Box<[u16]>,
+    /// The OID of each `hnsw` index that has entries, and whether it is a growing one.
+    pub vector_indexes: Box<[(Oid, bool)]>,
+    pub is_analyzed_automatically: bool,
+}
+
+impl RelationSummary {
+    fn of(relation: &Relation, database: Oid) -> RelationSummary {
+        let vector_indexes = relation
+            .indexes
+            .iter()
+            .filter(|index| index.access_method() == "hnsw" && !relation.is_partitioned())
+            .map(|index| (index.oid, index.vector_layout() == Some(VectorLayout::Growing)));
+        RelationSummary {
+            oid: relation.oid,
+            database,
+            table: relation.table_id,
+            indexes: relation.indexes.iter().map(|index| index.number).collect(),
+            vector_indexes: vector_indexes.collect(),
+            is_analyzed_automatically: catalog::is_stored(relation.kind)
+                && !relation.options.iter().any(turns_autovacuum_off),
+        }
+    }
+}
+
+fn turns_autovacuum_off((name, value): &(String, String)) -> bool {
+    name == "autovacuum_enabled"
+        && ["false", "off", "no", "0"].iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+#[derive(Default)]
+pub struct AllRelations {
+    /// `None` until all descriptors have been read.
+    read_at: Option<Timestamp>,
+    by_oid: BTreeMap<Oid, RelationSummary>,
+    /// Pairs of a storage id and its relation.
+    by_table: BTreeSet<(u32, Oid)>,
+    with_vector_indexes: BTreeSet<Oid>,
+    /// The keys of the descriptors that this binary cannot decode in full.
+    incomplete: BTreeSet<Bytes>,
+    /// The relations whose summaries have appeared, changed or gone, each with the storage id that it
+    /// had before. Automatic ANALYZE takes them.
+    pub changed_relations: BTreeMap<Oid, Option<TableId>>,
+    /// The databases in which a descriptor was read that may be outdated. The catalog migration takes them.
+    pub outdated_databases: BTreeSet<Oid>,
+}
+
+impl AllRelations {
+    pub fn by_oid(&self, relation: Oid) -> Option<&RelationSummary> {
+        self.by_oid.get(&relation)
+    }
+
+    pub fn by_table(&self, table: TableId) -> Option<&RelationSummary> {
+        let (_, relation) = self.by_table.range((table.0, 0)..=(table.0, Oid::MAX)).next()?;
+        self.by_oid(*relation)
+    }
+
+    pub fn with_vector_indexes(&self) -> &BTreeSet<Oid> {
+        &self.with_vector_indexes
+    }
+
+    /// If not, stored rows that seem to belong to no relation may still be in use.
+    pub fn is_complete(&self) -> bool {
+        self.incomplete.is_empty()
+    }
+
+    /// Advances to the watermark. After an error, the next call repeats the work.
+    pub(super) fn update(&mut self, services: &Services) -> SqlResult<()> {
+        let storage = &services.storage;
+        if self.read_at.is_some_and(|read_at| storage.catalog_changed_at() <= read_at) {
+            return Ok(());
+        }
+        let _pin = storage.pin_snapshot(storage.watermark());
+        let (tau, start) = (storage.watermark(), prefix(DESCRIPTOR_TABLE, PRIMARY_INDEX));
+        let since = self.read_at.unwrap_or(tau);
+        let changed = services.shared.descriptors.changed_since(services, since, &start)?;
+        match self.read_at.and(changed) {
+            Some(keys) => {
+                read_keys(services, &keys, tau, |key, value| self.set(key, value.as_deref()))?
+            }
+            None => self.read_all(services, tau)?,
+        }
+        self.read_at = Some(tau);
+        Ok(())
+    }
+
+    fn read_all(&mut self, services: &Services, tau: Timestamp) -> SqlResult<()> {
+        let [start, end] = [PRIMARY_INDEX, PRIMARY_INDEX + 1]
+            .map(|index| Bytes::copy_from_slice(&prefix(DESCRIPTOR_TABLE, index)));
+        let direction = Direction::Ascending;
+        let request = ScanRequest { start, end, tau, direction, filter: None, limit: None };
+        let mut cursor = services.storage.scan(request).map_err(errors::from_read)?;
+        let mut missing: BTreeSet<_> =
+            self.by_oid.values().map(|one| (one.database, one.oid)).collect();
+        (self.read_at, self.incomplete) = (None, BTreeSet::new());
+        let (mut rows, mut more) = (Vec::new(), true);
+        while more {
+            more = cursor.next_batch(&mut rows, BATCH_ROWS).map_err(errors::from_read)?;
+            for row in rows.drain(..) {
+                missing.remove(&(database_of(&row.key), trailing_oid(&row.key)));
+                self.set(&row.key, Some(&row.value));
+            }
+        }
+        missing.into_iter().for_each(|(database, oid)| self.replace(database, oid, None));
+        Ok(())
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let (database, mut decoded) = (database_of(key), value.and_then(Descriptor::decode_prefix));
+        let is_whole =
+            decoded.as_ref().is_some_and(|(_, extra)| extra.iter().all(|byte| *byte == 0));
+        match is_whole || value.is_none() {
+            true => self.incomplete.remove(key),
+            false => self.incomplete.insert(Bytes::copy_from_slice(key)),
+        };
+        if decoded.as_mut().is_some_and(|(descriptor, _)| ddl::may_be_outdated(descriptor)) {
+            self.outdated_databases.insert(database);
+        }
+        let summary = match decoded {
+            Some((Descriptor::Relation(relation), _)) => {
+                Some(RelationSummary::of(&relation, database))
+            }
+            _ => None,
+        };
+        self.replace(database, trailing_oid(key), summary);
+    }
+
+    fn replace(&mut self, database: Oid, oid: Oid, new: Option<RelationSummary>) {
+        let old = self.by_oid(oid).filter(|old| old.database == database);
+        if old == new.as_ref() {
+            return;
+        }
+        let old_table = old.map(|old| old.table);
+        self.changed_relations.entry(oid).or_insert(old_table);
+        if let Some(table) = old_table {
+            self.by_oid.remove(&oid);
+            self.by_table.remove(&(table.0, oid));
+            self.with_vector_indexes.remove(&oid);
+        }
+        if let Some(new) = new {
+            self.by_table.insert((new.table.0, oid));
+            self.with_vector_indexes.extend((!new.vector_indexes.is_empty()).then_some(oid));
+            self.by_oid.insert(oid, new);
+        }
+    }
+}
