@@ -30,6 +30,10 @@ WHERE c.contype = 'f' AND t.relname = 'invoice' AND pg_table_is_visible(t.oid);
 SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = current_schema() AND table_name = 'invoice';
 -- type by name
 SELECT oid, typarray FROM pg_type WHERE typname = 'int8';
+-- types by kind
+SELECT t.oid, t.typname, r.rngsubtype FROM pg_type t LEFT JOIN pg_range r ON t.oid = r.rngtypid WHERE t.typtype IN ('r', 'e', 'd');
+-- array types by element
+SELECT oid, typname FROM pg_type WHERE typelem IN (16, 20, 23, 25);
 -- size of a table
 SELECT pg_total_relation_size('invoice') > 0;
 -- all tables [grows]
@@ -44,5 +48,7 @@ ALTER TABLE invoice ADD COLUMN note text;
 ALTER TABLE invoice RENAME COLUMN total TO amount;
 -- drop a table
 DROP TABLE t1;
+-- create and drop a role [commits]
+CREATE ROLE scratch; DROP ROLE scratch;
 -- query after a schema change [commits]
 CREATE TABLE scratch (id int PRIMARY KEY); SELECT name FROM account WHERE id = 1; DROP TABLE scratch;

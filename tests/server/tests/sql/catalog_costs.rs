@@ -105,7 +105,8 @@ const OBJECTS: &str = "create schema app; create type app.mood as enum ('sad', '
 
 /// Catalogs and their keys.
 const KEYS: &str = "pg_class oid relname relnamespace; pg_attribute attrelid; pg_attrdef oid adrelid; pg_index indexrelid indrelid;
-    pg_constraint oid conrelid contypid conname conindid confrelid; pg_type oid typrelid typname;
+    pg_constraint oid conrelid contypid conname conindid confrelid; pg_type oid typrelid typname typelem typarray typtype;
+    pg_roles oid rolname; pg_authid oid rolname; pg_database oid datname;
     pg_description objoid; pg_depend objid refobjid; pg_inherits inhrelid inhparent; pg_trigger oid tgrelid tgfoid;
     pg_sequence seqrelid; pg_rewrite oid ev_class; pg_partitioned_table partrelid; pg_policy oid polrelid;
     pg_statistic_ext oid stxrelid; pg_enum oid enumtypid; pg_proc oid proname; pg_namespace oid nspname; pg_collation oid;

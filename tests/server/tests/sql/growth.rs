@@ -6,6 +6,7 @@ mod distance;
 mod divided;
 mod needs_setup;
 mod session;
+mod width;
 
 use growth::{Form, Query, Workload};
 use tests::{Options, Server, forming};

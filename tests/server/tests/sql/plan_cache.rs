@@ -94,6 +94,15 @@ fn check_plans_are_reused(server: Server) {
         assert_eq!(values(&app.run(&format!("execute find ({n})"))), [format!("owner {n}")]);
         app.run("commit");
     });
+    assert_settles(&server, "changes of other roles and databases", |n| {
+        admin
+            .run(&format!("create role user_{n} in role reader; alter role user_{n} password 'p'"));
+        admin.run(&format!("create role gone; comment on database template1 is '{n}'"));
+        admin.run("drop role gone");
+        app.run("begin read only; set local role reader");
+        assert_eq!(values(&app.run(&format!("execute find ({n})"))), [format!("owner {n}")]);
+        app.run("commit");
+    });
     assert_settles(&server, "IN list", |n| {
         let list: Vec<String> = (0..13 + n % 4).map(|item| (n * 100 + item).to_string()).collect();
         let sql = format!("select id from item where id in ({}, {n})", list[1..].join(", "));
@@ -165,6 +174,71 @@ const CHANGES: &[Case] = &[
 async fn cached_plan_follows_privileges_policies_names_and_settings() {
     check_repeatedly(Options::default(), CHANGES).await;
     check_repeatedly(Options::verifying_plans(), CHANGES).await;
+}
+
+/// After the setup, only roles and the database change.
+const ROLE_CHANGES: &[Case] = &[
+    (
+        "create role team; create role upper; create role keeper; create role viewer;
+        create schema closed; create table closed.t as select 1 id; grant select on closed.t to public;
+        grant usage on schema closed to upper; grant upper to team;
+        create function closed.one() returns int return 1;
+        create function two() returns int return 2; revoke execute on function two from public;
+        grant execute on function two to upper;
+        alter table owner owner to keeper; grant select on owner to viewer;
+        alter table owner enable row level security;
+        create policy of_upper on owner to upper using (id = 1);
+        create policy of_database on owner to pg_database_owner using (id = 2);
+        create view seen as table owner; alter view seen owner to viewer; grant select on seen to reader;
+        create function counted() returns bigint security definer language plpgsql
+            as 'begin return (select count(*) from owner); end';
+        alter function counted owner to viewer;
+        set role reader",
+        "",
+    ),
+    ("select count(*) from owner", "0"),
+    ("2: grant team to reader", ""),
+    ("select count(*) from owner", "1"),
+    ("select id from closed.t", "1"),
+    ("select closed.one()", "1"),
+    ("select two()", "2"),
+    ("2: grant upper to team with inherit false", ""),
+    ("select count(*) from owner", "0"),
+    ("select id from closed.t", "ERROR 42501"),
+    ("select closed.one()", "ERROR 42501"),
+    ("select two()", "ERROR 42501"),
+    ("2: grant keeper to team", ""),
+    ("select count(*) from owner", "20"),
+    ("2: drop role team", ""),
+    ("select count(*) from owner", "0"),
+    ("2: alter database postgres owner to reader", ""),
+    ("select count(*) from owner", "1"),
+    ("2: alter database postgres owner to admin", ""),
+    ("select count(*) from owner", "0"),
+    ("select count(*) from seen", "0"),
+    ("select counted()", "0"),
+    ("2: grant upper to viewer", ""),
+    ("select count(*) from seen", "1"),
+    ("select counted()", "1"),
+    ("2: alter role viewer bypassrls", ""),
+    ("select count(*) from seen", "20"),
+    ("select counted()", "20"),
+    ("begin", ""),
+    ("select count(*) from seen", "20"),
+    ("2: alter role viewer nobypassrls", ""),
+    ("select count(*) from seen", "1"),
+    ("commit", ""),
+    ("select 'upper'::regrole::oid > 0", "t"),
+    ("2: alter role upper rename to higher", ""),
+    ("select 'upper'::regrole::oid > 0", "ERROR 42704"),
+];
+
+#[tokio::test]
+async fn cached_plan_follows_the_roles_that_it_was_made_for() {
+    for isolation in ["--qp-isolation=thread", "--qp-isolation=process"] {
+        check_repeatedly(Options::default().with(&[isolation]), ROLE_CHANGES).await;
+    }
+    check_repeatedly(Options::verifying_plans(), ROLE_CHANGES).await;
 }
 
 /// Neighbouring statements differ only in their literals.

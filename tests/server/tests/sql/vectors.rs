@@ -304,6 +304,25 @@ async fn wait_for_lists(client: &Client, table_rows: usize) {
     assert!(is_sorted.await.is_some(), "{}", scored(client, search).await);
 }
 
+#[tokio::test]
+async fn hnsw_index_among_many_is_maintained_after_its_writer_has_stopped() {
+    let mut server = Server::start(Options::default());
+    let client = connect(&server).await;
+    for number in 0..10 {
+        let other = format!("create table o{number} (e vector(2))");
+        run(&client, &format!("{other}; create index on o{number} using hnsw (e vector_l2_ops)"))
+            .await;
+    }
+    let (table, load) = CLUSTERS.split_once(';').expect("two statements");
+    run(&client, &format!("{table}; create index near on c using hnsw (e vector_l2_ops)")).await;
+    run(&client, &format!("{load} analyze c")).await;
+    server.kill();
+    server.restart();
+    let client = connect(&server).await;
+    run(&client, "set hnsw.ef_search = 10").await;
+    wait_for_lists(&client, 3000).await;
+}
+
 /// The index is created on an empty table, and stores no quantized vectors.
 #[tokio::test]
 async fn hnsw_index_of_cluster_version_3_is_retrained_as_it_grows_and_converted_by_reindex() {

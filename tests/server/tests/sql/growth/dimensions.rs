@@ -1,4 +1,4 @@
-//! Tests that a statement does no more work among ten times the tables or partitions, or with ten
+//! Tests that a statement does no more work among ten times the tables, partitions or roles, or with ten
 //! times the list items or bytes per value. The work of one marked `[grows]` may grow in proportion.
 
 use growth::{Form, Query, Workload};
@@ -47,7 +47,8 @@ fn work(node: &Server, session: &mut Session, query: &Query, form: Form, size: u
             .map(|(after, before)| (after - before) / f64::from(RUNS))
             .collect()
     });
-    let is_ddl = ["CREATE", "ALTER", "DROP"].iter().any(|word| query.simple.starts_with(word));
+    let is_ddl =
+        ["CREATE", "ALTER", "DROP", "GRANT"].iter().any(|word| query.simple.starts_with(word));
     counts.push(if is_ddl { 0.0 } else { session.rows_read(query, form, size).0 as f64 });
     counts
 }
@@ -105,6 +106,11 @@ fn work_grows_as_expected_with_the_number_of_tables() {
 #[test]
 fn work_grows_as_expected_with_the_number_of_partitions() {
     check("partitions", 5);
+}
+
+#[test]
+fn work_grows_as_expected_with_the_number_of_roles() {
+    check("roles", 30);
 }
 
 #[test]
