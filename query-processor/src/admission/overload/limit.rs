@@ -7,6 +7,9 @@
 //! lower, transactions must be waiting for something else, such as their clients, locks or a distant
 //! quorum. The limit then grows, but by at most one for each transaction that finishes, because a
 //! statement reports its delay only when it ends. It is lifted when nobody has waited for [`CALM`].
+//!
+//! Refusals and logins delay the connection threads too, and a lower limit only makes more of them. So
+//! transactions that use little CPU time on worker threads keep up to [`MANY_PER_CORE`].
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +21,8 @@ const HIGH_DELAY: Duration = Duration::from_millis(30);
 const ALLOWED_DELAY: Duration = Duration::from_millis(250);
 /// With fewer transactions per core, a high delay is put down to other programs.
 const MANY_PER_CORE: usize = 16;
+/// Transactions are cheap while their worker threads use less than this share of the cores.
+const CHEAP_SHARE: f64 = 0.125;
 const CALM: Duration = Duration::from_secs(3);
 /// The throughput is averaged over about this time.
 const RATE_PERIOD: Duration = Duration::from_secs(1);
@@ -36,6 +41,8 @@ pub enum Place {
 pub struct Sample {
     pub waited: Duration,
     pub turns: u32,
+    /// Its CPU time on a worker thread.
+    pub ran: Duration,
 }
 
 /// The mean wait per turn in one [`Place`].
@@ -54,7 +61,7 @@ impl Delay {
         if self.age > longest_age {
             self.means = Default::default();
         }
-        let Sample { waited, turns } = std::mem::take(&mut self.sum);
+        let Sample { waited, turns, .. } = std::mem::take(&mut self.sum);
         if turns > 0 {
             (self.means, self.age) = ([self.means[1], waited / turns], Duration::ZERO);
         }
@@ -85,6 +92,8 @@ pub struct Limit {
     /// The transactions that have finished in this interval.
     finished: usize,
     per_second: f64,
+    /// The number of cores that worker threads keep busy.
+    busy_cores: f64,
     /// The mean time that a transaction takes without its waits for a CPU.
     undelayed: Duration,
     /// When a transaction last had to wait for the limit.
@@ -101,6 +110,7 @@ impl Limit {
             interval_began: now,
             finished: 0,
             per_second: 0.0,
+            busy_cores: 0.0,
             undelayed: Duration::ZERO,
             last_reached: now,
             last_delayed: None,
@@ -119,6 +129,7 @@ impl Limit {
     pub fn record(&mut self, place: Place, sample: Sample) {
         let sum = &mut self.delays[place as usize].sum;
         sum.waited += sample.waited;
+        sum.ran += sample.ran;
         sum.turns = sum.turns.saturating_add(sample.turns);
     }
 
@@ -135,7 +146,10 @@ impl Limit {
 
     fn wanted(&self, longest: Duration) -> usize {
         let latency = longest.min(self.undelayed + ALLOWED_DELAY);
-        ((self.per_second * latency.as_secs_f64()).ceil() as usize).max(self.cores).max(2)
+        let running = self.per_second * latency.as_secs_f64();
+        let cheap = running * CHEAP_SHARE * self.cores as f64 / self.busy_cores.max(1e-6);
+        let least = (cheap as usize).clamp(self.cores.max(2), MANY_PER_CORE * self.cores);
+        (running.ceil() as usize).max(least)
     }
 
     /// Sets the limit at once. See [`Load::longest`].
@@ -155,6 +169,8 @@ impl Limit {
         let per_second = finished as f64 / elapsed.as_secs_f64();
         let weight = elapsed.div_duration_f64(RATE_PERIOD).min(1.0);
         self.per_second += weight * (per_second - self.per_second);
+        let ran = self.delays[Place::WorkerThread as usize].sum.ran;
+        self.busy_cores += weight * (ran.div_duration_f64(elapsed) - self.busy_cores);
         for delay in &mut self.delays {
             delay.end_interval(elapsed, load.lease);
         }

@@ -179,7 +179,7 @@ impl Overload {
             Poll::Pending
         })
         .await;
-        let sample = Sample { waited: began.elapsed(), turns: 1 };
+        let sample = Sample { waited: began.elapsed(), turns: 1, ran: Duration::ZERO };
         self.update(|state, _| state.policy.record(Place::ConnectionThread, sample));
         sample.waited
     }

@@ -142,7 +142,8 @@ impl World {
 
     fn record(&mut self, waited: f64, turns: f64) {
         let waited = Duration::from_secs_f64(waited / 1e3);
-        self.policy.record(Place::WorkerThread, Sample { waited, turns: turns as u32 + 1 });
+        let ran = Duration::from_secs_f64(turns * STEP as f64 / 1e3);
+        self.policy.record(Place::WorkerThread, Sample { waited, turns: turns as u32 + 1, ran });
     }
 
     fn admit(&mut self, id: u64, permit: Permit) {
@@ -354,6 +355,14 @@ fn overload_policy_ignores_clients_that_time_out_waiting_for_locks_on_a_loaded_m
     let waiters = Clients { connections: 200, cpu: 0.1, pause: 5_000, timeout: 300, ..PATIENT };
     let short = Clients { connections: 4, ..PATIENT };
     assert!(simulate(&[waiters, short], 10, true).all(|world| !world.has_refused()));
+}
+
+#[test]
+fn overload_limit_leaves_room_for_cheap_transactions_whose_delay_has_another_cause() {
+    let cheap = Clients { rate: 300.0, cpu: 1.0, pause: 150, timeout: 500, ..PATIENT };
+    for world in simulate(&[cheap], 300, true) {
+        assert_at_least(world.count(0, End::Finished, 10_000..20_000) as f64, 300.0);
+    }
 }
 
 #[test]
