@@ -137,7 +137,7 @@ pub const TIMED_CHECKS: &[Step] = &[
             &[("{} targets, {} statements", "no finding in {0} targets and {1} statements")],
         )],
     ),
-    step("overload", 150, "cargo xtask bench cluster overload"),
+    step("overload", 170, "cargo xtask bench cluster overload"),
     step("costs", 180, "cargo xtask bench costs --seed 1 --rounds 1").gives(&[Row(
         "costs",
         &[

@@ -26,7 +26,7 @@ const LEAST_NORMAL: f64 = 0.98;
 #[derive(clap::Args)]
 pub struct Options {
     /// Length of the overload.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// Cluster sizes.
     #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = clap::value_parser!(u8).range(1..=3))]
