@@ -221,6 +221,8 @@ struct QueryProcessorOptions {
     #[arg(long)]
     tiny_thresholds: Option<std::num::NonZeroU64>,
     #[arg(long)]
+    shorten_timers: Option<std::num::NonZeroU32>,
+    #[arg(long)]
     verify_plans: bool,
     #[arg(long)]
     disable_shortcuts: Option<query_processor::Shortcuts>,
@@ -306,6 +308,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             logging::start(&options.log_level);
             if let Some(seed) = options.tiny_thresholds {
                 protocol::threshold::make_tiny(seed);
+            }
+            if let Some(divisor) = options.shorten_timers {
+                protocol::long_timers::shorten(divisor);
             }
             if let Some(shortcuts) = options.disable_shortcuts {
                 shortcuts.disable();

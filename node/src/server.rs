@@ -79,6 +79,10 @@ pub async fn run(mut options: StartOptions) -> Result<(), Exit> {
         protocol::threshold::make_tiny(seed);
         tracing::warn!(seed = seed.get(), "--tiny-thresholds is for tests; this node will be slow");
     }
+    if let Some(divisor) = options.shorten_timers {
+        protocol::long_timers::shorten(divisor);
+        tracing::warn!("--shorten-timers is for tests; outcomes and backups will expire early");
+    }
     if options.verify_plans {
         query_processor::verify_plans();
         tracing::warn!("--verify-plans is for tests; this node will be slow");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::storage_shard::StorageShard;
-use protocol::transaction::OUTCOME_RETENTION_NANOS;
+use protocol::transaction::outcome_retention_nanos;
 
 /// How long superseded versions are kept without a snapshot that pins them: 5.5 minutes
 /// (`docs/reference/limits.md`).
@@ -33,7 +33,7 @@ impl Default for StorageOptions {
     fn default() -> StorageOptions {
         StorageOptions {
             retention_nanos: RETENTION_NANOS,
-            outcome_retention_nanos: OUTCOME_RETENTION_NANOS,
+            outcome_retention_nanos: outcome_retention_nanos(),
             persist_every: Duration::from_secs(1),
             journal_bytes: 128 << 20,
             share: StorageShard::ALL,

@@ -17,6 +17,7 @@ mod rolling_upgrade;
 mod runner;
 mod rust_tests;
 mod simulate;
+mod soak;
 mod test_report;
 mod tidy;
 mod tiers;
@@ -73,9 +74,9 @@ enum Task {
     Sim(simulate::Options),
     /// Run workloads on real nodes under faults, and check their histories (tests/consistency).
     Blackbox(blackbox::Options),
-    /// Run the workloads of `blackbox` for a long time, with one fault a minute, and record
-    /// resource use.
-    Soak(blackbox::SoakOptions),
+    /// Run a mixed application on three nodes for a long time, and check that their use of
+    /// resources does not grow.
+    Soak(soak::Options),
     /// Run generated workloads on nodes with little memory and a small disk, and check the
     /// resources that they use (tests/shapes).
     Shapes(Forwarded),
@@ -115,7 +116,7 @@ fn main() -> ExitCode {
         Task::Imports(forwarded) => forward::to_differential("imports", &forwarded),
         Task::Sim(options) => simulate::run(&options),
         Task::Blackbox(options) => blackbox::run(&options),
-        Task::Soak(options) => blackbox::soak(&options),
+        Task::Soak(options) => soak::run(&options),
         Task::Shapes(forwarded) => forward::to_shapes(&forwarded),
         Task::RollingUpgrade(options) => rolling_upgrade::run(&options),
         Task::Hosts(options) => hosts::run(&options),

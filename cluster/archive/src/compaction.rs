@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use protocol::Timestamp;
+use protocol::long_timers;
 
 use crate::layer::{Layer, LayerKind};
 use crate::manifest::Manifest;
@@ -74,7 +75,7 @@ pub fn next_job(manifest: &Manifest, tuning: &Tuning, cutoff: Timestamp) -> Opti
     // Expiry comes first: it may free the space that the other jobs need.
     let windows = manifest.windows();
     if let (Some(first), Some(last)) = (windows.first(), windows.last())
-        && cutoff.min(last.1).nanos_since(first.0) >= EXPIRY_STEP_NANOS
+        && cutoff.min(last.1).nanos_since(first.0) >= long_timers::nanos(EXPIRY_STEP_NANOS)
     {
         return Some(Job::Expire(cutoff.min(last.1)));
     }

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use protocol::key::SystemIndex;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
-use protocol::transaction::OUTCOME_RETENTION_NANOS;
+use protocol::transaction::outcome_retention_nanos;
 use protocol::{Timestamp, TransactionId};
 
 use crate::batch::{Change, Changes};
@@ -81,7 +81,7 @@ pub fn expire(
     now: Timestamp,
     changes: &mut Changes,
 ) -> Result<()> {
-    let end = key(run, now.minus_nanos(OUTCOME_RETENTION_NANOS));
+    let end = key(run, now.minus_nanos(outcome_retention_nanos()));
     let old = scan(storage, key(0, Timestamp::ZERO), end, EXPIRY_ROWS)?;
     old.into_iter().try_for_each(|row| changes.push(row.key, Change::Delete))
 }

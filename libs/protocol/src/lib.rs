@@ -12,6 +12,7 @@ pub mod identity;
 pub mod journal;
 pub mod key;
 pub mod key_placement;
+pub mod long_timers;
 pub mod node_id;
 pub mod paging;
 pub mod pushdown;

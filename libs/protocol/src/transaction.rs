@@ -12,7 +12,9 @@ use crate::run::{DecidedRun, Run};
 use crate::time::Timestamp;
 
 /// Outcomes can be looked up for at least 24 hours.
-pub const OUTCOME_RETENTION_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+pub fn outcome_retention_nanos() -> u64 {
+    crate::long_timers::nanos(24 * 3_600 * 1_000_000_000)
+}
 
 /// How a transaction uses a key, for conflict detection (`docs/internals/commit-protocol.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

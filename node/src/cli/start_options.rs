@@ -294,6 +294,9 @@ pub struct StartOptions {
     /// and default to the shortest leases.
     #[arg(long, env = "QUORATE_TINY_THRESHOLDS", value_name = "SEED", hide = true)]
     pub tiny_thresholds: Option<NonZeroU64>,
+    /// For tests: divide the hours and days after which outcomes, events and backups expire by N.
+    #[arg(long, value_name = "N", hide = true)]
+    pub shorten_timers: Option<NonZeroU32>,
     /// For tests: plan again at each use of a cached plan, and fail if the plans differ.
     #[arg(long, env = "QUORATE_VERIFY_PLANS", hide = true)]
     pub verify_plans: bool,

@@ -159,10 +159,14 @@ impl Processors {
 fn launch(options: &StartOptions) -> Launch {
     let arguments = ["query-processor", "--log-level", &options.log_level].map(str::to_owned);
     let tiny = options.tiny_thresholds.map(|seed| format!("--tiny-thresholds={seed}"));
+    let timers = options.shorten_timers.map(|divisor| format!("--shorten-timers={divisor}"));
     let verify = options.verify_plans.then(|| "--verify-plans".to_owned());
     let shortcuts = options.disable_shortcuts.map(|names| format!("--disable-shortcuts={names}"));
     Launch {
-        arguments: arguments.into_iter().chain(tiny).chain(verify).chain(shortcuts).collect(),
+        arguments: arguments
+            .into_iter()
+            .chain([tiny, timers, verify, shortcuts].into_iter().flatten())
+            .collect(),
         memory: Some(options.qp_memory.unwrap_or_else(half_of_memory)).filter(|limit| *limit > 0),
     }
 }

@@ -3,7 +3,7 @@
 use commit::outcome::{
     MAXIMUM_SKEW_NANOS, Status, Xid, abort_unless_decided, expire_periodically, now, records,
 };
-use protocol::transaction::{OUTCOME_RETENTION_NANOS, TransactionStatus};
+use protocol::transaction::{TransactionStatus, outcome_retention_nanos};
 use protocol::{Feature, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
@@ -76,7 +76,7 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
     // sessions.
     let is_tracked =
         services.has(Feature::TransactionStatus) || xid.is_from(services.node.number());
-    if !is_tracked || xid < Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS)) {
+    if !is_tracked || xid < Xid::first_at(now.minus_nanos(outcome_retention_nanos())) {
         return Ok(Status::Unknown);
     }
     if xid > Xid::first_at(now.plus_nanos(MAXIMUM_SKEW_NANOS)) {

@@ -18,6 +18,7 @@ use std::collections::HashMap;
 
 use bytes::{BufMut, Bytes};
 use protocol::key::{CLUSTER_EVENT_TABLE, DEFINITION_EVENT_TABLE, PRIMARY_INDEX, prefix};
+use protocol::long_timers;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::Write;
 use protocol::{TableId, Timestamp};
@@ -208,7 +209,10 @@ struct Retention {
 
 impl Retention {
     fn new(now: i64) -> Retention {
-        Retention { oldest: now - KEPT_MICROSECONDS, counts: HashMap::new() }
+        Retention {
+            oldest: now - long_timers::microseconds(KEPT_MICROSECONDS),
+            counts: HashMap::new(),
+        }
     }
 
     /// The count of the event's series; `None` if the event is too old.

@@ -20,6 +20,7 @@ use catalog::databases::trailing_oid;
 use limits::shared::Mutex;
 use planner::Statistics;
 use protocol::key::{PRIMARY_INDEX, STATISTICS_TABLE, SystemIndex, prefix};
+use protocol::long_timers;
 use protocol::storage::ChangeWatch;
 use protocol::transaction::{ConflictClass, Write};
 use types::{Oid, SqlResult};
@@ -188,7 +189,7 @@ impl StatisticsCache {
         services: &Services,
         missing: &BTreeSet<Oid>,
     ) -> SqlResult<BTreeSet<Oid>> {
-        let recent = services.now() - UNCOMMITTED_MICROSECONDS;
+        let recent = services.now() - long_timers::microseconds(UNCOMMITTED_MICROSECONDS);
         let (mut relations, mut kept) = (Vec::new(), BTreeSet::new());
         for &relation in missing {
             self.known.remove(&relation);

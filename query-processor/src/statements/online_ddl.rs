@@ -8,6 +8,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, IndexState};
 use ddl::{DdlEffects, RowWork};
 use planner::plan::OutputColumn;
 use protocol::TableId;
+use protocol::long_timers;
 use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, SchemaUse};
 use syntax::ast::{AlterTableAction, CreateIndex, IndexBuild, Statement};
@@ -243,7 +244,8 @@ pub async fn run_ddl_online(
     };
     let environment = statement_environment(session).await?;
     let now = session.services.now();
-    let is_old = |job: &Job| job.finished_at.is_some_and(|at| now - at > RETENTION_MICROSECONDS);
+    let retention = long_timers::microseconds(RETENTION_MICROSECONDS);
+    let is_old = |job: &Job| job.finished_at.is_some_and(|at| now - at > retention);
     for old in job_record::all(&session.services)?.iter().filter(|job| is_old(job)) {
         environment.transaction.write(job_record::removal(old))?;
     }

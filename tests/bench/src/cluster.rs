@@ -27,7 +27,7 @@ use report::Report;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The result type of the cluster benchmarks. Any error ends the benchmark and is printed.
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 #[derive(Subcommand)]
 pub enum Measurement {
@@ -89,7 +89,7 @@ fn measure(as_json: bool, measurement: impl Future<Output = Result<Report>>) -> 
 }
 
 /// Turns SIGTERM and SIGINT into an error, so that nodes are stopped and their directories removed.
-async fn interrupted() -> Result<Report> {
+pub async fn interrupted<T>() -> Result<T> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         _ = terminate.recv() => {}

@@ -14,6 +14,7 @@ mod logical;
 mod replicas;
 mod scripts;
 mod servers;
+mod soak;
 mod tpcc;
 mod versus_postgres;
 mod writes;
@@ -51,6 +52,9 @@ enum Benchmark {
     /// Clusters on this machine: latency, failover, shards, standby, overload.
     #[command(subcommand)]
     Cluster(cluster::Measurement),
+    /// A mixed application on three nodes for a long time; `cargo xtask soak` starts it.
+    #[command(hide = true)]
+    Soak(soak::Options),
     /// A server that returns one fixed row; `vs-postgres` starts it.
     #[command(hide = true)]
     Exchange(exchange::Options),
@@ -70,6 +74,7 @@ fn main() -> ExitCode {
         Benchmark::Logical(options) => logical::run(&options),
         Benchmark::Import(options) => import::run(&options),
         Benchmark::Cluster(measurement) => cluster::run(&measurement),
+        Benchmark::Soak(options) => soak::run(&options),
         Benchmark::Exchange(options) => exchange::serve(&options),
     };
     match result {

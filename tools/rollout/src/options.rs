@@ -130,6 +130,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("json", Class::Own),
     ("measure-clocks", Class::Own),
     ("qp-binary", Class::Own),
+    ("shorten-timers", Class::Own),
     ("tiny-thresholds", Class::Own),
     ("verify-plans", Class::Own),
     ("wait-for-all-voters", Class::Own),

@@ -138,6 +138,10 @@ pub const TIMED_CHECKS: &[Step] = &[
         )],
     ),
     step("overload", 170, "cargo xtask bench cluster overload"),
+    step("soak", 420, "cargo xtask soak --minutes 6").gives(&[Row(
+        "soak",
+        &[("{} transactions; the largest growth is {}%", "{0} transactions; at most {1}% growth")],
+    )]),
     step("costs", 180, "cargo xtask bench costs --seed 1 --rounds 1").gives(&[Row(
         "costs",
         &[

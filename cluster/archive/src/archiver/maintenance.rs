@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use protocol::Timestamp;
+use protocol::long_timers;
 use protocol::storage::Direction;
 
 use super::Archiver;
@@ -26,7 +27,8 @@ impl Archiver {
         let mut swept_at = self.swept_at.lock();
         let manifest = self.archive.manifest();
         let tip = manifest.tip().ok_or(Error::Fenced)?.watermark;
-        if swept_at.is_none_or(|last| tip.nanos_since(last) >= SWEEP_INTERVAL_NANOS) {
+        let interval = long_timers::nanos(SWEEP_INTERVAL_NANOS);
+        if swept_at.is_none_or(|last| tip.nanos_since(last) >= interval) {
             self.sweep()?;
             *swept_at = Some(tip);
             return Ok(true);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::long_timers;
 use protocol::storage::ReadStorage;
 use tokio::time::timeout;
 
@@ -200,8 +201,8 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
     let (clock, scrubber): (Arc<Mutex<ExpiryClock>>, Arc<Mutex<Scrubber>>) = Default::default();
     let (mut backoff, mut scrub_at, mut scrub_error) = (SHIP_INTERVAL, Duration::ZERO, None);
     loop {
-        let (retention, working) = (service.state.lock().settings.retention(), archiver.clone());
-        let clock = clock.clone();
+        let retention = long_timers::duration(service.state.lock().settings.retention());
+        let (clock, working) = (clock.clone(), archiver.clone());
         let result = blocking(move || {
             let cutoff = clock.lock().cutoff(working.archive(), retention, monotonic())?;
             working.maintain(cutoff)

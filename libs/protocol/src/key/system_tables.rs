@@ -22,7 +22,7 @@ system_tables! {
     /// Maps (parent, kind, name) to a descriptor.
     NAME_TABLE = 2;
     /// Maps a transaction id to its commit timestamp. Each entry is kept for
-    /// [`OUTCOME_RETENTION_NANOS`](crate::transaction::OUTCOME_RETENTION_NANOS).
+    /// [`outcome_retention_nanos`](crate::transaction::outcome_retention_nanos).
     OUTCOME_TABLE = 3;
     /// The next unallocated block of each sequence.
     SEQUENCE_TABLE = 4;

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::Timestamp;
-use protocol::transaction::OUTCOME_RETENTION_NANOS;
+use protocol::transaction::outcome_retention_nanos;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::{Committer, Mutation, errors};
@@ -85,7 +85,7 @@ pub fn expire_periodically(committer: &Arc<Committer>) {
     if committer.outcome_expiry.0.fetch_max(period, Ordering::Relaxed) >= period {
         return;
     }
-    let oldest = Xid::first_at(now.minus_nanos(OUTCOME_RETENTION_NANOS + MAXIMUM_SKEW_NANOS));
+    let oldest = Xid::first_at(now.minus_nanos(outcome_retention_nanos() + MAXIMUM_SKEW_NANOS));
     let shared = Arc::clone(committer);
     committer.host.spawn(Box::pin(async move {
         if let Err(error) = records::expire(&shared, oldest).await {

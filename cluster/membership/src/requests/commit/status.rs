@@ -20,8 +20,9 @@ use adjudicator::Cluster;
 use adjudicator::InDoubtCommit;
 use futures::future::join_all;
 use protocol::key::ShardMap;
+use protocol::long_timers;
 use protocol::storage::ReadStorage;
-use protocol::transaction::{OUTCOME_RETENTION_NANOS, Outcome, TransactionStatus};
+use protocol::transaction::{Outcome, TransactionStatus, outcome_retention_nanos};
 use protocol::{Timestamp, TransactionId};
 use storage::Storage;
 
@@ -41,9 +42,10 @@ const RESTORE_MARGIN_NANOS: u64 = 1_000_000_000;
 fn is_retained(id: TransactionId, now: Timestamp, loaded_at: Timestamp) -> bool {
     let Some((seconds, _)) = id.0.get_timestamp().map(|time| time.to_unix()) else { return false };
     let Ok(created) = u64::try_from(Duration::from_secs(seconds).as_nanos()) else { return false };
-    let latest = now.plus_nanos(CLOCK_MARGIN_NANOS);
-    let oldest =
-        latest.minus_nanos(OUTCOME_RETENTION_NANOS).max(loaded_at.plus_nanos(RESTORE_MARGIN_NANOS));
+    let latest = now.plus_nanos(long_timers::nanos(CLOCK_MARGIN_NANOS));
+    let oldest = latest
+        .minus_nanos(outcome_retention_nanos())
+        .max(loaded_at.plus_nanos(RESTORE_MARGIN_NANOS));
     (oldest..latest).contains(&Timestamp(created))
 }
 
