@@ -14,7 +14,8 @@ mod usage;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tests::{Server, copies, forming};
+use tests::connect::try_connect;
+use tests::{Server, command, copies, forming};
 use tokio::time::{Instant, sleep_until};
 
 use self::application::Application;
@@ -23,6 +24,7 @@ use crate::cluster::{Result, interrupted};
 use crate::disk::temporary_folder;
 
 const DAY: Duration = Duration::from_secs(86_400);
+const WAL_FILL_MIB: usize = 48;
 const SAMPLES_PER_PERIOD: u32 = 120;
 
 #[derive(clap::Args)]
@@ -53,7 +55,9 @@ pub fn run(options: &Options) -> std::result::Result<(), String> {
 async fn soak(options: &Options, folder: &Path) -> Result<()> {
     let period = Duration::from_secs(options.minutes * 60) / PERIODS;
     let archive = folder.join("archive");
-    let nodes = start_nodes(folder, &archive, period * 2 / 5);
+    let nodes = start_nodes(folder, period * 2 / 5);
+    fill_wal(&nodes[0]).await?;
+    start_backup(&nodes[0], &archive)?;
     let application = Application::create(&nodes).await?;
     let periods = tokio::select! {
         failure = application.run(options.rate) => return Err(failure),
@@ -71,7 +75,7 @@ async fn soak(options: &Options, folder: &Path) -> Result<()> {
 }
 
 /// Starts three nodes on which a day lasts for `day`.
-fn start_nodes(folder: &Path, archive: &Path, day: Duration) -> Vec<Server> {
+fn start_nodes(folder: &Path, day: Duration) -> Vec<Server> {
     let seconds = |time: Duration| format!("{}s", time.as_secs().max(1));
     let common = tests::Options { folder: Some(folder.to_owned()), ..tests::Options::default() };
     let common = forming::stall_tolerant(common).with(&[
@@ -82,9 +86,28 @@ fn start_nodes(folder: &Path, archive: &Path, day: Duration) -> Vec<Server> {
         "--cache=8MiB",
         "--row-cache=8MiB",
     ]);
-    let backup = [&format!("--archive={}", archive.display()), "--archive-retention=1d"];
-    let each = [&backup[..], &[], &["--qp-isolation=process"]];
-    forming::nodes_of(each.map(|own| common.clone().with(own)).into(), None)
+    let isolated = common.clone().with(&["--qp-isolation=process"]);
+    forming::nodes_of(vec![common.clone(), common, isolated], None)
+}
+
+/// A new WAL is small, and grows once to its steady size: a segment in use and a spare one. This
+/// writes enough to make that happen before the measurement.
+async fn fill_wal(node: &Server) -> Result<()> {
+    let client = try_connect(node).await?;
+    client.batch_execute("CREATE TABLE filler (id int PRIMARY KEY, content bytea)").await?;
+    for _ in 0..WAL_FILL_MIB * 4 {
+        let content = Vec::from_iter(rand::random_iter::<u8>().take(256 << 10));
+        let put = "INSERT INTO filler VALUES (1, $1) ON CONFLICT (id) DO UPDATE SET content = $1";
+        client.execute(put, &[&content]).await?;
+    }
+    Ok(client.batch_execute("DROP TABLE filler").await?)
+}
+
+fn start_backup(node: &Server, archive: &Path) -> Result<()> {
+    let archive = format!("--archive={}", archive.display());
+    let arguments = ["cluster", "set", &archive, "--archive-retention=1d"];
+    let finished = command::run(&node.data_directory(), &arguments);
+    if finished.code == Some(0) { Ok(()) } else { Err(format!("{finished:?}").into()) }
 }
 
 /// Samples the nodes for all periods, and prints a row for each.

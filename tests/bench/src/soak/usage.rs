@@ -12,6 +12,9 @@ use crate::servers::processor_time;
 
 pub const PERIODS: u32 = 6;
 const GROWTH_LIMIT_PERCENT: f64 = 15.0;
+/// Growth is measured against at least this amount, because files below 1 MiB vary by more than the
+/// limit.
+const SMALLEST_BASE: f64 = 1.0;
 const MIB: f64 = 1_048_576.0;
 
 /// The columns of a [`Period`]. The WAL is preallocated, and would hide the growth of other files.
@@ -98,7 +101,7 @@ impl Period {
 
     /// The row below [`heading`] for a period that ends at `end`.
     pub fn row(&self, end: Duration) -> String {
-        let used = self.used.map(|used| format!("{used:.1}")).join(" | ");
+        let used = self.used.map(|used| format!("{used:.2}")).join(" | ");
         format!("| {:.1} | {} | {used} |", end.as_secs_f64() / 60.0, self.transactions)
     }
 }
@@ -114,7 +117,7 @@ pub fn judge(periods: &[Period]) -> Result<String, String> {
     let mut largest = 0.0_f64;
     let mut findings = Vec::new();
     for ((name, early), late) in RESOURCES.iter().zip(early.used).zip(late.used) {
-        let percent = (late / early - 1.0) * 100.0;
+        let percent = (late - early) / early.max(SMALLEST_BASE) * 100.0;
         largest = largest.max(percent);
         if early == 0.0 {
             findings.push(format!("{name}: nothing was measured"));
