@@ -358,7 +358,11 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
             finish_query(session);
             Ok(Next::Continue)
         }
-        b'X' => Ok(Next::End),
+        b'X' => {
+            // The client has not given up, even if it leaves a transaction block open.
+            session.overload.end_round_trip(false);
+            Ok(Next::End)
+        }
         // COPY messages that follow a failed COPY are ignored.
         b'd' | b'c' | b'f' => Ok(Next::Continue),
         b'F' => {

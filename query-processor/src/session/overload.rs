@@ -73,7 +73,7 @@ impl OverloadState {
         }
     }
 
-    /// Called at each ReadyForQuery.
+    /// Called at each ReadyForQuery, and at Terminate.
     pub fn end_round_trip(&mut self, is_in_block: bool) {
         match &mut self.admitted {
             Some(Admitted { round_trips: 0, .. }) => {}

@@ -109,19 +109,29 @@ impl Clients {
         *lock(&self.counts)
     }
 
+    async fn log_in(&self, number: usize) -> Result<Connection, String> {
+        let stream = TcpStream::connect(self.addresses[number % self.addresses.len()]).await;
+        let mut connection = BufReader::new(stream.map_err(|error| error.to_string())?);
+        let login = [("user", "app"), ("database", "postgres")];
+        exchange(&mut connection, &frontend::start_up(PROTOCOL_3_0, &login)).await?;
+        Ok(connection)
+    }
+
+    /// Logs in, reads in a transaction block, and ends the session without ending the block.
+    pub async fn read_without_commit(&self) -> Result<(), String> {
+        let mut connection = self.log_in(0).await?;
+        for sql in ["begin", &self.report] {
+            exchange(&mut connection, &frontend::query(sql)).await?;
+        }
+        connection.write_all(&frontend::terminate()).await.map_err(|error| error.to_string())
+    }
+
     async fn transact(&self) -> Result<(), String> {
         let number = self.attempts.fetch_add(1, Ordering::Relaxed);
         let idle = lock(&self.idle).pop();
         let mut connection = match idle {
             Some(connection) => connection,
-            None => {
-                let stream =
-                    TcpStream::connect(self.addresses[number % self.addresses.len()]).await;
-                let mut connection = BufReader::new(stream.map_err(|error| error.to_string())?);
-                let login = [("user", "app"), ("database", "postgres")];
-                exchange(&mut connection, &frontend::start_up(PROTOCOL_3_0, &login)).await?;
-                connection
-            }
+            None => self.log_in(number).await?,
         };
         let update = format!("update account set n = n + 1 where id = {}", number % ACCOUNTS);
         for sql in ["begin", &self.report, &self.report, &update, "commit"] {

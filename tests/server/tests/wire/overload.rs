@@ -105,3 +105,15 @@ async fn clients_that_wait_for_their_answers_get_no_error_from_a_busy_node() {
     let Counts { refused_transactions, refused_logins, other_errors, .. } = clients.counts();
     assert_eq!([refused_transactions, refused_logins, other_errors], [0; 3]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_close_their_sessions_without_commit_get_no_error_from_a_busy_node() {
+    let nodes = [Server::start(Options::default())];
+    let clients = Clients::create(&nodes, "optimistic").await;
+    let client = async || {
+        for _ in 0..8 {
+            assert_eq!(clients.read_without_commit().await, Ok(()));
+        }
+    };
+    futures::future::join_all((0..(30 * cores()).min(200)).map(|_| client())).await;
+}
