@@ -222,6 +222,7 @@ async fn wait_for_input(
     }
     let mailbox = Arc::clone(session.cell.mailbox());
     let listens = !in_transaction && mailbox.listens();
+    let reservation = session.overload.reservation_millis();
     let memory = &session.cell.resources.memory;
     tokio::select! {
         biased;
@@ -247,6 +248,10 @@ async fn wait_for_input(
         error = memory.in_excess(), if memory.is_large() => {
             send_error(session, &error, "");
             Next::End
+        }
+        () = sleep(reservation), if reservation.is_some() => {
+            session.overload.end_reservation();
+            Next::Continue
         }
         () = sleep(timeout), if timeout.is_some() => {
             if let Some((_, error)) = limit {

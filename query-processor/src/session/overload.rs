@@ -26,6 +26,9 @@ const STATUS_VIEWS: [&str; 2] = ["pg_stat_activity", "pg_locks"];
 const STATUS_FUNCTIONS: [&str; 4] =
     ["pg_is_in_recovery", "pg_xact_status", "pg_cancel_backend", "pg_terminate_backend"];
 
+/// How long a new session may be idle before it loses the admission of its login.
+const RESERVATION_MILLIS: u64 = 100;
+
 /// A transaction that has been admitted. A login that had to be admitted passes this on to its first one.
 pub struct Admitted {
     slot: Option<Slot>,
@@ -71,6 +74,16 @@ impl OverloadState {
         if let Some(admitted) = &mut self.admitted {
             admitted.delayed += delay;
         }
+    }
+
+    /// If the session holds its login's admission, how long it may be idle with it. Otherwise the unused
+    /// connections of a pool would fill the limit.
+    pub fn reservation_millis(&self) -> Option<u64> {
+        matches!(self.admitted, Some(Admitted { round_trips: 0, .. })).then_some(RESERVATION_MILLIS)
+    }
+
+    pub fn end_reservation(&mut self) {
+        self.admitted = None;
     }
 
     /// Called at each ReadyForQuery, and at Terminate.

@@ -78,6 +78,11 @@ async fn overloaded_node_refuses_new_work_and_serves_open_transactions_and_opera
         load.abort();
 
         wait_until("recovery", &clients, |_| !shows_overload(server, "/readyz")).await;
+        // Connections that a pool opens and does not use must not keep the refusals going.
+        let mut pool = Vec::new();
+        while pool.len() < 50 {
+            pool.push(log_in().await);
+        }
         let notes = rows(&connect(server).await, "select count(*) from note").await;
         assert_eq!(notes, [(1 + 2 * committed).to_string()]);
         assert!(metric(server, "quorate_overload_refusals_total") > Some(1.0));
