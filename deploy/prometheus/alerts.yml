@@ -74,6 +74,14 @@ groups:
           summary: The data disk is much slower than those of the other nodes.
           runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
 
+      - alert: QuorateNodeSlow
+        expr: quorate_cluster_slow_nodes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node answers its peers much later than the others do. The status names it.
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
+
       - alert: QuorateRedundancyLost
         expr: quorate_cluster_missing_voters > 0 or quorate_cluster_missing_copies > 0
         for: 2m

@@ -117,6 +117,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_cluster_slow_nodes{instance="good"}', values: 0+0x19 1}
+      - {series: 'quorate_cluster_slow_nodes{instance="bad"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateNodeSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: A node answers its peers much later than the others do. The status names it.
+              runbook_url: docs/operating/troubleshooting.md#a-node-is-slow
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_cluster_missing_voters{instance="good"}', values: 0+0x19 1}
       - {series: 'quorate_cluster_missing_voters{instance="bad"}', values: 1+0x30}
     alert_rule_test:

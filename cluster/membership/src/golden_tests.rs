@@ -26,6 +26,7 @@ use storage::scattered::{ReplicaRequest, ReplicaResponse};
 
 use self::released::{Checked, assert_unchanged, compare};
 use crate::health::heartbeat::{Heartbeat, Progress};
+use crate::health::slowness::Delays;
 use crate::health::{log_reports, lost_commits, recovery, stale_data_check};
 use crate::member::clocks;
 use crate::member::cluster_version;
@@ -135,6 +136,10 @@ fn messages_of_later_releases_match_golden_bytes() {
             (
                 "heartbeat-with-measurements",
                 binary::<(WithLoad, Option<SlotSizes>, Option<Measurements>)>,
+            ),
+            (
+                "heartbeat-with-delays",
+                binary::<(WithLoad, Option<SlotSizes>, Option<Measurements>, Option<Delays>)>,
             ),
             ("clock-report", binary::<clocks::Report>),
             ("version-request", binary::<cluster_version::Request>),

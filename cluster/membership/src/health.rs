@@ -6,6 +6,7 @@
 //! | [`quorum`] | whether the journals can commit |
 //! | [`fault_tolerance`] | how many more failures they survive |
 //! | [`disk`] | slow, full and failing disks |
+//! | `slowness` | nodes that answer their peers slowly |
 //! | `stale_data_check` | a node that starts on an old copy of its directory |
 //! | `log_reports` | an old copy that is already running |
 //! | `lost_commits` | a node that has commits which the cluster has lost |
@@ -18,4 +19,5 @@ pub(crate) mod log_reports;
 pub(crate) mod lost_commits;
 pub mod quorum;
 pub mod recovery;
+pub(crate) mod slowness;
 pub(crate) mod stale_data_check;

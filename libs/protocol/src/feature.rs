@@ -145,6 +145,8 @@ features! {
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
         WalHoles: "A node fetches a damaged WAL entry from any peer, and starts without one that storage has.",
         LogReports: "Nodes tell each other their last committed entries, and the cluster records the proof of a lost commit.",
+        SlowNodes: "Nodes report how late their peers answer, and leadership leaves a slow node.",
+        ReusedIds: "OIDs, storage ids and index ids are reused, and large and temporary objects have their own OIDs.",
     }
 }
 

@@ -364,7 +364,7 @@ impl NodeStatus {
         }
         messages.extend(disk.warning());
         let peers = nodes.iter().filter(|one| one.node_id != self.node_id);
-        messages.extend(peers.filter_map(peer_disk_warning));
+        messages.extend(peers.filter_map(peer_disk_warning).chain(slow_node_warnings(self)));
         let redundancy = self.redundancy(&journals);
         messages.extend(redundancy.warning());
         let backup = self.backup.status();
@@ -428,6 +428,12 @@ impl NodeStatus {
             messages,
         }
     }
+}
+
+fn slow_node_warnings(status: &NodeStatus) -> impl Iterator<Item = String> {
+    status.member.heartbeats().slow_nodes().into_iter().map(|node| {
+        format!("Node {node} is slow to answer its peers, and leads only if no other node can.")
+    })
 }
 
 fn peer_disk_warning(peer: &NodeEntry) -> Option<String> {

@@ -13,8 +13,9 @@
 //! | the size of its storage, and how many slots its disk can hold | [placing slots](crate::placement::placer) |
 //! | its write load | deciding whether to divide the rows |
 //! | its round trips to other regions, and its recent commits | placing leaders and voters by [latency](crate::placement::replicas::distances) |
+//! | how late its peers answer | finding [slow nodes](crate::health::slowness) |
 //!
-//! The last six items follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! The last seven items follow the [`Heartbeat`] as trailing bytes, which older releases neither
 //! send nor read.
 
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::health::disk::DiskHealth;
 use crate::health::disk::detector::DiskReport;
+use crate::health::slowness::{DelayMeter, Delays, Judge, Pace, RoundTrip};
 use crate::member::clocks::ClockSync;
 use crate::placement::placer::{Load, LoadMeter, SlotSizes, Space};
 use crate::placement::replicas::distances::{Distances, Measurements, Meter};
@@ -50,6 +52,10 @@ const SLOWDOWN_MAX: u32 = 10;
 /// The longest time from the start of one round to the start of the next. The failure detector's delays
 /// must be longer, so that one lost heartbeat replaces no voter.
 const PERIOD_MAX: Duration = Duration::from_secs(2);
+/// While the cluster commits, each round begins this many milliseconds later after its tick than the one
+/// before, modulo [`OFFSET_SPAN_MS`]. Otherwise all rounds would meet the same phase of a CPU quota.
+const OFFSET_STEP_MS: u64 = 123;
+const OFFSET_SPAN_MS: u64 = 200;
 /// When a node stops answering heartbeats, its oldest snapshot stays protected from garbage
 /// collection for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
@@ -78,6 +84,7 @@ type Decoded = (
     Option<Load>,
     Option<SlotSizes>,
     Option<Measurements>,
+    Option<Delays>,
 );
 
 /// Decodes the next trailing field. If that fails, the later fields are missing too.
@@ -94,7 +101,7 @@ fn decode(body: &[u8]) -> Option<Decoded> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
     let rest = &mut trailing;
     let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
-    Some((heartbeat, progress, space, load, next_field(rest), next_field(rest)))
+    Some((heartbeat, progress, space, load, next_field(rest), next_field(rest), next_field(rest)))
 }
 
 /// A heartbeat with its measured round trip.
@@ -141,6 +148,10 @@ pub struct Heartbeats {
     distance_meter: Mutex<Meter>,
     /// What each peer has measured, as of its last response.
     measurements: Mutex<BTreeMap<u32, Measurements>>,
+    delay_meter: Mutex<DelayMeter>,
+    /// The delays that each peer has reported in the current round.
+    reported_delays: Mutex<BTreeMap<u32, Delays>>,
+    judge: Mutex<Judge>,
 }
 
 impl Heartbeats {
@@ -171,6 +182,9 @@ impl Heartbeats {
             write_locality,
             distance_meter: Mutex::default(),
             measurements: Mutex::default(),
+            delay_meter: Mutex::default(),
+            reported_delays: Mutex::default(),
+            judge: Mutex::default(),
         })
     }
 
@@ -216,6 +230,15 @@ impl Heartbeats {
     pub(crate) fn may_lead(&self, node: u32) -> bool {
         let is_willing = |progress: Progress| !progress.disk.is_on_probation;
         self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
+    }
+
+    pub(crate) fn pace(&self, node: u32) -> Pace {
+        self.judge.lock().pace(node)
+    }
+
+    /// The nodes that answer their peers much later than the others do. This node may be among them.
+    pub fn slow_nodes(&self) -> Vec<u32> {
+        self.judge.lock().slow_nodes().collect()
     }
 
     pub(crate) fn set_in_service(&self, is_in_service: bool) {
@@ -283,6 +306,39 @@ impl Heartbeats {
         self.distance_meter.lock().record_round(round_trips, self.commits.load(Ordering::Relaxed));
     }
 
+    fn own_delays(&self) -> Option<Delays> {
+        let is_wanted = self.membership.version().has(Feature::SlowNodes);
+        Some(self.delay_meter.lock().delays().clone()).filter(|all| is_wanted && !all.is_empty())
+    }
+
+    fn judge_delays(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
+        let (own, nodes) = (self.membership.node_id(), self.membership.nodes());
+        let region =
+            |node| nodes.iter().find(|one| one.node == node).map(|one| &one.locality.region);
+        let round_trips = responses.iter().map(|(node, response)| RoundTrip {
+            node: *node,
+            time: response.round_trip,
+            is_in_region: region(*node) == region(own),
+        });
+        self.delay_meter.lock().record_round(round_trips, |node| region(node).is_some());
+        let mut reports = std::mem::take(&mut *self.reported_delays.lock());
+        reports.insert(own, self.own_delays().unwrap_or_default());
+        let before = self.slow_nodes();
+        self.judge.lock().record_round(&reports, nodes.iter().map(|one| one.node));
+        for node in self.slow_nodes().into_iter().filter(|node| !before.contains(node)) {
+            tracing::warn!(node, "a node answers its peers slowly; it leads only if no other can");
+        }
+    }
+
+    /// Waits for the time of the next round.
+    async fn next_round(&self) {
+        runtime::ticks::next(INTERVAL).await;
+        if self.storage.changed_at().0 > self.changed_at.load(Ordering::Relaxed) {
+            let offset = self.rounds() * OFFSET_STEP_MS % OFFSET_SPAN_MS;
+            tokio::time::sleep(Duration::from_millis(offset)).await;
+        }
+    }
+
     /// How long to wait for the response of `node`. A leader can leave a region whose links have become
     /// slow only if it still hears from the other regions.
     fn timeout(&self, node: u32) -> Duration {
@@ -318,8 +374,9 @@ impl Heartbeats {
         let node = u32::try_from(node).ok()?;
         let (timeout, begun) = (self.timeout(node), Instant::now());
         let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
-        let (heartbeat, progress, space, load, slot_sizes, measurements) = decode(&body)?;
+        let (heartbeat, progress, space, load, slot_sizes, measurements, delays) = decode(&body)?;
         let round_trip = begun.elapsed();
+        self.reported_delays.lock().insert(node, delays.unwrap_or_default());
         match measurements {
             Some(measurements) => self.measurements.lock().insert(node, measurements),
             None => self.measurements.lock().remove(&node),
@@ -354,6 +411,7 @@ impl Heartbeats {
         self.pin_snapshots(&responses);
         self.follow_own_state(&responses);
         self.measure_distances(&responses);
+        self.judge_delays(&responses);
         let before = std::mem::replace(&mut *self.responses.lock(), responses);
         self.rounds.fetch_add(1, Ordering::Release);
         for node in before.into_keys().filter(|node| self.last_response(*node).is_none()) {
@@ -402,7 +460,7 @@ impl Heartbeats {
             tokio::select! {
                 biased;
                 () = self.poll_soon.notified() => {}
-                () = runtime::ticks::next(INTERVAL) => {}
+                () = self.next_round() => {}
                 () = tokio::time::sleep_until(begun + PERIOD_MAX) => {}
             }
         }
@@ -424,10 +482,11 @@ impl Service for Heartbeats {
         let (space, load) = (*self.space.lock(), self.meter.load());
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);
         let sizes = *self.slot_sizes.lock();
-        let body = match (sizes, self.own_measurements()) {
-            (None, None) => wire::encode(&fields),
-            (sizes, None) => wire::encode(&(fields, sizes)),
-            (sizes, measurements) => wire::encode(&(fields, sizes, measurements)),
+        let body = match (sizes, self.own_measurements(), self.own_delays()) {
+            (None, None, None) => wire::encode(&fields),
+            (sizes, None, None) => wire::encode(&(fields, sizes)),
+            (sizes, measurements, None) => wire::encode(&(fields, sizes, measurements)),
+            (sizes, measurements, delays) => wire::encode(&(fields, sizes, measurements, delays)),
         };
         Box::pin(std::future::ready(Ok(body)))
     }
@@ -466,7 +525,7 @@ mod tests {
         let sizes = Some(SlotSizes::default());
         let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
         assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
-        let decoded = decode(&with_sizes).map(|(.., load, sizes, _)| (load, sizes));
+        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _)| (load, sizes));
         assert_eq!(decoded, Some((load, sizes)));
         let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
         let measured = Some(Measurements { round_trips, commits: 9 });
@@ -476,6 +535,14 @@ mod tests {
             [1, 1, 1, b'w', 1, 2, 9],
             "the encoding must not change"
         );
-        assert_eq!(decode(&all).map(|(.., measured)| measured), Some(measured));
+        assert_eq!(decode(&all).map(|(.., measured, _)| measured), Some(measured));
+        let delays = Some(Delays::from([(3, Duration::new(0, 4))]));
+        let with_delays = wire::encode(&(
+            (heartbeat, Some(progress), space, load),
+            sizes,
+            None::<Measurements>,
+            &delays,
+        ));
+        assert_eq!(decode(&with_delays).map(|(.., delays)| delays), Some(delays));
     }
 }

@@ -15,6 +15,9 @@
 //! and keeps its vote until a replacement has caught up. One configuration change swaps the node and
 //! its replacement, so the number of voters never drops.
 //!
+//! A [slow](crate::health::slowness) leader hands over to a node that answers normally, even in a less
+//! preferred region. A node that is or was lately slow takes over only from one that must not lead.
+//!
 //! All other nodes are learners, except those that follow by [stream](crate::transfer::streams). Such a node
 //! is a learner only while it catches up in order to vote.
 
@@ -27,6 +30,8 @@ pub mod reconciler;
 mod regrouping;
 #[cfg(test)]
 mod repair_tests;
+#[cfg(test)]
+mod slowness_tests;
 pub(crate) mod succession;
 pub mod write_locality;
 
@@ -35,6 +40,7 @@ use std::collections::BTreeSet;
 use journal::{GroupStatus, Member};
 
 use self::failure_detector::Liveness;
+use crate::health::slowness::Pace;
 use crate::table::record::{ClusterSettings, NodeRecord, NodeState, Role};
 
 /// A learner that lags by more than this many entries is not promoted to voter.
@@ -61,6 +67,7 @@ pub struct Placement<'a> {
     /// Whether a node may be made leader. False if it is unresponsive, starting or stopping, or if
     /// its disk has recently been full, stalled or slow.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
+    pub pace: &'a (dyn Fn(u32) -> Pace + Sync),
     pub is_reachable: &'a (dyn Fn(u32) -> bool + Sync),
     pub liveness: &'a (dyn Fn(u32) -> Liveness + Sync),
     pub follows_by_stream: &'a (dyn Fn(u32) -> bool + Sync),
@@ -211,6 +218,19 @@ impl Placement<'_> {
         })
     }
 
+    /// Ranks `node` as a leader by how it answers its peers. Lower is better. A slow leader ranks above
+    /// the other nodes with a flaw, so that it stays unless a node without one can take over.
+    fn pace_rank(&self, node: u64) -> u8 {
+        let pace = |node| u32::try_from(node).map_or(Pace::Normal, self.pace);
+        match pace(node) {
+            Pace::Normal => 0,
+            own if node == self.own => u8::from(own == Pace::Slow),
+            Pace::Doubtful if pace(self.own) != Pace::Slow => 0,
+            Pace::Doubtful | Pace::OnProbation => 2,
+            Pace::Slow => 3,
+        }
+    }
+
     /// Whether `member` is a voter, other than this node, that could take over as leader
     /// immediately.
     fn can_take_over(&self, member: &Member) -> bool {
@@ -223,8 +243,9 @@ impl Placement<'_> {
     /// Finds a caught-up voter that the placement rules prefer to this node as the journal's
     /// leader.
     fn successor(&self) -> Option<u64> {
-        let rank = |node| Some((self.leader_rank(node)?, !self.is_preferred(node)));
-        let own = rank(self.own).unwrap_or((usize::MAX, true));
+        let rank =
+            |node| Some((self.pace_rank(node), self.leader_rank(node)?, !self.is_preferred(node)));
+        let own = rank(self.own).unwrap_or((u8::MAX, usize::MAX, true));
         let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
         let ranked = voters.filter_map(|member| Some((rank(member.node)?, member.node)));
         ranked.filter(|(leader_rank, _)| *leader_rank < own).min().map(|(_, node)| node)
@@ -338,6 +359,7 @@ mod tests {
             home: None,
             near: &[],
             may_lead: &|_| true,
+            pace: &|_| Pace::Normal,
             liveness: &|_| Liveness::Live,
             follows_by_stream: &|_| false,
             is_reachable,
@@ -405,6 +427,7 @@ mod tests {
                 home: None,
                 near: &[],
                 may_lead: &|_| true,
+                pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,
                 is_reachable: &|node| node != dead,
@@ -490,6 +513,7 @@ mod tests {
                 home: None,
                 near: &[],
                 may_lead,
+                pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,
                 is_reachable,
@@ -519,6 +543,7 @@ mod tests {
                 home,
                 near: &[],
                 may_lead: &|_| true,
+                pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,
                 follows_by_stream: &|_| false,
                 is_reachable,

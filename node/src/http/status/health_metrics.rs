@@ -44,6 +44,7 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
     gauge!("quorate_cluster_tolerated_failures").set(tolerated as f64);
     gauge!("quorate_cluster_missing_voters").set(document.redundancy.missing_voters() as f64);
     gauge!("quorate_cluster_missing_copies").set(document.redundancy.missing_copies() as f64);
+    gauge!("quorate_cluster_slow_nodes").set(status.member.heartbeats().slow_nodes().len() as f64);
     gauge!("quorate_cluster_unreachable_slots").set(document.unreachable_slots as f64);
     gauge!("quorate_cluster_lost_commits").set(f64::from(!document.lost_commits_on.is_empty()));
     gauge!("quorate_cluster_rebalancing").set(f64::from(document.is_rebalancing));

@@ -104,6 +104,7 @@ impl<'a> Placement<'a> {
                     && self.is_preferred(one.node.into())
                     && self.answers(one.node)
                     && (self.may_lead)(one.node)
+                    && self.pace_rank(one.node.into()) == 0
             }
         };
         let leaders = || self.nodes.iter().filter(|one| may_lead(one));

@@ -13,6 +13,7 @@ use super::distances::{Distances, Measurements};
 use super::failure_detector::Liveness;
 use super::latency::{Layout, Moves};
 use super::{Placement, Step};
+use crate::health::slowness::Pace;
 use crate::table::record::{ClusterSettings, Locality, NodeRecord, Role};
 
 const STEPS_MAX: usize = 12;
@@ -63,6 +64,7 @@ impl World {
             home: self.home,
             near: &[],
             may_lead: &|_| true,
+            pace: &|_| Pace::Normal,
             is_reachable: &|_| true,
             liveness: &|_| Liveness::Live,
             follows_by_stream: &|_| false,

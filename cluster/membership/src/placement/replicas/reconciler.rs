@@ -191,6 +191,7 @@ impl Reconciler {
             home: home.map(String::as_str),
             near: &[],
             may_lead: &|node| heartbeats.may_lead(node),
+            pace: &|node| heartbeats.pace(node),
             is_reachable: &|node| membership.is_reachable(node),
             liveness: &|node| self.detector.liveness(node),
             follows_by_stream: &|node| follows_by_stream(membership, node),

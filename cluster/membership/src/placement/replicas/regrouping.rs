@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use journal::Member;
 use protocol::JournalId;
 use tokio::time::Instant;
 
@@ -24,6 +25,8 @@ impl Placement<'_> {
     /// too. `lower` holds the leaders of the lower-numbered journals, in order.
     pub fn group_leader(&self, lower: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
         let own_rank = self.leader_rank(self.own)?;
+        let can_take_over =
+            |member: &Member| self.can_take_over(member) && self.pace_rank(member.node) == 0;
         let mut first = None;
         for leader in lower {
             // Leave this journal's leader in place until the lower-numbered journal has a leader.
@@ -31,7 +34,7 @@ impl Placement<'_> {
             first.get_or_insert(leader);
             if self.leader_rank(leader) == Some(own_rank) && self.is_preferred(leader) {
                 let member = self.status.members.iter().find(|member| member.node == leader)?;
-                return self.can_take_over(member).then_some(leader);
+                return can_take_over(member).then_some(leader);
             }
         }
         // No such node is meant to vote here, so lead from the zone of journal 0's leader.
@@ -42,7 +45,7 @@ impl Placement<'_> {
         if self.preferred.is_empty() || locality(self.own) == zone {
             return None;
         }
-        let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
+        let voters = self.status.members.iter().filter(|member| can_take_over(member));
         voters.map(|member| member.node).find(|node| {
             self.is_preferred(*node)
                 && self.leader_rank(*node) == Some(own_rank)
@@ -76,9 +79,10 @@ impl Regrouping {
 
 #[cfg(test)]
 mod tests {
-    use journal::{GroupStatus, Member};
+    use journal::GroupStatus;
 
     use super::*;
+    use crate::health::slowness::Pace;
     use crate::placement::replicas::failure_detector::Liveness;
     use crate::table::record::{ClusterSettings, Locality, NodeRecord};
 
@@ -103,6 +107,7 @@ mod tests {
             home,
             near: &[],
             may_lead: &|node| node != sick,
+            pace: &|_| Pace::Normal,
             liveness: &|_| Liveness::Live,
             follows_by_stream: &|_| false,
             is_reachable: &|_| true,

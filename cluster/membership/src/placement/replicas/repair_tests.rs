@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng};
 
 use super::failure_detector::Liveness::{self, Late, Live, Recovering, Silent};
 use super::{MAX_LAG_TO_VOTE, Placement, Step};
+use crate::health::slowness::Pace;
 use crate::table::record::{ClusterSettings, Locality, NodeRecord, NodeState, Role};
 
 /// A test journal that node 1 leads. Connections to failed nodes stay open, as with a frozen
@@ -54,6 +55,7 @@ impl Journal {
             home: self.home,
             near: &[],
             may_lead: &|_| true,
+            pace: &|_| Pace::Normal,
             is_reachable: &|_| true,
             liveness: &|node| self.liveness.get(&node).copied().unwrap_or(Live),
             follows_by_stream: &|_| self.has_streams,

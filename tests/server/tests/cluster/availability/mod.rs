@@ -9,6 +9,7 @@ mod proxy;
 mod quorum;
 mod regrouping;
 mod retention;
+mod slow_nodes;
 
 use std::time::Duration;
 
