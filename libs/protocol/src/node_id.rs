@@ -6,9 +6,24 @@
 
 /// The amount that is added to a node's id to get its successor id. An original id is below this
 /// number.
-const SUCCESSOR_STEP: u32 = 1_000_000;
+pub const SUCCESSOR_STEP: u32 = 1_000_000;
 /// The largest node id. SQL shows node ids as `integer`, so they must fit into an `i32`.
 const LARGEST_ID: u32 = i32::MAX.cast_unsigned();
+
+/// How many of the lowest bits of an original id are part of the node's transaction ids.
+pub const TRANSACTION_ID_BITS: u32 = 12;
+/// The number of ranges into which the sessions' process ids are divided; each node uses one range.
+/// No more ranges fit into a positive `i32`, given that the highest ids are reserved for background
+/// workers.
+pub const PROCESS_ID_RANGES: u32 = 2_146;
+
+/// Whether two different nodes would give out the same transaction ids or process ids, and so must not be
+/// members at the same time.
+pub fn clash(one: u32, other: u32) -> bool {
+    let distance = original(one).abs_diff(original(other));
+    let periods = [1 << TRANSACTION_ID_BITS, PROCESS_ID_RANGES];
+    distance != 0 && periods.into_iter().any(|period| distance.is_multiple_of(period))
+}
 
 /// The id under which the node first joined. Each time that a node loses its data and rejoins, its
 /// id grows by a million; this function undoes that. The node's certificate names the original id.

@@ -7,15 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use dashmap::DashMap;
 use limits::Retained;
+use protocol::node_id::PROCESS_ID_RANGES;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use types::Oid;
 
 const PROCESS_IDS_PER_NODE: i32 = 1_000_000;
-/// The number of ranges into which the sessions' process ids are divided; each node uses one range.
-/// No more ranges fit into a positive `i32`, given that the highest ids are reserved for background
-/// workers.
-const PROCESS_ID_RANGES: u32 = 2_146;
 
 /// The range of process ids that a node gives to its client sessions. For example, node 3 uses
 /// 3,000,000 to 3,999,999.

@@ -25,8 +25,12 @@ use tokio::sync::watch;
 use crate::error::OpenError;
 use crate::revocation::Revocations;
 
-/// The highest node id that [`CertificateStore::node`] tries.
-const NODE_MAX: u64 = 4_096;
+/// The numbers that follow `node-` in the bytes of a certificate, and so may be its node's id.
+fn possible_nodes(certificate: &[u8]) -> Vec<u64> {
+    let text = String::from_utf8_lossy(certificate).to_ascii_lowercase();
+    let numbers = text.split("node-").filter_map(|rest| rest.split('.').next()?.parse().ok());
+    numbers.filter(|node| (1..protocol::node_id::SUCCESSOR_STEP.into()).contains(node)).collect()
+}
 
 /// The name that a node's certificate carries.
 pub fn node_name(node: u64) -> String {
@@ -148,7 +152,9 @@ impl CertificateStore {
     pub fn node(&self) -> Option<u64> {
         let read = CertificateDer::pem_file_iter(&self.files.certificate);
         let certificate = read.ok()?.next()?.ok()?;
-        (1..=NODE_MAX).find(|node| is_of_node(&certificate, *node))
+        // A wildcard names node 1.
+        let nodes = possible_nodes(&certificate).into_iter().chain([1]);
+        nodes.filter(|node| is_of_node(&certificate, *node)).min()
     }
 
     /// The CA certificates that this node trusts.

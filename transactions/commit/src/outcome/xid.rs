@@ -6,7 +6,7 @@ use protocol::{Timestamp, node_id};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-const NODE_BITS: u32 = 12;
+const NODE_BITS: u32 = node_id::TRANSACTION_ID_BITS;
 const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
 /// Selects the lowest bits of a transaction id's time field. These bits hold the low bits of the
 /// replication epoch instead of the time. The epoch increases with each switchover or failover. A

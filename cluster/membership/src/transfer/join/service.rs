@@ -201,8 +201,15 @@ fn assign_id(
     request: &JoinRequest,
 ) -> Result<(Vec<Write>, u32), ChangeError> {
     let refused = |reason: String| Err(ChangeError::Refused(reason));
-    let next =
-        snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0) + 1;
+    let clashes = |node: u32| snapshot.present().any(|known| node_id::clash(node, known.node));
+    let last = snapshot.nodes.iter().map(|known| node_id::original(known.node)).max().unwrap_or(0);
+    // Certificates may have skipped ids, which remain for when the highest is taken.
+    let is_new =
+        |node: &u32| snapshot.nodes.iter().all(|known| node_id::original(known.node) != *node);
+    let mut ids = (last + 1..node_id::SUCCESSOR_STEP).chain((1..last).filter(is_new));
+    let Some(next) = ids.find(|node| !clashes(*node)) else {
+        return refused("the cluster has used all node ids; restore it into a new one".to_owned());
+    };
     // If a joining node repeats its request because the first response was lost, reuse its
     // membership row. A second row would leave a learner that never answers, which would block log
     // trimming, cluster version upgrades and quorum recovery.
@@ -220,6 +227,11 @@ fn assign_id(
         _ if node == own => return refused(format!("node id {node} is in use; {hint}")),
         Some(NodeState::Gone) => {
             return refused(format!("node {node} has left the cluster; {hint}"));
+        }
+        None if !node_id::is_successor(node) && clashes(node) => {
+            return refused(format!(
+                "node {node} would share transaction or process ids with a member; {hint}"
+            ));
         }
         None | Some(NodeState::Joining) => {}
         Some(_) => {
@@ -263,6 +275,19 @@ mod tests {
             share: StorageShard::ALL,
             supported: ClusterVersion::V2,
         }
+    }
+
+    #[test]
+    fn joining_node_gets_no_id_that_shares_transaction_or_process_ids_with_a_member() {
+        let assigned = |last: u32, wanted| {
+            let member = NodeRecord { node: 1, state: NodeState::Member, ..NodeRecord::default() };
+            let nodes = vec![member, NodeRecord::gone(2), NodeRecord::gone(last)];
+            let snapshot = MembershipSnapshot { nodes, ..MembershipSnapshot::default() };
+            assign_id(&snapshot, 1, wanted, &request()).ok().map(|(_, node)| node)
+        };
+        let next = [9, 2_146, 2_147, 4_096, 999_999].map(|last| assigned(last, None));
+        assert_eq!(next, [10, 2_148, 2_148, 4_098, 3].map(Some));
+        assert_eq!([4_097, 4_098].map(|node| assigned(9, Some(node))), [None, Some(4_098)]);
     }
 
     #[test]
