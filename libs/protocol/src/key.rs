@@ -39,7 +39,8 @@ pub const FIRST_SPREAD_TABLE: u32 = 0x2000_0000;
 /// Table ids from this value up to [`FIRST_SPREAD_TABLE`] name a [`Placement`]. Their shards are chosen
 /// as for the ids above them.
 pub const FIRST_PLACED_TABLE: u32 = 0x1000_0000;
-const NUMBER_BITS: u32 = 24;
+/// The bits that number the tables of one home region.
+pub const NUMBER_BITS: u32 = 24;
 /// The number of bits in a table id that identify the table's home region, the region to which the
 /// table is assigned. Six bits allow 64 home regions.
 pub const HOME_BITS: u32 = 6;

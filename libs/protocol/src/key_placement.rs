@@ -19,7 +19,8 @@ use crate::key::{
 
 /// Index numbers from this value on name a rule.
 pub const FIRST_PLACED_INDEX: u16 = 0xF000;
-const TABLE_NUMBER_BITS: u32 = 26;
+/// The bits that number the tables of one rule.
+pub const TABLE_NUMBER_BITS: u32 = 26;
 const INDEX_NUMBER_BITS: u32 = 10;
 const EVERY_NODE_RULE: u8 = 3;
 /// The tag of a key column that is not NULL.

@@ -10,7 +10,7 @@
 //! between query processors. The node keeps the rows
 //! ([`crate::services::temporary_tables`]). Sequence counters stay in the session.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use session::{SessionState, TemporaryState};
 use types::{Oid, SqlResult};
 
 use crate::services::sequences::{self, Counter, definition_of};
+use crate::services::temporary_tables::range_of_table;
 use crate::services::{Services, temporary_rows};
 use crate::statistics::analyzed::{self, Analyzed};
 
@@ -145,6 +146,18 @@ impl TemporaryObjects {
             _ => None,
         });
         tables.collect()
+    }
+
+    /// The ranges of ids that the session's temporary tables are in.
+    pub fn ranges(&self) -> BTreeSet<u16> {
+        self.tables().into_iter().map(range_of_table).collect()
+    }
+
+    /// Whether a sequence counter or statistics are kept under this OID, even for a dropped relation.
+    pub fn has_state_of(&self, oid: Oid) -> bool {
+        let inner = self.inner.lock();
+        inner.counters.range((oid, 0)..=(oid, u64::MAX)).next().is_some()
+            || inner.statistics.contains_key(&oid)
     }
 
     /// The key prefixes of the session's temporary tables.

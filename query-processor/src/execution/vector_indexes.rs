@@ -1,7 +1,8 @@
 //! Builds approximate vector indexes, and caches their centroids.
 //!
-//! Centroids are stored under the index's key prefix. That prefix is never reused, so a cached entry
-//! stays valid unless the index is a growing one, whose centroids have a version. TRUNCATE keeps an
+//! Centroids are stored under the index's key prefix. Those of a growing index have a version. The
+//! others never change, but their prefix can be reused once the retention of row versions has passed. So
+//! the period of that length in which the snapshot lies serves as their version. TRUNCATE keeps an
 //! index's OID, but gives it a new prefix.
 
 use std::sync::Arc;
@@ -54,7 +55,10 @@ pub fn lists(
     let start = prefix(relation.table_id, index.number);
     let scan = |request| environment.scan_latest(request);
     let read = || Lists::read(class(relation, position)?, &start, scan);
-    let lists = cached(environment, relation, position, None, read)?;
+    let retention = environment.services.config.version_retention.as_nanos().max(1);
+    let period = u128::from(environment.transaction.tau_start().0) / retention;
+    let version = Bytes::copy_from_slice(&period.to_be_bytes());
+    let lists = cached(environment, relation, position, Some(version), read)?;
     environment.caches.set_vector_lists(id, Arc::clone(&lists));
     Ok(lists)
 }

@@ -105,8 +105,8 @@ impl GarbageCollector {
                 {
                     self.find_leftovers(&services);
                 }
-                while let Some(prefix) = self.next_due(&services)
-                    && self.reclaim(&services, &prefix).await
+                while let Some((prefix, since)) = self.next_due(&services)
+                    && self.reclaim(&services, &prefix, since).await
                 {
                     self.waiting.lock().pop_front();
                 }
@@ -116,7 +116,7 @@ impl GarbageCollector {
         }
     }
 
-    fn next_due(&self, services: &Services) -> Option<Vec<u8>> {
+    fn next_due(&self, services: &Services) -> Option<(Vec<u8>, Instant)> {
         let (mut waiting, watermark) = (self.waiting.lock(), services.storage.watermark());
         let unseen = waiting.iter_mut().rev().take_while(|one| one.seen_at.is_none());
         unseen.for_each(|one| one.seen_at = Some(watermark));
@@ -127,11 +127,11 @@ impl GarbageCollector {
                 .storage
                 .oldest_snapshot()
                 .is_none_or(|oldest| Some(oldest) >= first.seen_at);
-        is_due.then(|| first.prefix.clone())
+        is_due.then(|| (first.prefix.clone(), first.since))
     }
 
     /// Deletes the range if it is still garbage. Returns `false` if the caller should retry later.
-    async fn reclaim(&self, services: &Arc<Services>, prefix: &[u8]) -> bool {
+    async fn reclaim(&self, services: &Arc<Services>, prefix: &[u8], since: Instant) -> bool {
         if services.node.is_standby() && !is_temporary(prefix) {
             return true;
         }
@@ -140,7 +140,9 @@ impl GarbageCollector {
         let Ok(tau) = services.committer.fresh_snapshot(Timestamp::ZERO).await else {
             return false;
         };
-        if !self.still_garbage(services, prefix) {
+        // A range of temporary tables is reused only when it has no rows.
+        let is_reused = |table| services.temporary_tables.is_reused_since(table, since);
+        if table_of(prefix).is_some_and(is_reused) || !self.still_garbage(services, prefix) {
             return true;
         }
         let is_removed = remove(&services.committer, prefix, tau).await;
@@ -170,9 +172,9 @@ impl GarbageCollector {
         }
     }
 
-    /// Checks again that no descriptor refers to the key range. Table ids are never reused, but an
-    /// index's key range can come back into use: a failed index build queues the range as garbage,
-    /// and a retry of that build may have committed since.
+    /// Checks again that no descriptor refers to the key range. The id of a table without rows
+    /// may have been reused. And a failed index build queues its range as garbage, but a retry of
+    /// that build may have committed since.
     fn still_garbage(&self, services: &Services, prefix: &[u8]) -> bool {
         let table = protocol::key::table_of(prefix).expect("checked when it was added");
         // The new rows of a running table rewrite are not garbage, although no descriptor refers to

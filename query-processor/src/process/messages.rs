@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 21;
+const NUMBER: u32 = 22;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -377,7 +377,9 @@ pub enum Request {
     NotificationUsage,
     /// Allocates the id under which a temporary table's rows are stored. Response: `Result<TableId,
     /// WireError>`.
-    TemporaryTable,
+    TemporaryTable(crate::services::identifiers::TemporaryTableOwner),
+    /// Allocates an OID, or the number of a table or an index. Response: `Result<u32, WireError>`.
+    Number(crate::services::identifiers::Space),
     /// Changes the rows of local temporary tables. Response: `Result<(), WireError>`.
     TemporaryRows(crate::services::temporary_rows::Update),
     /// Implements `pg_reload_conf()`. Response: `bool`.

@@ -20,7 +20,7 @@ use crate::process::remote_sequences::RemoteSequences;
 use crate::process::rpc::RpcClient;
 use crate::services::catalogs::changes::DescriptorLog;
 use crate::services::commit::history::{SubmittedCommit, commit_number};
-use crate::services::identifiers::IdAllocator;
+use crate::services::identifiers::{IdAllocator, Space, TemporaryTableOwner};
 use crate::services::monitor::{Monitor, StatementFilter};
 use crate::services::notifications::{
     ListenAction, Listening, Mailbox, NotificationService, Notifications,
@@ -59,8 +59,12 @@ impl IdAllocator for RemoteNode {
         Ok(self.rpc.call(&Request::NextXid)?)
     }
 
-    fn temporary_table(&self, _: &Services) -> SqlResult<TableId> {
-        self.requests.call(&self.rpc, &Request::TemporaryTable)
+    fn number(&self, _: &Services, space: Space) -> SqlResult<u32> {
+        self.requests.call(&self.rpc, &Request::Number(space))
+    }
+
+    fn temporary_table(&self, _: &Services, owner: TemporaryTableOwner) -> SqlResult<TableId> {
+        self.requests.call(&self.rpc, &Request::TemporaryTable(owner))
     }
 }
 
@@ -83,6 +87,10 @@ impl TemporaryRowService for RemoteNode {
 
     /// Does nothing: the node removes the rows when its relay of the session ends.
     fn end_session(&self, _: i32) {}
+
+    fn may_have_table(&self, _: std::ops::Range<u32>) -> bool {
+        true
+    }
 }
 
 impl Broadcast for RemoteNode {

@@ -253,8 +253,11 @@ fn answer_shared(
         Request::TemporaryRows(update) => {
             respond(services, &sql_to_wire(services.shared.temporary_rows.update(update)))
         }
-        Request::TemporaryTable => {
-            respond(services, &sql_to_wire(services.shared.ids.temporary_table(services)))
+        Request::Number(space) => {
+            respond(services, &sql_to_wire(services.shared.ids.number(services, space)))
+        }
+        Request::TemporaryTable(owner) => {
+            respond(services, &sql_to_wire(services.shared.ids.temporary_table(services, owner)))
         }
         _ => Err(io::Error::other("unexpected RPC request")),
     }

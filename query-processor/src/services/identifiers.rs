@@ -1,100 +1,120 @@
-//! Allocates OIDs, row ids, transaction ids and temporary table ids. OIDs are reserved in blocks by
-//! advancing a stored counter.
+//! Allocates OIDs, storage ids, row ids and transaction ids.
+//!
+//! | ids | come from | are reused |
+//! | --- | --- | --- |
+//! | OIDs of stored objects; ids of tables and indexes | a stored [`counter`] for each of their [`spaces`], in [`blocks`] | when nothing can refer to them |
+//! | OIDs of large objects | the same | when no large object has them |
+//! | OIDs of temporary objects | a counter of the process | when the session has no object with them |
+//! | ids of temporary tables | [the node](super::temporary_tables) | by [ranges](temporary_ranges) |
 
+mod blocks;
+mod counter;
+mod spaces;
+pub(super) mod temporary_ranges;
+
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
 use commit::outcome::{self, Xid, XidAllocator};
 use protocol::TableId;
-use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, renumbered};
-use protocol::threshold::Threshold;
-use protocol::transaction::{ConflictClass, Write};
-use types::oid::FIRST_USER_OID;
-use types::{Oid, SqlError, SqlResult, sqlstate};
+use protocol::key::{FIRST_SPREAD_TABLE, renumbered};
+use types::{Oid, SqlResult};
 use uuid::Uuid;
 
-use crate::services::interruptible::WaitMutex;
-use crate::services::temporary_tables::TemporaryTables;
-use crate::services::{Services, interruptible};
+pub use self::blocks::Blocks as IdBlocks;
+pub(super) use self::spaces::first_table_with_rows;
+pub use self::spaces::{Space, first_reused_id};
+use crate::services::{Services, interruptible, sequences};
 
-/// How many OIDs are reserved at a time. The unused ones are lost when the process exits.
-const BLOCK: Threshold = Threshold::new(1_024, 4..=64);
+/// The OIDs of temporary objects. No stored object has one, and no session sees those of another.
+const TEMPORARY_OIDS: Range<Oid> = 0x7000_0000..0x7F00_0000;
 
-/// The reserved block of OIDs.
-#[derive(Default)]
-pub struct ObjectIdentifiers {
-    block: WaitMutex<Range<Oid>>,
-}
-
-/// The key of the OID counter. It sorts before the counters of all sequences.
-fn key() -> Bytes {
-    let mut key = prefix(SEQUENCE_TABLE, PRIMARY_INDEX).to_vec();
-    key.push(0);
-    Bytes::from(key)
+fn next_number(services: &Services, space: Space) -> SqlResult<u32> {
+    services.shared.ids.number(services, space)
 }
 
 /// Allocates a new storage id for a table's rows. The new id has the same home region and placement
 /// as `table`.
 pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> {
-    renumbered(table, allocate(services)?).ok_or_else(|| {
-        let message = "out of storage ids for tables with a home region or a placement";
-        SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
-    })
+    let number = next_number(services, Space::of_table(table))?;
+    // A higher number would give the same id as a lower one.
+    let id = renumbered(table, number).filter(|_| number < FIRST_SPREAD_TABLE);
+    id.ok_or_else(|| blocks::needs_finalization("out of table ids"))
 }
 
-/// Allocates an OID. OIDs are never reused.
+/// Allocates the OID of a stored catalog object.
 pub fn allocate(services: &Services) -> SqlResult<Oid> {
-    let mut block = interruptible::lock(&services.identifiers.block)?;
-    if block.is_empty() {
-        let first = interruptible::block_on(
-            services,
-            services.committer.run_internal_transaction(|tau| {
-                let next = match services.read_row(&key(), tau)? {
-                    Some(bytes) => {
-                        <[u8; 4]>::try_from(&bytes[..]).map(u32::from_be_bytes).map_err(|_| {
-                            SqlError::new(sqlstate::DATA_CORRUPTED, "the object counter is corrupt")
-                        })?
-                    }
-                    None => FIRST_USER_OID,
-                };
-                let after = next
-                    .checked_add(BLOCK.get() as u32)
-                    .filter(|after| *after <= FIRST_HOMED_TABLE);
-                let after = after.ok_or_else(|| {
-                    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of object identifiers")
-                })?;
-                let write = Write {
-                    key: key(),
-                    value: Some(Bytes::copy_from_slice(&after.to_be_bytes())),
-                    class: Some(ConflictClass::Exclusive),
-                };
-                Ok((vec![write], next))
-            }),
-        )?;
-        *block = first..first + BLOCK.get() as u32;
-    }
-    let oid = block.start;
-    block.start += 1;
-    Ok(oid)
+    next_number(services, Space::Objects)
 }
 
-/// Allocates the ids that must come from a single allocator on each node. Both methods may block.
+/// Proposes an OID for a large object. The caller must skip it if a large object has it.
+pub fn propose_large_object(services: &Services) -> SqlResult<Oid> {
+    next_number(services, Space::LargeObjects)
+}
+
+/// Proposes an OID for a temporary object. The caller must skip it if its session knows it.
+pub fn propose_temporary() -> Oid {
+    // A random start makes it unlikely that a session which has moved meets its own OIDs.
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let start = |next: u64| (next == 0).then(|| u64::from(rand::random::<u32>()) + 1);
+    // The update fails if the counter has started.
+    let _ = NEXT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, start);
+    let count = u64::from(TEMPORARY_OIDS.end - TEMPORARY_OIDS.start);
+    TEMPORARY_OIDS.start + (NEXT.fetch_add(1, Ordering::Relaxed) % count) as u32
+}
+
+/// Allocates an index id of a table that has used up its [first ones](crate::transaction::index_ids).
+pub fn allocate_index(services: &Services, database: Oid, table: Oid) -> SqlResult<u16> {
+    let id = next_number(services, Space::Indexes { database, table })?;
+    Ok(u16::try_from(id).expect("the space holds index ids"))
+}
+
+/// Prepares the OID of a new sequence. An earlier sequence with that OID may have left a counter
+/// behind, and blocks of values on any node.
+pub fn reset_sequence(services: &Services, oid: Oid) -> SqlResult<()> {
+    let counter = blocks::read_counter(services, Space::Objects, services.storage.watermark())?;
+    if !counter.is_some_and(|counter| counter.has_wrapped) {
+        return Ok(());
+    }
+    let reset = |_| Ok((sequences::rows::reset(oid), ()));
+    interruptible::block_on(services, services.committer.run_internal_transaction(reset))
+}
+
+/// A session that wants a temporary table id.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct TemporaryTableOwner {
+    pub process_id: i32,
+    /// The [ranges](super::temporary_tables::range_of_table) of its committed temporary tables.
+    pub ranges: BTreeSet<u16>,
+}
+
+/// Allocates the ids that must come from a single allocator on each node. All methods may block.
 pub trait IdAllocator: Send + Sync {
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid>;
 
+    /// The next number from a stored counter.
+    fn number(&self, services: &Services, space: Space) -> SqlResult<u32>;
+
     /// A storage id for a temporary table.
-    fn temporary_table(&self, services: &Services) -> SqlResult<TableId>;
+    fn temporary_table(
+        &self,
+        services: &Services,
+        owner: TemporaryTableOwner,
+    ) -> SqlResult<TableId>;
 }
 
 #[derive(Default)]
 pub struct LocalIds {
     xids: XidAllocator,
-    temporary_tables: TemporaryTables,
 }
 
 impl IdAllocator for LocalIds {
+    fn number(&self, services: &Services, space: Space) -> SqlResult<u32> {
+        blocks::next_old(services)?.map_or_else(|| blocks::next(services, space), Ok)
+    }
+
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {
         outcome::expire_periodically(&services.committer);
         Ok(self.xids.next(
@@ -104,8 +124,12 @@ impl IdAllocator for LocalIds {
         ))
     }
 
-    fn temporary_table(&self, services: &Services) -> SqlResult<TableId> {
-        self.temporary_tables.allocate(services)
+    fn temporary_table(
+        &self,
+        services: &Services,
+        owner: TemporaryTableOwner,
+    ) -> SqlResult<TableId> {
+        services.temporary_tables.allocate(services, &owner)
     }
 }
 

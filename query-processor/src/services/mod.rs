@@ -58,7 +58,7 @@ use crate::services::catalogs::{CatalogCache, CentroidCache};
 use crate::services::commit::reservations::Reservations;
 use crate::services::diagnosis::Diagnosis;
 use crate::services::hot_keys::HotKeys;
-use crate::services::identifiers::{IdAllocator, LocalIds, ObjectIdentifiers, RowIds};
+use crate::services::identifiers::{IdAllocator, IdBlocks, LocalIds, RowIds};
 use crate::services::monitor::{LocalMonitor, Monitor};
 use crate::services::node::{NodeView, ProcessorConfig};
 use crate::services::notifications::{LocalNotifications, NotificationService};
@@ -97,7 +97,8 @@ pub struct Services {
     pub(crate) deadlocks: Arc<coordination::waits::Detector>,
     pub(crate) jobs: Arc<JobSignals>,
     pub(crate) usage: Arc<Usage>,
-    identifiers: ObjectIdentifiers,
+    id_blocks: IdBlocks,
+    pub(crate) temporary_tables: temporary_tables::TemporaryTables,
     catalogs: CatalogCache,
     row_ids: RowIds,
     pub(crate) finished_ids: FinishedIds,
@@ -206,7 +207,8 @@ impl Services {
                 lease_waiters: Arc::default(),
                 jobs: Arc::default(),
                 usage: Arc::default(),
-                identifiers: ObjectIdentifiers::default(),
+                id_blocks: IdBlocks::default(),
+                temporary_tables: temporary_tables::TemporaryTables::default(),
                 catalogs: CatalogCache::default(),
                 row_ids: RowIds::default(),
                 finished_ids: FinishedIds::default(),
@@ -248,6 +250,7 @@ impl Services {
             notifications.forget(process_id);
         }
         self.shared.temporary_rows.end_session(process_id);
+        self.temporary_tables.end_session(process_id);
     }
 
     /// Reads all system rows whose keys begin with `start` into memory. Use it only for small

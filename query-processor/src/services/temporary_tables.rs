@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! stored table id:  1 0 │ range (14 bits) │ offset in the range (16 bits)
-//! local table id:   1 1 │ counter (30 bits)
+//! local table id:   1 1 │ range (14 bits) │ offset in the range (16 bits)
 //! SEQUENCE_TABLE:   2, range (2 bytes)  →  node (4) │ its incarnation (8)
 //! ```
 //!
@@ -13,16 +13,22 @@
 //! them. The node reserves a range of ids before it creates the first. Sessions end with their node, so
 //! all rows in a range that the node reserved before its last restart (in an earlier *incarnation*) are
 //! garbage.
+//!
+//! A range of either kind is reused once it has no rows and [no session holds it](Ranges).
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
+use limits::shared::Mutex;
 use protocol::TableId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix, table_of};
+use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use types::{SqlError, SqlResult, sqlstate};
 
+use crate::services::identifiers::temporary_ranges::Ranges;
+use crate::services::identifiers::{TemporaryTableOwner, first_table_with_rows};
 use crate::services::interruptible::WaitMutex;
 use crate::services::node::Start;
 use crate::services::{Services, interruptible};
@@ -30,18 +36,26 @@ use crate::services::{Services, interruptible};
 pub const FIRST_LOCAL_TABLE: u32 = 0xC000_0000;
 /// The number of table ids in one range.
 const RANGE: u32 = 1 << 16;
+/// How many ids of a range are used.
+const USED_IDS: Threshold = Threshold::new(RANGE as usize, 16..=32);
 const RANGES: u32 = (FIRST_LOCAL_TABLE - FIRST_TEMPORARY_TABLE) / RANGE;
 /// The first byte of the keys in `SEQUENCE_TABLE` that record reserved ranges of table ids. The OID
 /// counter uses 0, and sequences use 1.
 const TAG: u8 = 2;
 
-/// Allocates ids for temporary tables. `range` holds the unused ids of the range that this node has
-/// reserved.
+/// Allocates ids for temporary tables. Only the node's own instance is used.
 #[derive(Default)]
 pub struct TemporaryTables {
-    range: WaitMutex<Range<u32>>,
-    /// How many ids of local tables have been allocated.
-    local: AtomicU32,
+    cursor: WaitMutex<Cursor>,
+    ranges: Mutex<Ranges>,
+}
+
+#[derive(Default)]
+struct Cursor {
+    /// The unused ids of the current range.
+    ids: Range<u32>,
+    /// How many ranges of local tables have been used.
+    local_ranges: u32,
 }
 
 /// A range of temporary table ids that this node reserved before a restart.
@@ -90,38 +104,77 @@ fn owner(start: Start) -> Bytes {
     owner.into()
 }
 
+/// The upper half of a temporary table's id, which identifies its range and its kind.
+pub fn range_of_table(table: TableId) -> u16 {
+    (table.0 / RANGE) as u16
+}
+
+/// Reserves a range of stored tables, and returns its first id.
+fn reserve_range(services: &Services) -> SqlResult<u32> {
+    let reserve = services.committer.run_internal_transaction(|tau| {
+        let rows = services.rows_with_prefix(tagged(), tau)?;
+        let numbers: Vec<u16> = rows.iter().filter_map(|row| range_of(&row.key)).collect();
+        let free = (0..RANGES as u16).find(|number| numbers.binary_search(number).is_err());
+        let free = free.ok_or_else(out_of_ids)?;
+        let write = Write {
+            key: key(free),
+            value: Some(owner(services.node.start())),
+            class: Some(ConflictClass::Exclusive),
+        };
+        Ok((vec![write], free))
+    });
+    Ok(FIRST_TEMPORARY_TABLE + u32::from(interruptible::block_on(services, reserve)?) * RANGE)
+}
+
 impl TemporaryTables {
-    /// Allocates an id under which no rows are stored. May block on a commit.
-    pub fn allocate(&self, services: &Services) -> SqlResult<TableId> {
-        if services.node.others_commit() {
-            let next = |used: u32| (FIRST_LOCAL_TABLE + used < u32::MAX).then_some(used + 1);
-            let used = self.local.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-            return used.map(|used| TableId(FIRST_LOCAL_TABLE + used)).map_err(|_| out_of_ids());
+    /// Allocates an id that no table has, and under which no rows are stored. May block on a commit.
+    pub fn allocate(&self, services: &Services, owner: &TemporaryTableOwner) -> SqlResult<TableId> {
+        let is_local = services.node.others_commit();
+        let mut cursor = interruptible::lock(&self.cursor)?;
+        if cursor.ids.is_empty() || (cursor.ids.start >= FIRST_LOCAL_TABLE) != is_local {
+            let first = match self.reuse_range(services, is_local)? {
+                Some(first) => first,
+                None if !is_local => reserve_range(services)?,
+                // The last range would include `u32::MAX`.
+                None if cursor.local_ranges + 1 == RANGES => return Err(out_of_ids()),
+                None => {
+                    cursor.local_ranges += 1;
+                    FIRST_LOCAL_TABLE + (cursor.local_ranges - 1) * RANGE
+                }
+            };
+            cursor.ids = first..first + USED_IDS.get() as u32;
         }
-        let mut range = interruptible::lock(&self.range)?;
-        if range.is_empty() {
-            let number = interruptible::block_on(
-                services,
-                services.committer.run_internal_transaction(|tau| {
-                    let rows = services.rows_with_prefix(tagged(), tau)?;
-                    let numbers: Vec<u16> =
-                        rows.iter().filter_map(|row| range_of(&row.key)).collect();
-                    let free = (0..RANGES as u16).find(|number| !numbers.contains(number));
-                    let free = free.ok_or_else(out_of_ids)?;
-                    let write = Write {
-                        key: key(free),
-                        value: Some(owner(services.node.start())),
-                        class: Some(ConflictClass::Exclusive),
-                    };
-                    Ok((vec![write], free))
-                }),
-            )?;
-            let first = FIRST_TEMPORARY_TABLE + u32::from(number) * RANGE;
-            *range = first..first + RANGE;
+        let table = TableId(cursor.ids.next().expect("the range is not empty"));
+        let (session, age) = ((owner.process_id, &owner.ranges), services.config.transaction_age);
+        self.ranges.lock().hold(session, range_of_table(table), Instant::now(), age);
+        Ok(table)
+    }
+
+    /// The first id of a range that can be used again.
+    fn reuse_range(&self, services: &Services, is_local: bool) -> SqlResult<Option<u32>> {
+        let Some(range) = self.ranges.lock().candidate() else { return Ok(None) };
+        let first = u32::from(range) * RANGE;
+        let ids = first..first + RANGE;
+        let is_free = match (is_local, first >= FIRST_LOCAL_TABLE) {
+            (true, true) => !services.shared.temporary_rows.may_have_table(ids),
+            (false, false) => {
+                first_table_with_rows(services, &ids, services.storage.watermark())?.is_none()
+            }
+            (true, false) | (false, true) => false,
+        };
+        if is_free {
+            self.ranges.lock().note_reuse(range, Instant::now());
         }
-        let table = range.start;
-        range.start += 1;
-        Ok(TableId(table))
+        Ok(is_free.then_some(first))
+    }
+
+    pub fn end_session(&self, process_id: i32) {
+        self.ranges.lock().end_session(process_id);
+    }
+
+    /// Whether the id of a table that was dropped at `time` may belong to another table now.
+    pub fn is_reused_since(&self, table: TableId, time: Instant) -> bool {
+        self.ranges.lock().is_reused_since(range_of_table(table), time)
     }
 }
 

@@ -136,11 +136,9 @@ pub async fn apply_on_commit_actions(
             // Some of the table's rows were already committed ahead and cannot be discarded, so
             // empty the table by giving it a new storage id.
             let environment = statement_environment(session).await?;
-            let services = Arc::clone(&environment.services);
-            let old = table.table_id;
-            table.table_id =
-                run_blocking(session, move || services.shared.ids.temporary_table(&services))
-                    .await?;
+            let (context, old) = (Arc::clone(&environment), table.table_id);
+            let allocate = move || ddl::DdlEnvironment::allocate_temporary_table(&*context);
+            table.table_id = run_blocking(session, allocate).await?;
             let put = DescriptorChange::Put(Descriptor::Relation(Box::new(table)));
             let work = vec![RowWork::DropRows { table: old }];
             let effects = DdlEffects { changes: vec![put], work, ..DdlEffects::default() };

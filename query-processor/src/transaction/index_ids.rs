@@ -6,6 +6,9 @@
 //!
 //! In a cluster, the commit that takes a DDL lease also reserves a few ids of each table, so that a
 //! later CREATE INDEX needs no commit. The commit that releases the lease returns the unused ids.
+//!
+//! A table that has used up these ids [goes on](crate::services::identifiers::allocate_index) with a
+//! counter that reuses them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -108,7 +108,7 @@ pub(crate) fn create_collation(
         ddl.effects_mut().notice(sqlstate::DUPLICATE_OBJECT, message);
         return Ok(());
     }
-    let (oid, owner) = (ddl.allocate_oid()?, ddl.role());
+    let (oid, owner) = (ddl.allocate_oid_in(schema)?, ddl.role());
     put_collation(
         ddl,
         Collation { oid, name, schema, owner, locale, libc, comment: None, is_nondeterministic },

@@ -123,7 +123,7 @@ fn define_index(
         }
     };
     Ok(Index {
-        oid: scope.allocate_oid()?,
+        oid: scope.allocate_oid_in(table.schema)?,
         name,
         number: 0,
         columns,

@@ -31,6 +31,21 @@ pub use stored::{
 };
 pub use vacuum::may_store_dropped_columns;
 
+/// How long an object can exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    Permanent,
+    /// The object is temporary, or a part of a temporary one.
+    Session,
+}
+
+impl Lifetime {
+    /// The lifetime of the objects in `schema`, and of their parts.
+    pub(crate) fn in_schema(schema: Oid) -> Lifetime {
+        if schema == catalog::TEMPORARY_SCHEMA { Lifetime::Session } else { Lifetime::Permanent }
+    }
+}
+
 /// The services that DDL needs from the session that runs it.
 pub trait DdlEnvironment: CatalogView {
     fn catalog(&self) -> &Catalog;
@@ -39,15 +54,21 @@ pub trait DdlEnvironment: CatalogView {
     /// SQL against a catalog that includes the current statement's changes.
     fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment>;
 
-    /// Allocates an OID that is never reused.
-    fn allocate_oid(&self) -> SqlResult<Oid>;
+    /// Allocates an OID that no other object has.
+    fn allocate_oid(&self, lifetime: Lifetime) -> SqlResult<Oid>;
 
-    /// Allocates a table id, never reused, for the rows of a temporary table.
+    /// Removes what an earlier sequence with the OID of a new, permanent one has left behind.
+    fn prepare_sequence(&self, oid: Oid) -> SqlResult<()>;
+
+    /// Allocates an unused table id with the same home region and placement as `like`.
+    fn allocate_table_id(&self, like: TableId) -> SqlResult<TableId>;
+
+    /// Allocates an unused table id for the rows of a temporary table.
     fn allocate_temporary_table(&self) -> SqlResult<TableId>;
 
-    /// Allocates an id for a new index of `table`. The id is at least `table.next_index`. If the
-    /// entries of an index can remain in storage after a rollback, the implementation must never
-    /// return the same id twice. With `leading`, the entries will be stored under the
+    /// Allocates an id for a new index of `table`. The id is at least `table.next_index`, unless
+    /// it is reused. The implementation must not return an id under which entries of a dropped or
+    /// rolled-back index remain. With `leading`, the entries will be stored under the
     /// [number](LeadingType::index_number) that is derived from the id, which must have none yet.
     fn allocate_index_id(
         &self,

@@ -241,7 +241,7 @@ pub(crate) fn create_operator(
     let mut operator = Operator {
         oid: match &before {
             Some(shell) => shell.oid,
-            None => ddl.allocate_oid()?,
+            None => ddl.allocate_oid_in(schema)?,
         },
         name,
         schema,
@@ -297,7 +297,7 @@ fn find_or_create_shell(
         return Ok(operator.oid);
     }
     let shell = Operator {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(schema)?,
         name: name.name().to_owned(),
         schema,
         left,

@@ -174,9 +174,8 @@ fn place(ddl: &mut DdlContext<'_>, mut table: Relation) -> SqlResult<()> {
         ddl.effects_mut().run_rewrite_first(&table);
     }
     if Placement::of_table(table.table_id) != rows {
-        let placed = rows.table_id(ddl.allocate_oid()?).ok_or_else(|| {
-            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of table ids for tables with a placement")
-        })?;
+        let like = rows.table_id(0).expect("the number 0 fits");
+        let placed = ddl.environment().allocate_table_id(like)?;
         let unplaced = std::mem::replace(&mut table.table_id, placed);
         ddl.effects_mut().replace_fresh_table(unplaced, placed);
     }

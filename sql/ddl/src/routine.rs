@@ -441,7 +441,7 @@ pub(crate) fn put_routine(
         .find(|known| known.input_types() == inputs)
         .cloned();
     match before {
-        None => routine.oid = ddl.allocate_oid()?,
+        None => routine.oid = ddl.allocate_oid_in(routine.schema)?,
         Some(_) if !or_replace => {
             return Err(error(
                 DUPLICATE_FUNCTION,

@@ -134,7 +134,10 @@ fn build_sequence(
         true,
         &display::type_name(scope, parsed.type_oid.unwrap_or(oid::INT8)),
     )?;
-    let oid = scope.allocate_oid()?;
+    let oid = scope.allocate_oid_in(schema)?;
+    if schema != catalog::TEMPORARY_SCHEMA {
+        scope.environment().prepare_sequence(oid)?;
+    }
     let column = |number, name: &str, type_oid| Column {
         not_null: true,
         ..new_column(number, name, SqlType::new(type_oid))

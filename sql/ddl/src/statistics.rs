@@ -113,7 +113,7 @@ pub(crate) fn create_statistics(
         ));
     }
     let statistics = ExtendedStatistics {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(schema)?,
         name,
         schema,
         owner: ddl.role(),
@@ -147,7 +147,7 @@ pub(crate) fn copy_statistics(
         .chain(copied.expressions.iter().map(|_| "expr".to_owned()))
         .collect();
     let statistics = ExtendedStatistics {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(table.schema)?,
         name: names::choose_statistics_name(
             ddl.catalog(),
             table,

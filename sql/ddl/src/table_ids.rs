@@ -1,7 +1,7 @@
 //! Allocates the table ids and index ids under which rows are stored.
 
 use catalog::Relation;
-use protocol::key::homed_table;
+use protocol::key::{FIRST_SPREAD_TABLE, homed_table};
 use protocol::key_placement::{FIRST_PLACED_INDEX, LeadingType};
 use protocol::{Feature, TableId};
 use types::{SqlResult, sqlstate};
@@ -35,7 +35,7 @@ pub(crate) fn allocate_placed_index_id(
         if id >= FIRST_PLACED_INDEX {
             break;
         }
-        table.next_index = id + 1;
+        table.next_index = table.next_index.max(id + 1);
         let number = leading.map_or(id, |leading| leading.index_number(id));
         if table.indexes.iter().all(|index| index.number != number) {
             return Ok(number);
@@ -53,14 +53,10 @@ pub(crate) fn allocate_table_id(
     if relation.is_temporary() {
         return environment.allocate_temporary_table();
     }
-    let number = environment.allocate_oid()?;
-    match home {
-        None => Ok(id_without_home_region(environment, number)),
-        Some(home) => homed_table(home, number).ok_or_else(|| {
-            let message = "out of table ids for tables with a home region";
-            error(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
-        }),
-    }
+    environment.allocate_table_id(match home {
+        None => id_without_home_region(environment, 0),
+        Some(home) => homed_table(home, 0).expect("the cluster has at most 64 home regions"),
+    })
 }
 
 fn id_without_home_region(environment: &dyn DdlEnvironment, number: u32) -> TableId {
@@ -97,12 +93,13 @@ fn home_region_number(
 }
 
 /// Chooses the id under which a new table's rows are stored. It is derived from the table's OID,
-/// unless the table is temporary or has the `home_region` parameter.
+/// unless that is too large, or the table is temporary or has the `home_region` parameter.
 pub(crate) fn assign_table_id(
     environment: &dyn DdlEnvironment,
     relation: &mut Relation,
 ) -> SqlResult<()> {
-    relation.table_id = match relation.is_temporary() || home_region(relation).is_some() {
+    let is_apart = relation.is_temporary() || home_region(relation).is_some();
+    relation.table_id = match is_apart || relation.oid >= FIRST_SPREAD_TABLE {
         true => allocate_table_id(environment, relation)?,
         false => id_without_home_region(environment, relation.oid),
     };

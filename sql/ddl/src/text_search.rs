@@ -221,7 +221,7 @@ fn create_text_search(
         }
     };
     let object = TextSearchObject {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(schema)?,
         name: create.name.name().to_owned(),
         schema,
         owner: ddl.role(),

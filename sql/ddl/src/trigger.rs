@@ -193,7 +193,7 @@ pub(crate) fn create_trigger(ddl: &mut DdlContext<'_>, create: &CreateTrigger) -
             ));
         }
         Some(before) => (trigger.oid, trigger.comment) = (before.oid, before.comment.clone()),
-        None => trigger.oid = ddl.allocate_oid()?,
+        None => trigger.oid = ddl.allocate_oid_in(relation.schema)?,
     }
     if create.or_replace {
         remove_replaced(ddl, &relation, &trigger)?;

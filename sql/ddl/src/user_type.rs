@@ -27,8 +27,8 @@ pub(crate) fn new_type(
         return Err(error(sqlstate::DUPLICATE_OBJECT, format!("type \"{last}\" already exists")));
     }
     Ok(UserType {
-        oid: scope.allocate_oid()?,
-        array_oid: scope.allocate_oid()?,
+        oid: scope.allocate_oid_in(schema)?,
+        array_oid: scope.allocate_oid_in(schema)?,
         name: last.to_owned(),
         schema,
         owner: scope.role(),

@@ -180,12 +180,12 @@ pub(crate) fn create_view(ddl: &mut DdlContext<'_>, create: &CreateView) -> SqlR
     }
     names::require_free(ddl.catalog(), schema, name)?;
     let relation = Relation {
-        type_oid: ddl.allocate_oid()?,
-        array_type_oid: ddl.allocate_oid()?,
+        type_oid: ddl.allocate_oid_in(schema)?,
+        array_type_oid: ddl.allocate_oid_in(schema)?,
         columns,
         view: Some(view),
         options,
-        ..new_relation(ddl.allocate_oid()?, schema, name, ddl.role(), RelationKind::View)
+        ..new_relation(ddl.allocate_oid_in(schema)?, schema, name, ddl.role(), RelationKind::View)
     };
     ddl.put_relation(relation);
     Ok(())
@@ -299,8 +299,8 @@ pub(crate) fn create_table_as(ddl: &mut DdlContext<'_>, create: &CreateTableAs) 
         updatable: Vec::new(),
     });
     let mut relation = Relation {
-        type_oid: ddl.allocate_oid()?,
-        array_type_oid: ddl.allocate_oid()?,
+        type_oid: ddl.allocate_oid_in(schema)?,
+        array_type_oid: ddl.allocate_oid_in(schema)?,
         columns,
         view,
         options: storage_parameters::validate(&create.options, false)?,
@@ -309,7 +309,7 @@ pub(crate) fn create_table_as(ddl: &mut DdlContext<'_>, create: &CreateTableAs) 
             unpopulated: create.materialized_view && !create.with_data,
             ..table::persistence_marks(create.persistence)
         },
-        ..new_relation(ddl.allocate_oid()?, schema, name, ddl.role(), kind)
+        ..new_relation(ddl.allocate_oid_in(schema)?, schema, name, ddl.role(), kind)
     };
     table_ids::assign_table_id(ddl.environment(), &mut relation)?;
     ddl.effects_mut().schedule(RowWork::FreshTable { table: relation.table_id });

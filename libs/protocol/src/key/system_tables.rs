@@ -72,6 +72,8 @@ pub enum SystemIndex {
     /// Stores, for each table, the counter that allocates its index numbers. Nodes of the first
     /// release never read these counters.
     IndexIdCounters = index_of(SEQUENCE_TABLE, 100),
+    /// The counters of the ids that are reused, from cluster version 6.
+    IdCounters = index_of(SEQUENCE_TABLE, 101),
     /// A version stamp for each relation's statistics.
     StatisticsStamps = index_of(STATISTICS_TABLE, 2),
     /// The cluster-wide settings. Their row sorts after the node rows.
@@ -174,6 +176,7 @@ mod tests {
         let pinned = [
             (SystemIndex::OutcomeRecords, [0, 0, 0, 3, 0, 2]),
             (SystemIndex::IndexIdCounters, [0, 0, 0, 4, 0, 100]),
+            (SystemIndex::IdCounters, [0, 0, 0, 4, 0, 101]),
             (SystemIndex::StatisticsStamps, [0, 0, 0, 5, 0, 2]),
             (SystemIndex::ClusterSettings, [0, 0, 0, 6, 0, 2]),
             (SystemIndex::TableLockLeases, [0, 0, 0, 9, 0, 100]),

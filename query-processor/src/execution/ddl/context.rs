@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use catalog::large_objects::LargeObject;
 use catalog::{Catalog, Relation, UserType, UserTypeKind};
-use ddl::DdlEnvironment;
+use ddl::{DdlEnvironment, Lifetime};
 use protocol::key_placement::LeadingType;
 use protocol::{Feature, TableId};
 use types::{Datum, Oid, SqlResult};
@@ -13,7 +13,11 @@ use crate::execution::ddl::databases::sessions_in;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
 use crate::execution::large_objects::store::Store;
+use crate::services::identifiers::{self, TemporaryTableOwner};
 use crate::settings::Settings;
+
+/// How many OIDs are skipped because the parts of their objects would share OIDs with existing ones.
+const PART_TRIES: usize = 64;
 
 /// A relation's row type as a composite type.
 pub fn row_type(relation: &Relation) -> Arc<UserType> {
@@ -62,12 +66,36 @@ impl DdlEnvironment for StatementEnvironment {
         Box::new(other)
     }
 
-    fn allocate_oid(&self) -> SqlResult<Oid> {
-        crate::services::identifiers::allocate(&self.services)
+    fn allocate_oid(&self, lifetime: Lifetime) -> SqlResult<Oid> {
+        let is_local = lifetime == Lifetime::Session && self.services.has(Feature::ReusedIds);
+        let mut tries = 0;
+        loop {
+            let oid = match is_local {
+                true => identifiers::propose_temporary(),
+                false => identifiers::allocate(&self.services)?,
+            };
+            let is_taken = is_local
+                && (!self.catalog.holding(oid).is_empty()
+                    || self.session.temporary.has_state_of(oid));
+            tries += 1;
+            if !is_taken && (tries > PART_TRIES || !self.catalog.has_parts_like(oid)) {
+                return Ok(oid);
+            }
+        }
+    }
+
+    fn allocate_table_id(&self, like: TableId) -> SqlResult<TableId> {
+        identifiers::allocate_rows(&self.services, like)
+    }
+
+    fn prepare_sequence(&self, oid: Oid) -> SqlResult<()> {
+        identifiers::reset_sequence(&self.services, oid)
     }
 
     fn allocate_temporary_table(&self) -> SqlResult<TableId> {
-        self.services.shared.ids.temporary_table(&self.services)
+        let (process_id, ranges) = (self.interrupts.process_id(), self.session.temporary.ranges());
+        let owner = TemporaryTableOwner { process_id, ranges };
+        self.services.shared.ids.temporary_table(&self.services, owner)
     }
 
     fn allocate_index_id(&self, table: &Relation, leading: Option<LeadingType>) -> SqlResult<u16> {

@@ -24,7 +24,7 @@ use crate::execution::large_objects::store::Store;
 use crate::execution::peers::{ask_cluster, signal_session};
 use crate::execution::sequences::delete_sequence;
 use crate::services::peers::{Request, SessionFilter, Signal};
-use crate::services::sequences;
+use crate::services::{identifiers, sequences};
 
 /// How long to wait for a database's other sessions to end before reporting it as in use, as in
 /// PostgreSQL.
@@ -93,9 +93,12 @@ pub fn copy_template(
     }
     for relation in source.relations().filter(|relation| !relation.is_virtual()) {
         if relation.sequence.is_some() {
+            identifiers::reset_sequence(services, new[&relation.oid])?;
             let tau = environment.transaction.tau_start();
             if let Some(counter) = services.read_row(&sequences::key(relation.oid), tau)? {
-                write(sequences::key(new[&relation.oid]), counter)?;
+                // No conflict check: only the reset above can have written the key.
+                let key = sequences::key(new[&relation.oid]);
+                environment.write(Write { key, value: Some(counter), class: None })?;
             }
         }
         if catalog::is_stored(relation.kind) {
@@ -123,8 +126,8 @@ fn new_oids(environment: &StatementEnvironment, source: &Catalog) -> SqlResult<H
             if let std::collections::hash_map::Entry::Vacant(place) = new.entry(old) {
                 let services = &environment.services;
                 place.insert(match old == relation.table_id.0 {
-                    true => crate::services::identifiers::allocate_rows(services, TableId(old))?.0,
-                    false => crate::services::identifiers::allocate(services)?,
+                    true => identifiers::allocate_rows(services, TableId(old))?.0,
+                    false => identifiers::allocate(services)?,
                 });
             }
         }

@@ -1,19 +1,56 @@
 //! Allocates the id of a new index, from its table's [counter](crate::transaction::index_ids).
 
 use catalog::Relation;
+use protocol::Feature;
 use protocol::key_placement::LeadingType;
 use types::SqlResult;
 
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
+use crate::services::identifiers::{self, first_reused_id};
 use crate::services::interruptible;
 use crate::transaction::index_ids::{
     counter_key, counter_value, counter_write, first_empty, next_id,
 };
 
-/// Allocates an id for a new index. No earlier index of the table has had that id. Returns
+/// How many reused ids are tried.
+const REUSE_TRIES: usize = 2_048;
+
+/// Allocates an id for a new index, under which no entries are stored or can arrive. Returns
 /// `u16::MAX` if no id is left.
 pub fn allocate(
+    environment: &StatementEnvironment,
+    table: &Relation,
+    leading: Option<LeadingType>,
+) -> SqlResult<u16> {
+    let services = &environment.services;
+    let may_reuse = services.has(Feature::ReusedIds)
+        && !table.is_temporary()
+        && !environment.modes.is_read_only();
+    if !may_reuse || table.next_index < first_reused_id() {
+        let id = allocate_unused(environment, table, leading)?;
+        if !may_reuse || id < first_reused_id() {
+            return Ok(id);
+        }
+    }
+    // The transaction may have written entries of an index that it has dropped since.
+    let committed = environment.catalog.committed().relation(table.oid);
+    let indexes = || table.indexes.iter().chain(committed.into_iter().flat_map(|one| &one.indexes));
+    for _ in 0..REUSE_TRIES {
+        let id = identifiers::allocate_index(services, environment.catalog.database, table.oid)?;
+        let number = leading.map_or(id, |leading| leading.index_number(id));
+        let tau = services.storage.watermark();
+        if indexes().all(|index| index.number != number)
+            && first_empty(services, (table.table_id, leading), id, tau)? == id
+        {
+            return Ok(id);
+        }
+    }
+    Ok(u16::MAX)
+}
+
+/// Allocates an id that no earlier index of the table has had, or returns `u16::MAX`.
+fn allocate_unused(
     environment: &StatementEnvironment,
     table: &Relation,
     leading: Option<LeadingType>,

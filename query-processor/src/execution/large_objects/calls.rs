@@ -145,8 +145,9 @@ impl Call<'_> {
         let services = &self.environment.services;
         services.require_version(Feature::LargeObjects, "a large object")?;
         loop {
-            // An allocated OID can be taken, because a restored dump chooses its own OIDs.
-            let oid = if wanted == 0 { identifiers::allocate(services)? } else { wanted };
+            // The OID can be taken: the counter wraps around, and a restored dump chooses its own OIDs.
+            let oid =
+                if wanted == 0 { identifiers::propose_large_object(services)? } else { wanted };
             if self.store.create(oid, self.environment.role.oid())? {
                 let header = self.store.header(oid)?;
                 self.audit(&header.object, 'w')?;

@@ -25,6 +25,7 @@ mod table;
 mod tests;
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use commit::overlay::Change;
@@ -73,6 +74,9 @@ pub trait TemporaryRowService: Send + Sync {
     fn update(&self, update: Update) -> SqlResult<()>;
 
     fn end_session(&self, process_id: i32);
+
+    /// `false` if the store is known to have no table with one of these ids.
+    fn may_have_table(&self, ids: Range<u32>) -> bool;
 }
 
 /// Only one session uses it, so its holder may check limits and wait for the disk.
@@ -188,6 +192,10 @@ impl TemporaryRows {
 }
 
 impl TemporaryRowService for TemporaryRows {
+    fn may_have_table(&self, ids: Range<u32>) -> bool {
+        self.tables.read().by_id.keys().any(|table| ids.contains(&table.0))
+    }
+
     fn update(&self, update: Update) -> SqlResult<()> {
         let process_id = match update {
             Update::Write { process_id, share, commit, rows } => {

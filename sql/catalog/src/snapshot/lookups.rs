@@ -171,6 +171,12 @@ impl Catalog {
         }
     }
 
+    /// Whether the parts of an object with this OID would have the same [`part_oid`]s as those of
+    /// another object. They derive from only the lower bits of the OID.
+    pub fn has_parts_like(&self, oid: Oid) -> bool {
+        self.lookups.mentioning(part_oid(oid, 0)).next().is_some()
+    }
+
     /// The schemas, routines, types and relations that have this name, or an index or a constraint
     /// with it.
     pub fn named(&self, name: &str) -> impl Iterator<Item = Oid> + use<'_> {

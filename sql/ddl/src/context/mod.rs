@@ -66,6 +66,10 @@ impl<'a> DdlContext<'a> {
         self.scope.allocate_oid()
     }
 
+    pub fn allocate_oid_in(&self, schema: Oid) -> SqlResult<Oid> {
+        self.scope.allocate_oid_in(schema)
+    }
+
     /// Applies descriptor changes to the statement's catalog. A newly created object also gets the
     /// default privileges of its owner.
     pub fn apply(&mut self, mut changes: Vec<DescriptorChange>) {

@@ -82,8 +82,14 @@ impl<'a> Scope<'a> {
         self.catalog().complete_path(&self.explicit_search_path())
     }
 
+    /// Allocates the OID of an object that is never temporary.
     pub fn allocate_oid(&self) -> SqlResult<Oid> {
-        self.environment.allocate_oid()
+        self.environment.allocate_oid(crate::Lifetime::Permanent)
+    }
+
+    /// Allocates the OID of an object in `schema`, or of a part of one.
+    pub fn allocate_oid_in(&self, schema: Oid) -> SqlResult<Oid> {
+        self.environment.allocate_oid(crate::Lifetime::in_schema(schema))
     }
 
     /// Runs `analyze` with schema USAGE checks turned off. Use it for SQL text that comes from the

@@ -287,7 +287,7 @@ pub(crate) fn inherit_check(
         merge_checks(ddl, table, own, check)?;
         own.oid
     } else {
-        let oid = ddl.allocate_oid()?;
+        let oid = ddl.allocate_oid_in(table.schema)?;
         let mut own = Constraint { oid, comment: None, ..check.clone() };
         if let ConstraintKind::Check { columns, .. } = &mut own.kind {
             *columns = partition::map_columns(columns, &partition::column_map(parent, table));

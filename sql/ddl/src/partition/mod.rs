@@ -279,7 +279,7 @@ fn inherit_foreign_key(
         ),
         None => constraint.name.clone(),
     };
-    let oid = ddl.allocate_oid()?;
+    let oid = ddl.allocate_oid_in(table.schema)?;
     table.constraints.push(Constraint { oid, name, kind, comment: None, ..constraint.clone() });
     let is_self = referenced.oid == table.oid;
     foreign_keys::record_reference(ddl, table, &referenced, is_self, reason != InheritReason::New)?;
@@ -310,7 +310,7 @@ fn inherit_trigger(
         ));
     }
     let mut own = trigger.clone();
-    own.oid = environment.allocate_oid()?;
+    own.oid = environment.allocate_oid(crate::Lifetime::in_schema(table.schema))?;
     own.columns = map_columns(&trigger.columns, &column_map(parent, table));
     let oid = own.oid;
     table.triggers.push(own);

@@ -54,6 +54,7 @@ pub(crate) fn define_column(
         ));
     }
     let number = merge::column_number(table, name)?;
+    super::warn_of_dropped_columns(ddl, table);
     let serial = serial_type(definition);
     let mut type_name = definition
         .type_name

@@ -117,7 +117,7 @@ fn add_check(
             format!("cannot add NO INHERIT constraint to partitioned table \"{}\"", table.name),
         ));
     }
-    let oid = ddl.allocate_oid()?;
+    let oid = ddl.allocate_oid_in(table.schema)?;
     let validated = is_new || !constraint.not_valid;
     let check = Constraint {
         oid,
@@ -237,7 +237,7 @@ fn add_key(
         }
     };
     let index = Index {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(table.schema)?,
         name: name.clone(),
         number: 0,
         columns: columns.iter().map(|number| plain_column(*number)).collect(),
@@ -294,7 +294,7 @@ fn push_key(
         false => ConstraintKind::Unique { index },
     };
     table.constraints.push(Constraint {
-        oid: environment.allocate_oid()?,
+        oid: environment.allocate_oid(crate::Lifetime::in_schema(table.schema))?,
         name,
         kind,
         validated: true,

@@ -88,7 +88,7 @@ pub(crate) fn add_exclusion(
     });
     let placed = placed.collect();
     let index = Index {
-        oid: ddl.allocate_oid()?,
+        oid: ddl.allocate_oid_in(table.schema)?,
         name: name.clone(),
         number: 0,
         columns: order.iter().map(|place| elements[*place].column.clone()).collect(),
@@ -103,7 +103,7 @@ pub(crate) fn add_exclusion(
         options: option_text(&exclude.options),
     };
     let index = constraints::add_index(ddl, table, index, is_new)?;
-    let oid = ddl.allocate_oid()?;
+    let oid = ddl.allocate_oid_in(table.schema)?;
     table.constraints.push(Constraint {
         oid,
         name,

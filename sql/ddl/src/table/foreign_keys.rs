@@ -168,7 +168,7 @@ pub(crate) fn add_foreign_key(
     };
     require_comparable(ddl.scope(), &name, table, &columns, &parent, &parent_columns)?;
     let delete_set_columns = resolve_delete_set_columns(table, &columns, key)?;
-    let oid = ddl.allocate_oid()?;
+    let oid = ddl.allocate_oid_in(table.schema)?;
     let validated = is_new || !constraint.not_valid;
     table.constraints.push(Constraint {
         oid,

@@ -239,7 +239,7 @@ pub(crate) fn add_inherited_index(
         Some(_) => (names::join_column_names(&names), "key"),
         None => (names::join_column_names(&names), "idx"),
     };
-    index.oid = ddl.allocate_oid()?;
+    index.oid = ddl.allocate_oid_in(table.schema)?;
     index.name = names::choose_relation_name(
         ddl.catalog(),
         table.schema,
@@ -252,7 +252,7 @@ pub(crate) fn add_inherited_index(
     let name = index.name.clone();
     let oid = constraints::add_index(ddl, table, index, is_new)?;
     if let Some(mut constraint) = constraint {
-        constraint.oid = ddl.allocate_oid()?;
+        constraint.oid = ddl.allocate_oid_in(table.schema)?;
         constraint.name = name;
         constraint.kind = match constraint.kind {
             ConstraintKind::Exclude(exclusion) => {

@@ -26,6 +26,22 @@ use crate::{RowWork, lookup, names, statistics, storage_parameters, table_ids};
 /// The maximum number of columns in a table, including dropped ones.
 pub(crate) const MAXIMUM_COLUMNS: usize = 1_600;
 
+/// Adding a column warns once only this many numbers are left, and dropped columns hold as many.
+const LOW_COLUMN_NUMBERS: usize = 200;
+
+fn warn_of_dropped_columns(ddl: &mut DdlContext<'_>, table: &Relation) {
+    let left = MAXIMUM_COLUMNS.saturating_sub(table.columns.len() + 1);
+    if left < LOW_COLUMN_NUMBERS
+        && table.columns.len() - table.live_columns().count() >= LOW_COLUMN_NUMBERS
+    {
+        let message = format!(
+            "table \"{}\" can get only {left} more columns, because dropped columns count until it is recreated",
+            table.name
+        );
+        ddl.effects_mut().warning(sqlstate::WARNING, message);
+    }
+}
+
 pub(crate) fn too_many_columns() -> types::SqlError {
     error(sqlstate::TOO_MANY_COLUMNS, format!("tables can have at most {MAXIMUM_COLUMNS} columns"))
 }
@@ -53,10 +69,10 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
         return Ok(());
     }
     names::require_free(ddl.catalog(), schema, name)?;
-    let oid = ddl.allocate_oid()?;
+    let oid = ddl.allocate_oid_in(schema)?;
     let mut table = Relation {
-        type_oid: ddl.allocate_oid()?,
-        array_type_oid: ddl.allocate_oid()?,
+        type_oid: ddl.allocate_oid_in(schema)?,
+        array_type_oid: ddl.allocate_oid_in(schema)?,
         options: storage_parameters::validate(&create.options, false)?,
         on_commit,
         marks: persistence_marks(create.persistence),

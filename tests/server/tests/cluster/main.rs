@@ -10,6 +10,7 @@ mod events;
 mod feed;
 mod handover;
 mod home_regions;
+mod identifiers;
 mod import;
 mod jobs;
 mod membership;

@@ -43,6 +43,19 @@ fn suffixed(sequence: Oid, suffix: u8) -> Bytes {
     [&key(sequence)[..], &[suffix]].concat().into()
 }
 
+/// The writes that remove the counter of an earlier sequence with this OID, and invalidate its blocks.
+/// Nobody else uses the OID, so they need no conflict check.
+pub fn reset(sequence: Oid) -> Vec<Write> {
+    vec![
+        Write { key: key(sequence), value: None, class: None },
+        Write { key: suffixed(sequence, EPOCH), value: Some(new_epoch()), class: None },
+    ]
+}
+
+fn new_epoch() -> Bytes {
+    Bytes::copy_from_slice(&rand::random::<[u8; 16]>())
+}
+
 /// The stored state of a sequence: its counter, and its epoch, a random value that every `setval`
 /// and RESTART replaces. The default value stands for a sequence that is unused or dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,8 +76,7 @@ impl Stored {
     }
 
     pub fn in_new_epoch(counter: Counter) -> Stored {
-        let epoch = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
-        Stored { counter: Some(encode(counter)), epoch: Some(epoch) }
+        Stored { counter: Some(encode(counter)), epoch: Some(new_epoch()) }
     }
 
     pub fn advanced_to(self, counter: Counter) -> Stored {

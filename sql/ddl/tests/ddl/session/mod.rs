@@ -12,7 +12,7 @@ use catalog::{
     BOOTSTRAP_ROLE, Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexKey, PUBLIC,
     Relation, UserType, UserTypeKind, bootstrap_descriptors,
 };
-use ddl::{DdlEffects, DdlEnvironment};
+use ddl::{DdlEffects, DdlEnvironment, Lifetime};
 use functions::context::NoSession;
 use functions::{EvalContext, TypeCatalog};
 use planner::CatalogView;
@@ -138,12 +138,22 @@ impl DdlEnvironment for Session {
         functions::apply_cast(self, &cast.path, value, cast.ty.modifier, cast.explicit).map(Some)
     }
 
-    fn allocate_oid(&self) -> SqlResult<Oid> {
+    fn allocate_oid(&self, _: Lifetime) -> SqlResult<Oid> {
         Ok(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
+    fn prepare_sequence(&self, _: Oid) -> SqlResult<()> {
+        Ok(())
+    }
+
+    fn allocate_table_id(&self, like: TableId) -> SqlResult<TableId> {
+        let number = self.allocate_oid(Lifetime::Permanent)?;
+        Ok(protocol::key::renumbered(like, number).expect("a small number"))
+    }
+
     fn allocate_temporary_table(&self) -> SqlResult<TableId> {
-        self.allocate_oid().map(|oid| TableId(protocol::key::FIRST_TEMPORARY_TABLE | oid))
+        self.allocate_oid(Lifetime::Permanent)
+            .map(|oid| TableId(protocol::key::FIRST_TEMPORARY_TABLE | oid))
     }
 
     fn catalog_of(&self, _: Oid) -> SqlResult<Arc<Catalog>> {
@@ -207,7 +217,7 @@ impl Session {
     /// Adds an extension that is written in SQL and has no members.
     pub fn add_extension(&mut self, name: &str) {
         let extension = catalog::Extension {
-            oid: self.allocate_oid().expect("a free OID"),
+            oid: self.allocate_oid(Lifetime::Permanent).expect("a free OID"),
             name: name.to_owned(),
             schema: catalog::PUBLIC,
             version: "1".to_owned(),

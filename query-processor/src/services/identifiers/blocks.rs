@@ -1,0 +1,177 @@
+//! Reserves blocks of ids from the stored counters, and hands them out.
+//!
+//! Before cluster version 6, all ids come from one counter that only rises. The first reservation from
+//! another counter *retires* it, so a node that has yet to learn of the version cannot go on with it.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::storage::{ReadError, SnapshotPin};
+use protocol::transaction::{ConflictClass, Write};
+use protocol::{Feature, Timestamp};
+use types::oid::FIRST_USER_OID;
+use types::{SqlError, SqlResult, sqlstate};
+
+use super::counter::{Counter, Times};
+use super::spaces::{OID_BLOCK, Space, first_reused_id};
+use crate::errors;
+use crate::services::interruptible::WaitMutex;
+use crate::services::{Services, interruptible};
+
+/// A block is used for the maximum age of a transaction divided by this, or for [`BLOCK_LIFE_MIN`].
+const BLOCK_LIFE_DIVISOR: u32 = 8;
+const BLOCK_LIFE_MIN: Duration = Duration::from_secs(1);
+/// How often to pin storage's horizon again, if it has moved on meanwhile.
+const PIN_TRIES: usize = 16;
+/// The byte that follows the value of the retired counter.
+const RETIRED: u8 = 1;
+
+struct Block {
+    ids: Range<u32>,
+    expiry: Timestamp,
+    /// The replication epoch of the reservation. A later primary may not know of the block.
+    epoch: u64,
+}
+
+/// The node's blocks. The key of the old counter's block is `None`.
+#[derive(Default)]
+pub struct Blocks(WaitMutex<HashMap<Option<Space>, Block>>);
+
+fn later(time: Timestamp, by: Duration) -> Timestamp {
+    Timestamp(time.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+}
+
+fn corrupt() -> SqlError {
+    SqlError::new(sqlstate::DATA_CORRUPTED, "the object counter is corrupt")
+}
+
+fn write(key: Bytes, value: Vec<u8>) -> Write {
+    Write { key, value: Some(value.into()), class: Some(ConflictClass::Exclusive) }
+}
+
+/// Takes an id from a block. `reserve` gets the expiry of a new block, and returns its ids.
+fn take(
+    services: &Services,
+    space: Option<Space>,
+    reserve: impl FnOnce(Timestamp) -> SqlResult<Range<u32>>,
+) -> SqlResult<Option<u32>> {
+    let mut blocks = interruptible::lock(&services.id_blocks.0)?;
+    let (now, epoch) = (services.clock.now().latest, services.node.epoch());
+    let is_usable =
+        |block: &Block| now < block.expiry && block.epoch == epoch && !block.ids.is_empty();
+    if !blocks.get(&space).is_some_and(is_usable) {
+        blocks.retain(|_, block| is_usable(block));
+        let life = (services.config.transaction_age / BLOCK_LIFE_DIVISOR).max(BLOCK_LIFE_MIN);
+        let expiry = later(now, life);
+        blocks.insert(space, Block { ids: reserve(expiry)?, expiry, epoch });
+    }
+    Ok(blocks.get_mut(&space).and_then(|block| block.ids.next()))
+}
+
+/// The key of the old counter. It sorts before the counters of all sequences.
+fn old_key() -> Bytes {
+    [&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)[..], &[0]].concat().into()
+}
+
+/// The next id of the old counter, and whether that counter is retired.
+fn read_old(services: &Services, tau: Timestamp) -> SqlResult<(u32, bool)> {
+    let Some(value) = services.read_row(&old_key(), tau)? else {
+        return Ok((FIRST_USER_OID, false));
+    };
+    let (next, rest) = value.split_first_chunk().ok_or_else(corrupt)?;
+    Ok((u32::from_be_bytes(*next), rest == [RETIRED]))
+}
+
+pub fn needs_finalization(message: &str) -> SqlError {
+    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
+        .hint("To reuse ids, upgrade every node and run \"quorate cluster finalize\".")
+}
+
+/// The next id of the old counter. `None` once the cluster reuses ids.
+pub fn next_old(services: &Services) -> SqlResult<Option<u32>> {
+    if services.has(Feature::ReusedIds) {
+        return Ok(None);
+    }
+    let reserve = |tau| {
+        let (next, is_retired) = read_old(services, tau)?;
+        if is_retired {
+            return Ok((vec![write(old_key(), retired(next))], 0..0));
+        }
+        let end = next.checked_add(OID_BLOCK.get() as u32).filter(|end| *end <= FIRST_HOMED_TABLE);
+        let end = end.ok_or_else(|| needs_finalization("out of object identifiers"))?;
+        Ok((vec![write(old_key(), end.to_be_bytes().to_vec())], next..end))
+    };
+    take(services, None, |_| {
+        interruptible::block_on(services, services.committer.run_internal_transaction(reserve))
+    })
+}
+
+fn retired(next: u32) -> Vec<u8> {
+    [&next.to_be_bytes()[..], &[RETIRED]].concat()
+}
+
+pub fn read_counter(
+    services: &Services,
+    space: Space,
+    tau: Timestamp,
+) -> SqlResult<Option<Counter>> {
+    let value = services.read_row(&space.key(), tau)?;
+    value.map(|value| postcard::from_bytes(&value).map_err(|_| corrupt())).transpose()
+}
+
+/// The oldest snapshot that can be read, and a pin that keeps it readable.
+fn pin_horizon(services: &Services) -> SqlResult<(Timestamp, Option<SnapshotPin>)> {
+    let (mut horizon, mut pin) = (Timestamp::ZERO, None);
+    for _ in 0..PIN_TRIES {
+        match services.storage.get(&[], horizon) {
+            Ok(_) => break,
+            Err(ReadError::TooOld { oldest }) => {
+                (horizon, pin) = (oldest, Some(services.storage.pin_past_snapshot(oldest)));
+            }
+            Err(error) => return Err(errors::from_read(error)),
+        }
+    }
+    Ok((horizon, pin))
+}
+
+fn reserve(services: &Services, space: Space, block_expiry: Timestamp) -> SqlResult<Range<u32>> {
+    let (horizon, _pin) = pin_horizon(services)?;
+    let last_commit = later(block_expiry, services.config.transaction_age);
+    let times = Times { horizon, now: services.clock.now().latest, block_expiry, last_commit };
+    let numbers = space.numbers();
+    let make = |tau| {
+        let mut writes = Vec::new();
+        let mut counter = match (read_counter(services, space, tau)?, space) {
+            (Some(counter), _) => counter,
+            (None, Space::Objects | Space::Tables { .. }) => {
+                let (next, _) = read_old(services, tau)?;
+                writes.push(write(old_key(), retired(next)));
+                Counter::after(next, &numbers, times)
+            }
+            (None, Space::LargeObjects) => Counter::after(0, &numbers, times),
+            (None, Space::Indexes { .. }) => {
+                Counter::after(first_reused_id().into(), &numbers, times)
+            }
+        };
+        let in_use = || space.in_use(services, horizon, tau);
+        let block = match space {
+            // Two transactions that create one large object conflict, so its OID may be reused at once.
+            Space::LargeObjects => Some(counter.reserve_unchecked(space.block_size(), &numbers)),
+            Space::Objects | Space::Tables { .. } | Space::Indexes { .. } => {
+                counter.reserve(space.block_size(), &numbers, times, in_use)?
+            }
+        };
+        writes.push(write(space.key(), postcard::to_stdvec(&counter).expect("a counter encodes")));
+        Ok((writes, block.ok_or_else(|| space.exhausted())?))
+    };
+    interruptible::block_on(services, services.committer.run_internal_transaction(make))
+}
+
+/// The next number of `space`. The cluster must have [`Feature::ReusedIds`].
+pub fn next(services: &Services, space: Space) -> SqlResult<u32> {
+    let number = take(services, Some(space), |expiry| reserve(services, space, expiry))?;
+    Ok(number.expect("a new block is not empty"))
+}
