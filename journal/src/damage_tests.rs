@@ -209,16 +209,13 @@ struct Cluster {
     running: Vec<(Node, Arc<Sink>)>,
     /// What the next node that starts has been told by node 1.
     peer_entry: Option<PeerEntry>,
-    peer_wait: Option<Duration>,
 }
 
 impl Cluster {
     async fn start(&mut self, number: u64, stored: u64) {
         let peers = (1..=3).filter(|peer| *peer != number).collect();
         let peer_entries = self.peer_entry.take().map(|it| ((FIRST, 1), it)).into_iter().collect();
-        let peer_wait = self.peer_wait.unwrap_or(Duration::MAX);
-        let config =
-            JournalConfig { peers, may_repair: true, peer_entries, peer_wait, ..config(number) };
+        let config = JournalConfig { peers, may_repair: true, peer_entries, ..config(number) };
         let (files, sink) =
             (Arc::new(self.disks[number as usize - 1].clone()), Arc::new(Sink::default()));
         let (journals, transport) =

@@ -28,7 +28,6 @@ pub enum Mutation {
     NeverAbandon,
     IgnorePeerEntries,
     ForgetPeerEntries,
-    AwaitSilentPeer,
     AllowAnyReversion,
     LeadAsOldCopy,
 }

@@ -84,8 +84,6 @@ pub struct JournalConfig {
     pub may_repair: bool,
     /// What the peers have [reported](Node::entry_for) at this start, by journal and peer.
     pub peer_entries: BTreeMap<(JournalId, u64), PeerEntry>,
-    /// How long elections wait for a silent peer that has reported an entry in doubt.
-    pub peer_wait: Duration,
     /// Whether this node neither votes nor campaigns until [`Node::end_wait_for_voters`].
     pub waits_for_voters: bool,
     pub version: ActiveVersion,
@@ -135,7 +133,6 @@ impl JournalConfig {
             peers: Vec::new(),
             may_repair: false,
             peer_entries: BTreeMap::new(),
-            peer_wait: Duration::from_secs(30),
             waits_for_voters: false,
             version: ActiveVersion::latest(),
             stored: StoredCommits::default(),
@@ -286,7 +283,7 @@ impl Node {
         network.reversions.connect(raft.clone());
         self.receiver.groups.lock().insert(journal, raft.clone());
         let responses = network.responses.clone();
-        let elections = Elections::start(raft.clone(), self.log.clone(), network, config);
+        let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
         runtime::spawn(follow_membership(
             raft.clone(),
             journal,

@@ -65,7 +65,7 @@ impl Cluster {
 #[tokio::test]
 async fn old_copy_elects_no_log_that_lacks_a_committed_entry_even_after_a_restart() {
     let (mut cluster, entry) = Cluster::with_old_copy().await;
-    (cluster.peer_entry, cluster.peer_wait) = (Some(entry), Some(Duration::ZERO));
+    cluster.peer_entry = Some(entry);
     cluster.start(2, 0).await;
     cluster.stop().await;
     cluster.start(2, 0).await;
@@ -90,20 +90,15 @@ async fn lagging_node_that_hears_of_a_commit_elects_no_old_copy_until_the_holder
 }
 
 #[tokio::test]
-async fn election_waits_only_for_a_while_for_the_uncommitted_entry_of_a_silent_peer() {
-    for is_mutant in [false, true] {
-        let (mut cluster, entry) = Cluster::with_old_copy().await;
-        cluster.peer_entry = Some(PeerEntry { committed: None, in_doubt: entry.committed });
-        cluster.peer_wait = Some(Duration::from_millis(100));
-        is_mutant.then(|| Mutation::AwaitSilentPeer.inject());
-        cluster.start(2, 0).await;
-        cluster.start(3, 0).await;
-        match is_mutant {
-            true => cluster.assert_no_leader().await,
-            false => cluster.elect().await,
-        }
-        cluster.stop().await;
-    }
+async fn election_waits_for_the_entry_in_doubt_of_a_silent_peer_until_it_is_declared_lost() {
+    let (mut cluster, entry) = Cluster::with_old_copy().await;
+    cluster.peer_entry = Some(PeerEntry { committed: None, in_doubt: entry.committed });
+    cluster.start(2, 0).await;
+    cluster.start(3, 0).await;
+    cluster.assert_no_leader().await;
+    cluster.node(0).declare_lost(FIRST, &[1].into()).expect("a majority survives");
+    cluster.elect().await;
+    cluster.stop().await;
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@
 //! | from a leader of the entries' term or a later one | that leader's log |
 //! | from all other voters | the longest of their logs |
 //!
-//! A node's own doubt has no time limit, because an absent voter may have the only intact copy of a commit. If a
+//! There is no time limit, because an absent voter may have the only intact copy of a commit. If a
 //! torn write explains the doubt, the nodes that an operator has declared lost need not answer.
 //!
 //! An old copy of a log does not know what it lacks. So the entries that the peers
@@ -22,7 +22,7 @@
 //! | a peer's entry | is awaited |
 //! | --- | --- |
 //! | committed, reported at any time | for good; some node of every majority has it, unless one is an old copy |
-//! | later, reported at this node's start | as an entry in doubt, but only until that peer has been silent for a while |
+//! | later, reported at this node's start | as an entry in doubt |
 //!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
@@ -39,13 +39,13 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use protocol::JournalId;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::network::{GroupNetwork, GroupRequest, GroupResponse};
 use super::types::{LogId, entry_id, stored_vote, vote};
 use crate::Mutation;
 use crate::log::{EntryId, Log, StoredVote};
-use crate::node::{JournalConfig, RaftGroup};
+use crate::node::RaftGroup;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -90,12 +90,12 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    /// Must be called before the group's timer runs.
+    /// Must be called before the group's timer runs. `peers` are the nodes that can be voters.
     pub fn start(
         raft: RaftGroup,
         log: Log,
         network: GroupNetwork,
-        config: &JournalConfig,
+        peers: &[u64],
     ) -> Arc<Elections> {
         let (journal, is_willing) = (network.journal, Mutex::new(true));
         let (lost_nodes, is_waiting) = (Mutex::default(), log.awaited(journal.0).is_some().into());
@@ -103,8 +103,7 @@ impl Elections {
             Arc::new(Elections { raft, log, journal, is_willing, is_waiting, lost_nodes });
         if elections.is_waiting.load(Ordering::SeqCst) {
             elections.set_willing(true);
-            let (peers, peer_wait) = (config.peers.clone(), config.peer_wait);
-            runtime::spawn(elections.clone().wait_for_entries(network, peers, peer_wait));
+            runtime::spawn(elections.clone().wait_for_entries(network, peers.to_vec()));
         }
         elections
     }
@@ -125,19 +124,13 @@ impl Elections {
         self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
-    async fn wait_for_entries(
-        self: Arc<Self>,
-        network: GroupNetwork,
-        peers: Vec<u64>,
-        peer_wait: Duration,
-    ) {
+    async fn wait_for_entries(self: Arc<Self>, network: GroupNetwork, peers: Vec<u64>) {
         let (log, journal, own) = (&self.log, self.journal, *self.raft.node_id());
         // openraft publishes its configuration before it answers its first request.
         if self.raft.is_initialized().await.is_err() {
             return;
         }
         let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
-        let mut heard_at = BTreeMap::new();
         for round in 1_u64.. {
             let Some(missing) = log.awaited(journal.0) else { break };
             if log.refusal().is_some() {
@@ -158,15 +151,8 @@ impl Elections {
                     answers.retain(|node, _| !lost.contains(node));
                 }
                 let asked = voters.iter().map(|node| self.ask(&network, *node));
-                let new: Answers = join_all(asked).await.into_iter().flatten().collect();
-                heard_at.retain(|node, _| !new.contains_key(node));
-                answers.extend(new);
+                answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
-                for peer in ahead.into_keys() {
-                    if heard_at.entry(peer).or_insert_with(Instant::now).elapsed() >= peer_wait {
-                        self.give_up_on(peer);
-                    }
-                }
             }
             if round.is_multiple_of(ROUNDS_PER_WARNING) && log.missing(journal.0).is_some() {
                 tracing::warn!(
@@ -188,17 +174,6 @@ impl Elections {
             // A group with one member has no timer. An error means that the group has stopped.
             let _ = self.raft.trigger().elect(false).await;
         }
-    }
-
-    /// Stops waiting for the entries of `peer` that are not known to be committed.
-    fn give_up_on(&self, peer: u64) {
-        if Mutation::AwaitSilentPeer.is_active() {
-            return;
-        }
-        tracing::warn!(journal = %self.journal, peer, "no longer waiting for the uncommitted entries of a silent node");
-        self.log.update_peer_entries(|key, entry| {
-            entry.in_doubt = entry.in_doubt.filter(|_| key != (self.journal.0, peer));
-        });
     }
 
     /// Asks `node` for its vote and last entry, with a pre-vote, which changes nothing there.

@@ -315,12 +315,9 @@ impl Startup {
         let peer_entries = answers.iter().flat_map(|(peer, (_, entries))| {
             entries.iter().map(|(journal, entry)| ((*journal, *peer), *entry))
         });
-        let defaults =
-            journal_config(directory, identity, round_trip, self.config.min_election_timeout);
         let config = hooks.journal_config(JournalConfig {
             peers,
             peer_entries: peer_entries.collect(),
-            peer_wait: if self.waits_for_voters() { Duration::MAX } else { defaults.peer_wait },
             waits_for_voters: self.waits_for_voters(),
             may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
             version: self.membership.version().clone(),
@@ -328,7 +325,7 @@ impl Startup {
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),
             regions: Some(self.regions.subscribe()),
-            ..defaults
+            ..journal_config(directory, identity, round_trip, self.config.min_election_timeout)
         });
         let awaited = self.awaited_commits.clone();
         let sink = NotifyingSink { awaited, sink: hooks.journal_sink(crossbar.clone()) };
