@@ -154,7 +154,8 @@ impl AllRelations {
     }
 
     fn replace(&mut self, database: Oid, oid: Oid, new: Option<RelationSummary>) {
-        let old = self.by_oid(oid).filter(|old| old.database == database);
+        // A reused OID can appear in one database before its removal from another has been read.
+        let old = self.by_oid(oid).filter(|old| new.is_some() || old.database == database);
         if old == new.as_ref() {
             return;
         }
@@ -170,5 +171,33 @@ impl AllRelations {
             self.with_vector_indexes.extend((!new.vector_indexes.is_empty()).then_some(oid));
             self.by_oid.insert(oid, new);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OID: Oid = 20_000;
+
+    fn summary(database: Oid, table: u32) -> RelationSummary {
+        RelationSummary {
+            oid: OID,
+            database,
+            table: TableId(table),
+            indexes: Box::default(),
+            vector_indexes: Box::default(),
+            is_analyzed_automatically: true,
+        }
+    }
+
+    #[test]
+    fn oid_that_is_reused_in_another_database_leaves_its_old_table() {
+        let mut all = AllRelations::default();
+        all.replace(2, OID, Some(summary(2, 100)));
+        all.replace(1, OID, Some(summary(1, 200)));
+        all.replace(2, OID, None);
+        assert!(all.by_table(TableId(100)).is_none());
+        assert_eq!(all.by_table(TableId(200)).map(|found| found.database), Some(1));
     }
 }
