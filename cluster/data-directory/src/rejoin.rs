@@ -1,11 +1,14 @@
-//! Lets a node whose files are corrupt or missing join its cluster again, under a new id.
+//! Lets a node whose WAL is unusable or missing join its cluster again, under a new id.
 //!
 //! 1. A peer confirms that the cluster can do without the node's data
 //!    ([`membership::transfer::replacement`]). Without that confirmation nothing changes.
 //! 2. The node writes `rejoin.json`, marks its id as removed so that it never votes under that id
 //!    again, and restarts.
-//! 3. At startup the node moves its old files to `damaged/`, and joins through the peers listed in
+//! 3. At startup the node moves its old WAL to `damaged/`, and joins through the peers listed in
 //!    `rejoin.json`. After a crash this step is repeated.
+//!
+//! The node keeps its storage, which may have the only intact copy of some rows, and catches up from there. Only
+//! storage that has other commits than the cluster is moved to `damaged/` too.
 //!
 //! With `--ca-dir` or `--insecure` the new id is the next unused one. A node that cannot issue
 //! itself a certificate keeps the one that it has, and gets an id derived from its old one (a
@@ -15,6 +18,8 @@
 //! creates a new one. Its former peers notice that, and tell it that its address belongs to their
 //! cluster. The node then takes steps 2 and 3, provided that it has only just started and no client
 //! has written to it.
+//!
+//! Upholds: R1
 
 mod monitor;
 
@@ -41,26 +46,41 @@ pub(crate) const FILE: SmallFile<'_> = SmallFile::json::<Rejoin>("rejoin.json");
 const DAMAGED: &str = "damaged";
 /// The files that a node moves aside before it rejoins the cluster under a new id, because they
 /// belong to its old id. Certificates, passwords and access rules stay in place.
-const SET_ASIDE: [&str; 4] = ["journal", "storage", "storage.partial", "storage.new"];
+const SET_ASIDE: [&str; 3] = ["journal", STORAGE, "storage.partial"];
+const STORAGE: &str = "storage";
+/// Becomes [`STORAGE`] when the node next opens. A joining node that has it fetches no rows.
+const NEXT_STORAGE: &str = "storage.new";
 const SMALL_FILES_SET_ASIDE: [SmallFile<'_>; 2] = [ADDRESS_CACHE, recovery::FILE];
 /// How long a node with unusable data keeps asking its peers for permission to rejoin. The peers
-/// may not answer at once, because they may be electing a leader or starting up.
-const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+/// may not answer at once, because they may be electing a leader, starting up or repairing their own files.
+const ASK_TIMEOUT: Duration = Duration::from_secs(120);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of times per hour that a node automatically discards its data and rejoins the
-/// cluster. A disk that keeps damaging files needs an operator.
+/// The maximum number of times per hour that a node rejoins the cluster, or replaces its storage while it
+/// runs. A disk that keeps damaging files needs an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
 
+/// What a rejoin does with the node's storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rows {
+    Keep,
+    /// They belong to another history.
+    #[default]
+    SetAside,
+}
+
 /// The contents of `rejoin.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Rejoin {
-    /// The node id that this node had before the rejoin.
+    /// The node id that this node had before the rejoin; 0 if the file only has `times`.
     node_id: u32,
     pub cluster_id: Uuid,
     pub peers: Vec<String>,
     reason: String,
-    /// The times of the recent rejoins, in Unix seconds.
+    /// The times of the recent rejoins and replacements of storage, in Unix seconds.
     times: Vec<u64>,
+    #[serde(default)]
+    rows: Rows,
 }
 
 fn unix_seconds() -> u64 {
@@ -74,9 +94,18 @@ fn recent_rejoins(directory: &Path) -> Vec<u64> {
     times
 }
 
+/// Counts a replacement of storage towards [`REJOINS_PER_HOUR_MAX`].
+fn count_replacement(directory: &DataDirectory, reason: &str) {
+    let (cluster_id, mut times) = (directory.identity.cluster_id, recent_rejoins(&directory.path));
+    times.push(unix_seconds());
+    let counted = Rejoin { cluster_id, reason: reason.to_owned(), times, ..Rejoin::default() };
+    if let Err(error) = FILE.write_json(&directory.path, &counted) {
+        tracing::warn!(%error, "could not record that storage was replaced");
+    }
+}
+
 impl Rejoin {
-    /// Continues a rejoin after a restart. In a rejoin, the node discards its data and joins under
-    /// a new id. The caller must hold the lock on `directory`.
+    /// Continues a rejoin after a restart. The caller must hold the lock on `directory`.
     ///
     /// Returns the unfinished rejoin that `directory` records, if any, and whether the directory
     /// still has its old node id. If it does, this function also moves the node's old files to
@@ -85,7 +114,7 @@ impl Rejoin {
         let Some(rejoin) = FILE.read_json::<Rejoin>(directory)? else { return Ok(None) };
         let Some(identity) = crate::identity(directory) else { return Ok(None) };
         if identity.gone && identity.node_id == rejoin.node_id {
-            set_aside(directory, rejoin.node_id)?;
+            set_aside(directory, rejoin.node_id, rejoin.rows)?;
             if identity.cluster_id != rejoin.cluster_id {
                 // The node is leaving a cluster that it created by mistake, so remove that
                 // cluster's admin password file. Ignore errors, because a node that runs with
@@ -100,9 +129,9 @@ impl Rejoin {
     }
 }
 
-/// Moves the node's files to `damaged/node-ID`. Deletes the files that earlier rejoins left in
+/// Moves the files of the old id to `damaged/node-ID`. Deletes the files that earlier rejoins left in
 /// `damaged/`, so that they cannot fill the disk.
-fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
+fn set_aside(directory: &Path, node: u32, rows: Rows) -> Result<(), Exit> {
     let damaged = directory.join(DAMAGED);
     let target = damaged.join(format!("node-{node}"));
     let work = || -> std::io::Result<()> {
@@ -110,8 +139,13 @@ fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
             std::fs::remove_dir_all(&damaged)?;
         }
         std::fs::create_dir_all(&target)?;
+        let (storage, next) = (directory.join(STORAGE), directory.join(NEXT_STORAGE));
+        if rows == Rows::Keep && storage.exists() && !next.exists() {
+            std::fs::rename(storage, next)?;
+        }
+        let foreign = (rows == Rows::SetAside).then(|| NEXT_STORAGE.into());
         let small = SMALL_FILES_SET_ASIDE.iter().flat_map(|file| file.paths(Path::new("")));
-        let names = small.chain(SET_ASIDE.map(Into::into));
+        let names = small.chain(SET_ASIDE.map(Into::into)).chain(foreign);
         for name in names.filter(|name| directory.join(name).exists()) {
             std::fs::rename(directory.join(&name), target.join(&name))?;
         }
@@ -123,17 +157,22 @@ fn set_aside(directory: &Path, node: u32) -> Result<(), Exit> {
 
 /// Starts a rejoin: durably marks this node's id as given up, and returns the `Exit` that restarts
 /// the process, which then joins under a new id.
-fn begin(directory: &DataDirectory, cluster_id: Uuid, peers: Vec<String>, reason: &str) -> Exit {
+fn begin(
+    directory: &DataDirectory,
+    (cluster_id, peers): (Uuid, Vec<String>),
+    reason: &str,
+    rows: Rows,
+) -> Exit {
     let (path, node_id) = (&directory.path, directory.identity.node_id);
     let mut times = recent_rejoins(path);
     times.push(unix_seconds());
-    let rejoin = Rejoin { node_id, cluster_id, peers, reason: reason.to_owned(), times };
+    let rejoin = Rejoin { node_id, cluster_id, peers, reason: reason.to_owned(), times, rows };
     let stored = FILE
         .write_json(path, &rejoin)
         .and_then(|()| crate::update(path, |identity| identity.gone = true));
     let kept = path.join(DAMAGED);
     let message = format!(
-        "{reason}; node {node_id} joins its cluster again under a new id, and keeps its files in {}",
+        "{reason}; node {node_id} joins its cluster again under a new id, and keeps its old WAL in {}",
         kept.display()
     );
     stored.err().unwrap_or_else(|| Exit::new(Code::Restart, message))
@@ -148,7 +187,18 @@ pub struct RejoinOptions<'a> {
     pub has_fixed_certificate: bool,
 }
 
-/// Returns the reason, if any, why this node cannot discard its data and rejoin its cluster under a
+/// Returns the reason, if any, why this node must not replace its files by itself.
+fn reason_to_keep_files(directory: &DataDirectory) -> Option<&'static str> {
+    if directory.provenance != Provenance::Original {
+        Some("the data directory is a copy")
+    } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
+        Some("it has done so too often in the last hour; check the disk")
+    } else {
+        None
+    }
+}
+
+/// Returns the reason, if any, why this node cannot rejoin its cluster under a
 /// new id. This function asks no peer; it checks only local information. `nodes` are the cluster's
 /// members as this node last knew them.
 fn obstacle(
@@ -159,8 +209,8 @@ fn obstacle(
     let identity = &directory.identity;
     let has_moved =
         nodes.iter().any(|one| one.node == identity.node_id && one.node_addr != options.node_addr);
-    if directory.provenance != Provenance::Original {
-        Some("the data directory is a copy")
+    if let Some(reason) = reason_to_keep_files(directory) {
+        Some(reason)
     } else if options.has_fixed_certificate
         && !identity.cluster_version.has(Feature::CertificateSuccession)
     {
@@ -172,21 +222,19 @@ fn obstacle(
         Some(
             "its certificate is valid for a new id only at its previous node address; start it there",
         )
-    } else if recent_rejoins(&directory.path).len() >= REJOINS_PER_HOUR_MAX {
-        Some("it has done so too often in the last hour; check the disk")
     } else {
         None
     }
 }
 
-/// The local node as a candidate for a rejoin, in which it would discard its data and join the
-/// cluster under a new id.
+/// The local node as a candidate for a rejoin.
 pub struct Candidate<'a> {
     pub options: RejoinOptions<'a>,
     pub directory: &'a DataDirectory,
     pub network: &'a Network,
     /// The last known members, including this node.
     pub nodes: Vec<NodeRecord>,
+    pub rows: Rows,
 }
 
 impl Candidate<'_> {
@@ -195,7 +243,7 @@ impl Candidate<'_> {
         self.nodes.iter().filter(move |one| one.node != own && one.state != NodeState::Gone)
     }
 
-    /// Asks all peers concurrently whether this node may discard its data. If one agrees, returns
+    /// Asks all peers concurrently whether this node may give up its id. If one agrees, returns
     /// the `Exit` that restarts the node to rejoin; otherwise returns the last refusal.
     async fn ask(&self, reason: &str) -> Result<Exit, String> {
         let mut asked = Vec::new();
@@ -207,11 +255,11 @@ impl Candidate<'_> {
         }
         futures::future::select_ok(asked).await?;
         let peers = self.peers().map(|one| one.node_addr.clone()).collect();
-        Ok(begin(self.directory, self.directory.identity.cluster_id, peers, reason))
+        Ok(begin(self.directory, (self.directory.identity.cluster_id, peers), reason, self.rows))
     }
 
-    /// Tries to rejoin the cluster as a new, empty node, because this node's data is unusable. If a
-    /// peer agrees that this node may discard its data, returns the `Exit` that restarts the
+    /// Tries to rejoin the cluster under a new id, because this node's WAL is unusable. If a
+    /// peer agrees, returns the `Exit` that restarts the
     /// process to rejoin. Otherwise returns `exit` unchanged.
     pub async fn replace(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         if self.peers().next().is_none() {
@@ -279,10 +327,23 @@ mod tests {
         let path = |name: &str| home.path().join(name);
         for (node, name) in [(1, "journal"), (4, "journal"), (4, "storage")] {
             std::fs::create_dir(path(name)).expect("created");
-            set_aside(home.path(), node).expect("moved");
+            set_aside(home.path(), node, Rows::SetAside).expect("moved");
             assert!(!path(name).exists());
         }
         assert!(!path("damaged/node-1").exists());
         assert!(path("damaged/node-4/journal").exists() && path("damaged/node-4/storage").exists());
+    }
+
+    #[test]
+    fn rejoining_node_keeps_its_rows_across_a_repeated_start_unless_they_are_foreign() {
+        let home = tempfile::tempdir().expect("a temporary directory");
+        let path = |name: &str| home.path().join(name);
+        std::fs::create_dir_all(path("storage/rows")).expect("created");
+        for _ in 0..2 {
+            set_aside(home.path(), 1, Rows::Keep).expect("moved");
+            assert!(path("storage.new/rows").exists() && !path("storage").exists());
+        }
+        set_aside(home.path(), 4, Rows::SetAside).expect("moved");
+        assert!(path("damaged/node-4/storage.new/rows").exists() && !path("storage.new").exists());
     }
 }

@@ -15,6 +15,9 @@ pub enum NodeError {
     DiskFull(String),
     #[error("{0}")]
     Corrupt(String),
+    /// Storage and the log of a member have different commits, so neither can be trusted.
+    #[error("{0}")]
+    Mismatch(String),
     /// A comparison with the clocks of other nodes shows an offset above `--max-clock-offset`.
     #[error("{0}")]
     Clock(String),

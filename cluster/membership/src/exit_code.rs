@@ -10,7 +10,7 @@ impl From<NodeError> for Exit {
             NodeError::Failed(_) => Code::Failure,
             NodeError::DataDirectory(_) | NodeError::Removed => Code::DataDirectory,
             NodeError::DiskFull(_) => Code::DiskFull,
-            NodeError::Corrupt(_) => Code::Corrupt,
+            NodeError::Corrupt(_) | NodeError::Mismatch(_) => Code::Corrupt,
             NodeError::Clock(_) => Code::Clock,
             NodeError::Restart(_) => Code::Restart,
         };

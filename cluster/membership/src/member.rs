@@ -481,6 +481,33 @@ impl Member {
     /// Prepares to replace the storage of a node that damage has stopped. Its journals must be shut down.
     pub fn resync(&self, identity: Identity, reason: String) -> Resync {
         self.abort();
+        self.damaged(identity, reason)
+    }
+
+    /// Tries once to copy this node's rows from a peer, while the node runs. If that succeeds, the node
+    /// has stopped and set its storage aside, and must restart. Returns whether it has.
+    pub async fn replace_storage(
+        &self,
+        identity: Identity,
+        reason: String,
+    ) -> Result<bool, NodeError> {
+        let resync = self.damaged(identity, reason);
+        if !resync.copy_beside(&self.context).await? {
+            return Ok(false);
+        }
+        self.abort();
+        if let Err(error) = resync.set_aside() {
+            tracing::warn!(%error, "could not keep the damaged storage");
+        }
+        Ok(true)
+    }
+
+    /// Deletes what failed calls of [`Member::replace_storage`] have copied.
+    pub fn remove_partial_copy(&self) -> Result<(), NodeError> {
+        self.context.platform.remove(platform::Folder::PartialSnapshot)
+    }
+
+    fn damaged(&self, identity: Identity, reason: String) -> Resync {
         Resync {
             identity,
             membership: self.membership().clone(),

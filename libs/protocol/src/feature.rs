@@ -143,6 +143,7 @@ features! {
         ExpiringNotifications: "A commit carries its notifications as deletions, which expire with the row versions of their time.",
         OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
+        LostRanges: "A range with a bad block and no intact copy keeps its writes aside.",
         WalHoles: "A node fetches a damaged WAL entry from any peer, and starts without one that storage has.",
         LogReports: "Nodes tell each other their last committed entries, and the cluster records the proof of a lost commit.",
         SlowNodes: "Nodes report how late their peers answer, and leadership leaves a slow node.",

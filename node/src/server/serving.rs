@@ -150,7 +150,8 @@ pub async fn serve(
     loop {
         changes.borrow_and_update();
         let state = member.membership().own_state();
-        let serves = matches!(state, NodeState::Member | NodeState::Joining);
+        let serves = matches!(state, NodeState::Member | NodeState::Joining)
+            && !member.membership().is_suspended();
         if serves && before != Some(true) {
             if let Some(sql) = &mut sql {
                 gateway = Some(sql.serve().await?);
@@ -219,6 +220,9 @@ fn explain(node: u32, state: NodeState) -> String {
         NodeState::Drained => {
             format!("node {node} is drained: no SQL until quorate node undrain {node}")
         }
-        _ => format!("node {node} is leaving the cluster"),
+        NodeState::Member | NodeState::Joining => {
+            format!("node {node} serves no SQL while it copies its rows")
+        }
+        NodeState::Leaving | NodeState::Gone => format!("node {node} is leaving the cluster"),
     }
 }

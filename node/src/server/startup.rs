@@ -9,7 +9,7 @@ use data_directory::DataDirectory;
 use data_directory::disk_space::SpaceGuard;
 use data_directory::platform::SystemPlatform;
 use data_directory::recovery::{self, Recovery};
-use data_directory::rejoin::{self, RejoinOptions};
+use data_directory::rejoin::{self, RejoinOptions, Rows};
 use exit::Exit;
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::transfer::join::{Admission, JoinRequest};
@@ -204,7 +204,7 @@ fn member_config(
 }
 
 /// Opens the node's roles. If a corrupt or missing WAL prevents that, this function asks the other
-/// nodes for permission to discard this node's data and join again. If another node gives
+/// nodes for permission to join again under a new id. If another node gives
 /// permission, the function returns an error that requests a restart. The node rejoins the cluster
 /// after the restart.
 async fn open_member(
@@ -218,14 +218,16 @@ async fn open_member(
         Ok(()) => Member::open(config).await,
         Err(error) => Err(error),
     };
-    let exit = match opened {
+    let (error, rows) = match opened {
         Ok(opened) => return Ok(opened),
-        Err(error) => data_directory::attribute_to_corruption(error.into(), &directory.path),
+        Err(error @ NodeError::Corrupt(_)) => (error, Rows::Keep),
+        Err(error @ NodeError::Mismatch(_)) => (error, Rows::SetAside),
+        Err(error) => {
+            return Err(data_directory::attribute_to_corruption(error.into(), &directory.path));
+        }
     };
-    if exit.code != exit::Code::Corrupt {
-        return Err(exit);
-    }
-    let candidate = rejoin::Candidate { options, directory, network: &network, nodes };
+    let exit = Exit::from(error);
+    let candidate = rejoin::Candidate { options, directory, network: &network, nodes, rows };
     Err(candidate.replace(exit, stops.wait()).await)
 }
 

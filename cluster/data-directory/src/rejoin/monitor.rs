@@ -1,24 +1,32 @@
-//! Detects that a running node must discard its data and join its cluster again as a new node:
-//! because its files are corrupt, or because it has created a separate cluster by mistake.
+//! Detects that a running node must replace its files.
+//!
+//! | the node has | it |
+//! | --- | --- |
+//! | storage that it cannot repair | [copies its rows](membership::transfer::resync), and keeps its id |
+//! | created a separate cluster by mistake | joins the right one |
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use exit::{Code, Exit};
-use futures::FutureExt;
-use futures::future::{FusedFuture, join_all};
+use futures::future::join_all;
 use membership::transfer::replacement::Claim;
 use membership::{Identity, Member};
 use protocol::ServiceId;
 use transport::TransportConfig;
 
 use super::{
-    CHECK_INTERVAL, Candidate, REJOINS_PER_HOUR_MAX, RejoinOptions, begin, obstacle, recent_rejoins,
+    CHECK_INTERVAL, RejoinOptions, Rows, begin, count_replacement, obstacle,
+    reason_to_keep_files,
 };
 use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a failed copy doubles up to this limit.
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause after a copy that this node's disk could not store.
+const DISK_PAUSE: Duration = Duration::from_secs(600);
 /// A node that should have rejoined its old cluster may create a new cluster by mistake. The node
 /// abandons the new cluster only if it learns of the mistake within this time after startup. The
 /// members of the old cluster report the mistake much sooner, so a cluster that has run for longer
@@ -39,18 +47,11 @@ pub struct Monitor<'a> {
 }
 
 impl Monitor<'_> {
-    fn candidate(&self) -> Candidate<'_> {
-        let (network, nodes) = (self.member.network(), self.member.membership().nodes());
-        Candidate { options: self.options, directory: self.directory, network, nodes }
-    }
-
-    /// Handles the failure of a running node. If corrupt files have caused it, tries to discard the
-    /// node's data and rejoin the cluster under a new id, or else to replace only its storage.
+    /// Handles the failure of a running node. If corrupt files have caused it, tries to replace them.
     pub async fn after_failure(&self, exit: Exit, stop: impl Future<Output = ()>) -> Exit {
         let Monitor { member, directory, .. } = *self;
         let failure = member.journals().failure().borrow().clone();
         let has_raft_stopped = matches!(failure, Some(journal::LogFailure::Consensus { .. }));
-        let is_log_usable = failure.is_none();
         let damage = recorded_corruption(directory);
         if !matches!(exit.code, Code::Failure | Code::Corrupt)
             || !member.membership().is_multi_node()
@@ -64,8 +65,7 @@ impl Monitor<'_> {
         // corrupt node could discard its data on the assumption that this node's log is intact.
         self.rpc.remove(ServiceId::QuorumRecovery);
         self.rpc.remove(ServiceId::Replacement);
-        // Stop this node's journals before asking to rejoin. The other nodes can answer that
-        // request only after they have elected new leaders in place of this node.
+        // The other nodes then elect new leaders in place of this node.
         let has_stopped =
             tokio::time::timeout(STOP_TIMEOUT, member.journals().shutdown()).await.is_ok();
         if damage.is_none() && has_stopped {
@@ -74,36 +74,29 @@ impl Monitor<'_> {
             return damage.map_or(exit, |damage| Exit::new(Code::Restart, damage));
         }
         let Some(damage) = damage else { return exit };
-        let mut stop = std::pin::pin!(stop.fuse());
-        let corrupt = Exit::new(Code::Corrupt, damage.clone());
-        let mut restart = self.candidate().replace(corrupt, stop.as_mut()).await;
-        // A copy of the rows needs no quorum.
-        if restart.code != Code::Restart
-            && is_log_usable
-            && has_stopped
-            && !stop.is_terminated()
-            && directory.provenance == Provenance::Original
-            && recent_rejoins(&directory.path).len() < REJOINS_PER_HOUR_MAX
-            && !member.membership().peers().is_empty()
-            && let Some(identity) = crate::identity(&directory.path)
-        {
-            for service in [
-                ServiceId::Heartbeat,
-                ServiceId::Clock,
-                ServiceId::Snapshot,
-                ServiceId::ResumableSnapshot,
-            ] {
-                self.rpc.remove(service);
-            }
-            tokio::select! {
-                ended = member.resync(identity, damage).run() => restart = ended.into(),
-                () = stop => {}
-            }
+        let Some(identity) = self.identity_for_copy().ok().filter(|_| has_stopped) else {
+            return exit;
+        };
+        for service in [
+            ServiceId::Heartbeat,
+            ServiceId::Clock,
+            ServiceId::Snapshot,
+            ServiceId::ResumableSnapshot,
+        ] {
+            self.rpc.remove(service);
         }
-        if restart.code == Code::Restart { restart } else { exit }
+        let ended: Exit = tokio::select! {
+            ended = member.resync(identity, damage.clone()).run() => ended.into(),
+            () = stop => return exit,
+        };
+        if ended.code != Code::Restart {
+            return exit;
+        }
+        count_replacement(directory, &damage);
+        ended
     }
 
-    /// Waits until this running node must discard its data and join the cluster again. Returns the
+    /// Waits until this running node has copied its rows, or must join another cluster. Returns the
     /// `Exit` that restarts the node for that purpose. While the node has no peers, the only
     /// trigger is a `Claim`: another cluster reports that this node's address belongs to one of its
     /// members.
@@ -115,35 +108,68 @@ impl Monitor<'_> {
             () = async { drop(changes.wait_for(|_| membership.is_multi_node()).await) } => {}
         }
         tokio::select! {
-            restart = self.until_released() => restart,
+            restart = self.until_copied() => restart,
             never = self.claim_addresses() => match never {},
         }
     }
 
-    /// Waits until storage has recorded that this node's data is corrupt, and a peer has agreed
-    /// that this node may discard the data. Until then the node keeps serving the data that it can
-    /// read.
-    async fn until_released(&self) -> Exit {
-        let mut last_logged = String::new();
+    /// The stored identity, or why this node may not copy its rows.
+    fn identity_for_copy(&self) -> Result<Identity, &'static str> {
+        if self.member.membership().peers().is_empty() {
+            return Err("it has no peers");
+        }
+        let identity = || crate::identity(&self.directory.path).ok_or("its identity is unreadable");
+        reason_to_keep_files(self.directory).map_or_else(identity, Err)
+    }
+
+    /// Waits until storage is corrupt, and the node has copied its rows and stopped.
+    async fn until_copied(&self) -> Exit {
+        let mut last_logged = "";
         loop {
             runtime::ticks::next(CHECK_INTERVAL).await;
-            let Some(damage) = recorded_corruption(self.directory) else { continue };
-            let candidate = self.candidate();
-            let refusal = match obstacle(self.options, self.directory, &candidate.nodes) {
-                Some(obstacle) => obstacle.to_owned(),
-                None => match candidate.ask(&format!("storage is corrupt: {damage}")).await {
-                    Ok(restart) => return restart,
-                    Err(refusal) => refusal,
-                },
+            let Some(damage) = self.member.storage().corruption() else { continue };
+            let refusal = match self.identity_for_copy() {
+                Ok(identity) if self.copy_rows(&identity, &damage).await => {
+                    count_replacement(self.directory, &damage);
+                    let message = format!("storage is corrupt: {damage}; the rows were copied");
+                    return Exit::new(Code::Restart, message);
+                }
+                Ok(_) => continue,
+                Err(refusal) => refusal,
             };
-            if refusal != last_logged {
+            if std::mem::replace(&mut last_logged, refusal) != refusal {
                 tracing::warn!(
                     reason = refusal,
-                    "storage is corrupt, but this node cannot join again"
+                    "storage is corrupt, but this node does not copy its rows"
                 );
-                last_logged = refusal;
             }
         }
+    }
+
+    /// Returns `false` if storage is repaired before a copy succeeds.
+    ///
+    /// Corrupt storage may return outdated rows, so the node serves no SQL during the first attempt. After
+    /// a failed one it may be the best that the cluster has, and serves what it can read.
+    async fn copy_rows(&self, identity: &Identity, damage: &str) -> bool {
+        let (member, mut pause) = (self.member, CHECK_INTERVAL);
+        member.membership().set_suspended(true);
+        while member.storage().corruption().is_some() {
+            pause = match member.replace_storage(identity.clone(), damage.to_owned()).await {
+                Ok(true) => return true,
+                Ok(false) => COPY_PAUSE_MAX.min(pause * 2),
+                Err(error) => {
+                    tracing::error!(%error, "could not copy this node's rows");
+                    DISK_PAUSE
+                }
+            };
+            member.membership().set_suspended(false);
+            tokio::time::sleep(pause).await;
+        }
+        member.membership().set_suspended(false);
+        if let Err(error) = member.remove_partial_copy() {
+            tracing::warn!(%error, "could not delete an unfinished copy of the rows");
+        }
+        false
     }
 
     async fn until_claimed(&self) -> Exit {
@@ -170,7 +196,12 @@ impl Monitor<'_> {
                 && obstacle(options, directory, &[]).is_none()
                 && (self.forbid_client_writes)()
             {
-                return begin(directory, claim.cluster_id, claim.members, &reason);
+                return begin(
+                    directory,
+                    (claim.cluster_id, claim.members),
+                    &reason,
+                    Rows::SetAside,
+                );
             }
             if !std::mem::replace(&mut is_logged, true) {
                 let members = claim.members.join(",");

@@ -19,8 +19,8 @@ pub enum Folder {
     /// The folder into which a node that has fallen behind the journals downloads a copy of another
     /// node's storage.
     PartialSnapshot,
-    /// The folder of a completely downloaded, durable copy of another node's storage. It replaces
-    /// this node's storage at the next start.
+    /// The folder of a verified, durable copy of another node's storage, or of the storage that this node
+    /// had under an earlier id. It replaces this node's storage at the next start.
     CompleteSnapshot,
     /// The damaged storage that such a copy has replaced. It is kept for the operator.
     DamagedStorage,

@@ -342,6 +342,8 @@ impl Startup {
         // towards their quorum nor wait for its clock.
         services.remove(ServiceId::Heartbeat);
         services.remove(ServiceId::Clock);
+        let repairs = RepairService(self.storage, platform.clone());
+        services.register(ServiceId::Repair, Arc::new(repairs));
         let mut required = self.positions;
         required.insert(journal, trimmed);
         Resync {
@@ -537,9 +539,8 @@ pub(super) fn open_failed(
                 wal.parent().unwrap_or(&wal).display()
             ));
         }
-        OpenError::Corrupt { .. } | OpenError::Mismatch(_) | OpenError::Trimmed { .. } => {
-            NodeError::Corrupt
-        }
+        OpenError::Corrupt { .. } | OpenError::Trimmed { .. } => NodeError::Corrupt,
+        OpenError::Mismatch(_) => NodeError::Mismatch,
         OpenError::Full { .. } => NodeError::DiskFull,
         _ => NodeError::Failed,
     };

@@ -57,6 +57,19 @@ pub fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
     }
 }
 
+/// Replaces the locally cached copy of the membership table.
+pub(crate) fn store_cache(
+    platform: &dyn Platform,
+    nodes: Vec<NodeRecord>,
+) -> Result<(), NodeError> {
+    let cached = |record: NodeRecord| {
+        let (role, state) = (record.role, record.state);
+        CachedNode { record, role, state }
+    };
+    let all: Vec<CachedNode> = nodes.into_iter().map(cached).collect();
+    platform.store_address_cache(&serde_json::to_vec_pretty(&all).expect("plain data"))
+}
+
 /// The membership table at one timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipSnapshot {
@@ -135,6 +148,7 @@ pub struct Membership {
     /// up.
     reported_state: RwLock<Option<NodeState>>,
     is_multi_node: AtomicBool,
+    is_suspended: AtomicBool,
     /// Held while the address cache is written.
     storing: Mutex<()>,
     version: ActiveVersion,
@@ -166,6 +180,7 @@ impl Membership {
             settings: RwLock::default(),
             reported_state: RwLock::default(),
             is_multi_node: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
             storing: Mutex::default(),
             version: ActiveVersion::new(version),
             changed: watch::Sender::new(0),
@@ -179,13 +194,7 @@ impl Membership {
     /// of a change, so a node's address is durable before that node becomes a voter.
     pub(crate) fn store_cache(&self) {
         let _storing = self.storing.lock();
-        let cached = |record: NodeRecord| {
-            let (role, state) = (record.role, record.state);
-            CachedNode { record, role, state }
-        };
-        let all: Vec<CachedNode> = self.all().into_iter().map(cached).collect();
-        let text = serde_json::to_vec_pretty(&all).expect("plain data");
-        if let Err(error) = self.platform.store_address_cache(&text) {
+        if let Err(error) = store_cache(&*self.platform, self.all()) {
             tracing::warn!(%error, "could not write the address cache (nodes.json)");
         }
     }
@@ -256,6 +265,17 @@ impl Membership {
                 self.reported_state.read().unwrap_or(stored)
             }
             stored => stored,
+        }
+    }
+
+    /// Whether this node must serve no SQL, whatever its state, because its rows are being replaced.
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::SeqCst)
+    }
+
+    pub fn set_suspended(&self, is_suspended: bool) {
+        if self.is_suspended.swap(is_suspended, Ordering::SeqCst) != is_suspended {
+            self.changed.send_modify(|version| *version += 1);
         }
     }
 

@@ -13,6 +13,10 @@
 //! member that returns without its data gets a new id, a [successor](protocol::node_id) of the id
 //! in its certificate. A node that crashes in step 3 repeats the request with the same id and
 //! resumes fetching the snapshot.
+//!
+//! A member that has lost only its WAL brings its rows along, and fetches nothing in step 3. The journals
+//! have kept the entries that it needs for its old id, unless they are beyond their size limit. Then it
+//! [resyncs](crate::transfer::resync) in step 4.
 
 mod messages;
 mod reachability;
@@ -28,6 +32,7 @@ pub use self::messages::{JoinRequest, JoinResponse};
 pub(crate) use self::service::JoinService;
 use crate::member::identity::{ClusterConfig, JoinProgress};
 use crate::member::platform::Folder;
+use crate::table::view;
 use crate::transfer::snapshot::{FetchError, Fetcher, may_gain};
 use crate::{Identity, NodeError, NodeRecord, Platform};
 
@@ -128,8 +133,9 @@ impl Admission {
         &self.identity
     }
 
-    /// Fills this node's storage with a storage snapshot from a member. Then records in the node's
-    /// identity that the join is complete, and returns the updated identity.
+    /// Fills this node's storage with a storage snapshot from a member, unless the node has a
+    /// [`Folder::CompleteSnapshot`]. Then records in the node's identity that the join is complete, and
+    /// returns the updated identity.
     pub async fn fetch_snapshot(
         mut self,
         network: &Network,
@@ -139,16 +145,22 @@ impl Admission {
             network.set_address(record.node.into(), record.node_addr.clone());
         }
         platform.remove(Folder::Journal)?;
+        let complete = |identity: &mut Identity| {
+            identity.joined = Some(JoinProgress::Complete);
+            identity.may_lack_slots = may_gain(identity);
+        };
+        if platform.exists(Folder::CompleteSnapshot) {
+            // Its membership table lacks this node, and maybe others.
+            view::store_cache(&**platform, self.nodes)?;
+            return platform.update_identity(&complete);
+        }
         let mut failure = "no member stores this node's rows".to_owned();
         let fetcher =
             Fetcher { network, platform, folder: Folder::Storage, identity: &self.identity };
         fetcher.prefer_unfinished(&mut self.sources).await;
         for &source in self.sources.iter().cycle().take(SNAPSHOT_ATTEMPTS) {
             let Err(error) = fetcher.fetch(source).await else {
-                return platform.update_identity(&|identity| {
-                    identity.joined = Some(JoinProgress::Complete);
-                    identity.may_lack_slots = may_gain(identity);
-                });
+                return platform.update_identity(&complete);
             };
             let record = self.nodes.iter().find(|record| u64::from(record.node) == source);
             let address = record.map_or("", |record| &record.node_addr);

@@ -4,10 +4,13 @@
 //! | --- | --- |
 //! | is fetched | goes on |
 //! | has no intact copy on a reachable node | keeps its files, keeps the writes to the range aside, reports it as missing, and tries again |
-//! | cannot be restored by itself | marks its storage as corrupt, and so joins again with a whole copy |
+//! | cannot be restored by itself | marks its storage as corrupt, and so [copies all its rows](crate::transfer::resync) |
+//!
+//! Release 0.5.0 cannot open storage that keeps writes aside. So until the cluster has [`Feature::LostRanges`], a
+//! node does that only if it could otherwise never apply its next commit, and never finalize the upgrade.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,6 +51,8 @@ const SETBACKS_MAX: u32 = 12;
 const MISSING_AFTER: Duration = Duration::from_secs(10);
 /// Commits wait this long for a donor. Then their writes are kept aside.
 const COMMITS_WAIT: Duration = Duration::from_secs(2);
+/// Without [`Feature::LostRanges`], they wait this long while all nodes run.
+const COMMITS_WAIT_BEFORE_UPGRADE: Duration = Duration::from_secs(60);
 /// The longest wait of [`RepairState::attempt`].
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -62,6 +67,8 @@ pub(crate) struct RepairState {
     found_damage: Notify,
     role: Role,
     pub missing: Mutex<Option<Missing>>,
+    /// Whether the running node is copying all its rows. It then needs the entries that follow the copy.
+    pub is_copying: AtomicBool,
     /// How many attempts were requested, and how many of those have ended.
     requested: AtomicU64,
     answered: watch::Sender<u64>,
@@ -70,8 +77,9 @@ pub(crate) struct RepairState {
 impl RepairState {
     /// Must be called before storage applies its first commit.
     pub fn listen(storage: &Storage, membership: &Arc<Membership>, role: Role) -> Arc<RepairState> {
-        let (found_damage, missing, requested, answered) = Default::default();
-        let state = Arc::new(RepairState { found_damage, role, missing, requested, answered });
+        let (found_damage, missing, is_copying, requested, answered) = Default::default();
+        let state =
+            Arc::new(RepairState { found_damage, role, missing, is_copying, requested, answered });
         if let Some(repair) = Repair::of(storage) {
             let (state, membership) = (state.clone(), Arc::downgrade(membership));
             repair.listen(Box::new(move || {
@@ -200,7 +208,9 @@ impl Repairer {
             let is_final = match &failure {
                 Failure::Fetch(FetchError::NoDonor(_)) => !state.has_donors(membership),
                 // The node catches up once it keeps its writes aside.
-                Failure::Fetch(FetchError::TooOld) => false,
+                Failure::Fetch(FetchError::TooOld) => {
+                    repair.is_apply_blocked() && !self.may_set_aside(repair, progressed_at)
+                }
                 Failure::Engine(EngineError::Full { .. } | EngineError::Unavailable(_)) => false,
                 Failure::Engine(EngineError::BadBlock { .. } | EngineError::Fatal(_)) => {
                     setbacks += 1;
@@ -211,6 +221,7 @@ impl Repairer {
             };
             let is_missing = is_final || is_awaited || progressed_at.elapsed() >= MISSING_AFTER;
             if (is_missing || repair.is_apply_blocked() && progressed_at.elapsed() >= COMMITS_WAIT)
+                && self.may_set_aside(repair, progressed_at)
                 && let Err(error) = self.on_disk(|repair| repair.set_aside()).await
             {
                 tracing::warn!(%error, "could not set a bad block aside");
@@ -243,6 +254,16 @@ impl Repairer {
             }
             pause = PAUSE_MAX.min(pause * 2);
         }
+    }
+
+    fn may_set_aside(&self, repair: &Repair<'_>, progressed_at: Instant) -> bool {
+        let (membership, peers) = (&self.membership, self.membership.peers());
+        let is_hopeless = peers.is_empty()
+            || progressed_at.elapsed() >= COMMITS_WAIT_BEFORE_UPGRADE
+                && peers.iter().all(|node| membership.is_reachable(*node as u32));
+        membership.version().has(Feature::LostRanges)
+            || repair.has_holes()
+            || repair.is_apply_blocked() && is_hopeless
     }
 
     async fn on_disk<T: Send + 'static>(

@@ -2,12 +2,15 @@
 //!
 //! | step | rule |
 //! | --- | --- |
-//! | a node with corrupt files asks whether it may discard them | it may if the other nodes have a quorum and a replica of its rows |
+//! | a node with an unusable WAL asks whether it may give up its id | it may if the other nodes have a quorum and a replica of its rows |
 //! | a node finishes joining at the address of an earlier one | the earlier node is decommissioned if it does not respond |
 //! | a member's address answers for another cluster | its peers send it a warning, [`Claim`], since the node may have initialized that cluster by mistake |
 //!
 //! The first rule is checked in a transaction that drains the asking node, and drained nodes do not
 //! count among the other nodes. So two nodes that ask at once cannot each rely on the other.
+//!
+//! The rule does not show that the other replicas can be read. So the node keeps its rows under the new id,
+//! and damaged rows are replaced only by a [resync](crate::transfer::resync).
 //!
 //! Upholds: D1
 
@@ -55,7 +58,7 @@ pub(crate) fn predecessors(
     if minimum_replicas(&staying) == 0 { Vec::new() } else { replaced }
 }
 
-/// Decides whether `node` may discard its copy of the journals and rows. It may if the other nodes
+/// Decides whether `node` may give up its id and its copy of the journals. It may if the other nodes
 /// have a quorum in every journal and a replica of its rows. In that case, returns the writes to
 /// the membership table that drain the node. `voters` holds each journal's set of voters.
 fn release(
@@ -127,7 +130,7 @@ impl Service for ReleaseService {
     }
 }
 
-/// Asks a peer whether this node may discard its WAL and rows.
+/// Asks a peer whether this node may give up its id and its WAL.
 pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String> {
     let route = Route { node: peer.into(), class: Class::Control, service: ServiceId::Replacement };
     let answer = network.request(route, wire::encode(&()), RELEASE_TIMEOUT).await;

@@ -5,8 +5,8 @@
 //!    restarts its process.
 //! 2. At startup the node finds a gap between the last entry that its storage has applied and the
 //!    first entry in its log. It copies another node's storage to `storage.partial`.
-//! 3. If the copy is recent enough to close that gap, it is renamed to `storage.new`, and the
-//!    process restarts again.
+//! 3. If the copy matches its checksums and is recent enough to close that gap, it is renamed to
+//!    `storage.new`, and the process restarts again.
 //! 4. At startup `storage.new` replaces `storage`.
 //! 5. If the source held only some of the node's slots, the node corrects its membership row when it
 //!    registers, and gains the others before it is ready.
@@ -18,9 +18,18 @@
 //! Damaged storage begins at step 2, and is kept after step 3. No step needs a quorum, so one intact node
 //! can heal all others. If storage opens, the node first tries to [repair](crate::transfer::repair) its bad blocks,
 //! and supplies its intact ranges to the repairs of other nodes.
+//!
+//! A node that damage has not stopped copies while it runs. A peer asks for a lost range as of its own watermark,
+//! so only a node that goes on applying commits can supply it.
+//!
+//! Example: B cannot repair its storage, and A has a bad block in other rows. A's snapshot reaches that block,
+//! fetches the range from B, and continues. B sets its files aside once it has the whole copy.
+//!
+//! Upholds: R1
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use journal::recovery::trimmed_positions;
@@ -29,6 +38,7 @@ use protocol::journal::Position;
 use storage::StorageOptions;
 use transport::Network;
 
+use crate::member::Context;
 use crate::member::platform::{Folder, blocking, open_storage};
 use crate::member::startup::journal_config;
 use crate::table::view;
@@ -41,10 +51,18 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// A node with damaged storage exits after this many attempts.
 const DAMAGED_ATTEMPTS_MAX: u32 = 16;
 
+type Positions = BTreeMap<JournalId, Position>;
+/// Says whether the node can continue from a copy that has these positions.
+type IsRecent<'a> = &'a (dyn Fn(&Positions) -> bool + Sync);
+
+fn reaches(positions: &Positions, required: &Positions) -> bool {
+    required.iter().all(|(journal, at)| positions.get(journal).copied().unwrap_or_default() >= *at)
+}
+
 /// Why storage must be replaced.
 pub(crate) enum Cause {
     /// It must reach this position in each journal.
-    Behind(BTreeMap<JournalId, Position>),
+    Behind(Positions),
     Damaged {
         reason: String,
         repairer: Option<Box<Repairer>>,
@@ -80,7 +98,7 @@ impl Resync {
                 return self.heal(reason, repairer.as_deref()).await;
             }
         };
-        while !self.copy("storage is behind the journals", required).await? {
+        while !self.copy("storage is behind the journals", &|at| reaches(at, required)).await? {
             tracing::warn!(
                 "no node could supply this node's rows; retrying. Start a node that has them, or join a new node \
                  and run quorate node decommission {}",
@@ -111,12 +129,8 @@ impl Resync {
             {
                 return platform.remove(Folder::PartialSnapshot);
             }
-            if self.copy("storage is damaged", &required).await? {
-                if platform.exists(Folder::Storage) {
-                    platform.remove(Folder::DamagedStorage)?;
-                    platform.rename(Folder::Storage, Folder::DamagedStorage)?;
-                }
-                return Ok(());
+            if self.copy("storage is damaged", &|at| reaches(at, &required)).await? {
+                return self.set_aside();
             }
         }
         platform.remove(Folder::PartialSnapshot)?;
@@ -126,19 +140,46 @@ impl Resync {
         )))
     }
 
-    /// Tries each source once. Returns whether a copy that has reached `required` is stored.
-    async fn copy(
-        &self,
-        why: &str,
-        required: &BTreeMap<JournalId, Position>,
-    ) -> Result<bool, NodeError> {
+    /// Tries each source once, while the node of `context` runs. Returns whether a copy is stored.
+    pub(crate) async fn copy_beside(&self, context: &Context) -> Result<bool, NodeError> {
+        let Context { journals, storage, repair, .. } = context;
+        repair.is_copying.store(true, Ordering::Relaxed);
+        let applied = storage.applied().positions;
+        // The node replays the entries that the copy lacks.
+        let is_recent = |copied: &Positions| {
+            context.journal_ids().all(|journal| {
+                let at = |all: &Positions| all.get(&journal).copied().unwrap_or_default();
+                let is_kept = journals.trim_point_before(journal, at(copied)).is_some();
+                let is_readable = !journals.has_holes(journal) || at(copied) >= at(&applied);
+                journals.is_following(journal) || is_kept && is_readable
+            })
+        };
+        let stored = self.copy("storage is damaged", &is_recent).await;
+        // After a copy, the last checkpoint before the restart must not trim the log either.
+        repair.is_copying.store(stored == Ok(true), Ordering::Relaxed);
+        stored
+    }
+
+    /// Keeps the damaged storage that a stored copy replaces. The node must have stopped.
+    pub(crate) fn set_aside(&self) -> Result<(), NodeError> {
+        if !self.platform.exists(Folder::Storage) {
+            return Ok(());
+        }
+        self.platform.remove(Folder::DamagedStorage)?;
+        self.platform.rename(Folder::Storage, Folder::DamagedStorage)
+    }
+
+    /// Tries each source once. Returns whether a verified, recent copy is stored.
+    async fn copy(&self, why: &str, is_recent: IsRecent<'_>) -> Result<bool, NodeError> {
         let Resync { identity, network, platform, .. } = self;
         let partial = Folder::PartialSnapshot;
         let fetcher = Fetcher { network, platform, folder: partial, identity };
-        for source in self.sources() {
+        let mut sources = self.sources();
+        fetcher.prefer_unfinished(&mut sources).await;
+        for source in sources {
             tracing::warn!(source, "{why}; fetching a snapshot");
             match fetcher.fetch(source).await {
-                Ok(()) if self.is_recent(partial, required).await? => {
+                Ok(()) if is_recent(&self.verify(partial).await?) => {
                     platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
                     return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
                 }
@@ -181,19 +222,17 @@ impl Resync {
         sources.into_iter().map(|(_, _, node)| node).collect()
     }
 
-    async fn is_recent(
-        &self,
-        folder: Folder,
-        required: &BTreeMap<JournalId, Position>,
-    ) -> Result<bool, NodeError> {
+    /// Reads a copy back from the disk, and returns its positions.
+    async fn verify(&self, folder: Folder) -> Result<Positions, NodeError> {
         let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
-        if matches!(self.cause, Cause::Damaged { .. }) {
-            // A copy with which the start fails again would be followed by another one.
-            view::read_stored(&storage)?;
-        }
-        let positions = storage.applied().positions;
-        let reached = |journal| positions.get(journal).copied().unwrap_or_default();
-        Ok(required.iter().all(|(journal, required)| reached(journal) >= *required))
+        let verify = move || {
+            storage.verify(&mut |_| true).map_err(|error| {
+                NodeError::Corrupt(format!("the copied rows cannot be read back: {error}"))
+            })?;
+            // A copy with which the start fails would be followed by another one.
+            view::read_stored(&storage).map(|_| storage.applied().positions)
+        };
+        blocking(&*self.platform, verify).await.map_err(NodeError::Failed)?
     }
 }
 

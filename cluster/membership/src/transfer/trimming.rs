@@ -3,7 +3,8 @@
 //! A journal's Raft snapshot holds no rows, so a member that misses trimmed entries must copy
 //! another node's storage (a [resync](crate::transfer::resync)). Each node reports its durable positions to
 //! its peers; a member that has not reported is assumed to need everything. The `retention` module
-//! limits how much is kept for a lagging member.
+//! limits how much is kept for a lagging member. That limit does not apply on a node with a bad block: the
+//! lagging member may have the only intact copy, and can supply it only once it has caught up.
 //!
 //! A node that follows a journal by [stream](crate::transfer::streams) has no log for its backup, standbys and
 //! replication slots to read. A voter can lose its log too: it may be replaced while it is down, or
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use protocol::journal::{BoxFuture, JournalSink, Position};
 use protocol::{Feature, JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
+use storage::repair::Repair;
 use storage::{Applied, EngineError, MaintenanceEvents};
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
@@ -128,7 +130,8 @@ impl Trimmer {
         // the entries that it needs are trimmed.
         let may_limit = self.context.membership.is_multi_node()
             && self.context.membership.version().has(Feature::JournalSizeLimit);
-        if !may_limit {
+        let needs_donor = Repair::of(&self.context.storage).is_some_and(|it| it.damage().is_some());
+        if !may_limit || needs_donor && !self.is_low_on_space() {
             return Positions::new();
         }
         let limit =
@@ -252,6 +255,10 @@ impl MaintenanceEvents for StorageEvents {
         let trimmer = &self.0;
         let _entered = trimmer.runtime.enter();
         trimmer.context.journals.note_checkpoint();
+        // The copy will take the place of this checkpoint, and may be older.
+        if trimmer.context.repair.is_copying.load(Ordering::Relaxed) {
+            return;
+        }
         let mut sent = trimmer.sent.lock();
         let report = Report { durable: applied.positions.clone(), retained: trimmer.retained() };
         trimmer.send(&report, true);

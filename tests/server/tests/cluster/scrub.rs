@@ -175,7 +175,12 @@ async fn three_nodes_with_a_different_bad_block_each_answer_every_query_and_end_
 /// Changes a byte of the row in the files of a stopped node, and makes all checksums fit.
 fn change_row(server: &Server, id: i32) {
     let tree = server.data_directory().join("storage/keyspaces/1");
-    for path in files(&tree.join("tables")) {
+    change_block(server, id, |path, bytes| replace_file(&tree, path, bytes));
+}
+
+/// Changes a byte of the row, makes the checksum of its block fit, and passes each such file to `store`.
+fn change_block(server: &Server, id: i32, store: impl Fn(&Path, &[u8])) {
+    for path in table_files(server) {
         let mut bytes = std::fs::read(&path).expect("read");
         let Some(at) = memmem::rfind(&bytes, &part_of_row(id)) else { continue };
         bytes[at] ^= 1;
@@ -186,7 +191,7 @@ fn change_row(server: &Server, id: i32) {
         header[5..21].copy_from_slice(&xxh3_128(&data[..length as usize]).to_le_bytes());
         let own = xxh3_128(&header[..29]).to_le_bytes();
         header[29..].copy_from_slice(&own[..4]);
-        replace_file(&tree, &path, &bytes);
+        store(&path, &bytes);
     }
 }
 
@@ -201,6 +206,34 @@ fn replace_file(tree: &Path, path: &Path, bytes: &[u8]) {
             replace_file(tree, &manifest, &contents);
         }
     }
+}
+
+/// Checks: R1
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_cannot_repair_a_file_keeps_it_and_its_id_until_it_has_a_whole_copy() {
+    let mut fixture = Fixture::new().await;
+    fixture.servers[..2].iter().for_each(|server| flip_bit(server, 900));
+    fixture.start("never");
+    let third = &fixture.servers[2];
+    change_block(third, 1500, |path, bytes| {
+        let file = File::options().write(true).open(path).expect("opened");
+        file.write_all_at(bytes, 0).expect("written");
+    });
+    run(&third.data_directory(), &["check"]);
+    let has_failed =
+        || (third.log().matches("could not fetch the snapshot").count() > 1).then_some(());
+    assert!(poll(LIMIT, has_failed).is_some(), "{}", third.log());
+    let only_here = format!("select id from t where id = 900 and v = {VALUE}");
+    assert_eq!(rows(&connect_soon(third).await, &only_here).await, ["900"]);
+    assert!(!third.data_directory().join("damaged").exists());
+
+    flip_bit(&fixture.servers[0], 900);
+    let has_copied = || third.data_directory().join("damaged/storage").exists().then_some(());
+    assert!(poll(2 * LIMIT, has_copied).is_some(), "{}", third.log());
+    wait_for(third, "ready", |status| status["state"] == "ready");
+    fixture.assert_rows().await;
+    assert_eq!(forming::voters(third), [1, 2, 3]);
+    assert!(!third.log().contains("behind the journals"), "it has copied twice: {}", third.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -552,7 +552,7 @@ impl World {
         }
         let machine = &self.machines[index];
         match exit {
-            Exit::Error(NodeError::Corrupt(reason)) => {
+            Exit::Error(NodeError::Corrupt(reason) | NodeError::Mismatch(reason)) => {
                 self.trace.fault(format!("Damage: node {node} cannot repair itself: {reason}"))
             }
             Exit::Error(NodeError::Removed) if machine.may_leave => {
