@@ -54,6 +54,7 @@ pub mod inspection {
     pub use crate::execution::ddl::row_work::write_descriptors;
     pub use crate::execution::environment::StatementEnvironment;
     pub use crate::execution::expressions;
+    pub use crate::execution::large_objects::store::{LARGE_OBJECT_TABLE, object_of_page};
     pub use crate::jobs::system_session::SystemSession;
     pub use crate::jobs::used_keys::{UsedKeys, used_keys};
 }

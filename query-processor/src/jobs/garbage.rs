@@ -119,7 +119,10 @@ impl GarbageCollector {
     fn next_due(&self, services: &Services) -> Option<(Vec<u8>, Instant)> {
         let (mut waiting, watermark) = (self.waiting.lock(), services.storage.watermark());
         let unseen = waiting.iter_mut().rev().take_while(|one| one.seen_at.is_none());
-        unseen.for_each(|one| one.seen_at = Some(watermark));
+        for range in unseen {
+            range.seen_at = Some(watermark);
+            services.temporary_tables.note_dropped(&range.prefix, range.since);
+        }
         let first = waiting.front()?;
         let is_due = first.since.elapsed()
             >= services.config.version_retention.clamp(HEARTBEAT_DELAY, DELAY.duration())

@@ -16,6 +16,7 @@
 //!
 //! A range of either kind is reused once it has no rows and [no session holds it](Ranges).
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Instant;
 
@@ -48,6 +49,8 @@ const TAG: u8 = 2;
 pub struct TemporaryTables {
     cursor: WaitMutex<Cursor>,
     ranges: Mutex<Ranges>,
+    /// The ids of the stored tables that are not dropped. It is locked before `ranges`.
+    live: Mutex<BTreeSet<u32>>,
 }
 
 #[derive(Default)]
@@ -147,6 +150,7 @@ impl TemporaryTables {
         let table = TableId(cursor.ids.next().expect("the range is not empty"));
         let (session, age) = ((owner.process_id, &owner.ranges), services.config.transaction_age);
         self.ranges.lock().hold(session, range_of_table(table), Instant::now(), age);
+        self.live.lock().extend((!is_local).then_some(table.0));
         Ok(table)
     }
 
@@ -176,6 +180,15 @@ impl TemporaryTables {
     pub fn is_reused_since(&self, table: TableId, time: Instant) -> bool {
         self.ranges.lock().is_reused_since(range_of_table(table), time)
     }
+
+    /// Notes that the rows under `prefix` have become garbage at `time`.
+    pub fn note_dropped(&self, prefix: &[u8], time: Instant) {
+        let Ok(table) = prefix.try_into().map(u32::from_be_bytes) else { return };
+        let mut live = self.live.lock();
+        if !self.is_reused_since(TableId(table), time) {
+            live.remove(&table);
+        }
+    }
 }
 
 /// The ranges of temporary table ids that this node reserved before a restart and has not freed.
@@ -192,12 +205,14 @@ pub fn abandoned(services: &Services) -> SqlResult<Vec<Abandoned>> {
         .collect())
 }
 
-/// The key prefixes of the reserved ranges that are not [`abandoned`].
+/// The key prefixes of this node's live tables, and of the ranges that other nodes have reserved.
 pub fn in_use(services: &Services) -> SqlResult<Vec<Vec<u8>>> {
-    let left = abandoned(services)?;
+    let of_node = services.node.start().node.to_be_bytes();
     let rows = services.rows_with_prefix(tagged(), services.storage.watermark())?;
-    let used = rows.iter().filter(|row| left.iter().all(|range| range.key != row.key));
-    Ok(used.filter_map(|row| range_of(&row.key)).map(prefix_of).collect())
+    let foreign = rows.iter().filter(|row| !row.value.starts_with(&of_node));
+    let foreign = foreign.filter_map(|row| range_of(&row.key)).map(prefix_of);
+    let live = services.temporary_tables.live.lock().clone();
+    Ok(foreign.chain(live.into_iter().map(|table| table.to_be_bytes().to_vec())).collect())
 }
 
 fn prefix_of(range: u16) -> Vec<u8> {

@@ -3,12 +3,13 @@
 
 use std::pin::pin;
 
+use protocol::key::is_temporary;
 use types::{SqlResult, sqlstate};
 
 use crate::execution::audit::Outcome;
 use crate::execution::session_cell::SessionCell;
 use crate::services::notifications::{ListenAction, deliver_after_commit};
-use crate::services::{Services, interruptible, temporary_rows};
+use crate::services::{Services, interruptible, temporary_rows, temporary_tables};
 use crate::session::Session;
 use crate::session::admission::CommitGrowth;
 use crate::session::block::{Block, BlockKind};
@@ -39,7 +40,11 @@ pub fn roll_back(session: &mut Session) {
     session.retry.losses.note_rollback();
     end_transaction(session, Some(&block), false);
     if let Some(transaction) = block.transaction() {
-        let garbage = collectable_prefixes(&session.cell, transaction.flushed_prefixes());
+        // The node counts a stored temporary table as live until it is told otherwise.
+        let mut created = transaction.private_prefixes();
+        created.retain(|prefix| is_temporary(prefix) && !temporary_tables::is_local(prefix));
+        created.extend(transaction.flushed_prefixes());
+        let garbage = collectable_prefixes(&session.cell, created);
         if !garbage.is_empty() {
             session.services.node.rows_dropped(garbage);
         }

@@ -10,6 +10,7 @@ use protocol::key::{
     FIRST_USER_TABLE, LARGE_VALUE_INDEX, PREFIX_BYTES, PRIMARY_INDEX, prefix, table_of,
 };
 use query_processor::inspection::expressions::{describe_key, index_of_key};
+use query_processor::inspection::{LARGE_OBJECT_TABLE, object_of_page};
 
 use super::{database_name, qualified};
 
@@ -28,6 +29,7 @@ impl KeyNames {
                 let name = qualified(catalog, relation.schema, &relation.name);
                 (Some(database_name(catalog).to_owned()), format!("table {name}"))
             }
+            None if table == LARGE_OBJECT_TABLE => (None, "large objects".to_owned()),
             None if table.0 < FIRST_USER_TABLE => (None, format!("system table {}", table.0)),
             None => (None, format!("the table with storage id {}", table.0)),
         }
@@ -80,6 +82,9 @@ impl KeyNames {
                 format!("entry {text} of {}", index.name)
             })
         };
-        by_columns().unwrap_or_else(|| format!("key {:x}", Bytes::copy_from_slice(key)))
+        let by_object = || Some(format!("large object {}", object_of_page(key)?));
+        by_columns()
+            .or_else(by_object)
+            .unwrap_or_else(|| format!("key {:x}", Bytes::copy_from_slice(key)))
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that a table's rows and the records of their large values refer to each other.
 
 use bytes::Bytes;
-use encoding::references::{Reference, references};
+use encoding::references::{Reference, has_references, references};
 use executor::Environment;
 use executor::large_values::{Wanted, owner_of};
 use protocol::storage::StoredRow;
@@ -12,7 +12,12 @@ use crate::{ProblemKind, Reporter};
 
 /// Decodes a stored row. Returns `None` if it is corrupt, or one of its large values is missing.
 pub fn read_row(table: &Table<'_>, key: &[u8], value: &Bytes) -> SqlResult<Option<Row>> {
-    match table.environment.large_values(false).load(key, value.clone(), &Wanted::All) {
+    let live_columns = || Wanted::whole_rows(table.codec.relation(), |_| true);
+    let loaded = match has_references(value) {
+        true => table.environment.large_values(false).load(key, value.clone(), &live_columns()),
+        false => Ok(value.clone()),
+    };
+    match loaded {
         Ok(loaded) => Ok(table.codec.decode(&loaded).ok()),
         Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => Ok(None),
         Err(error) => Err(error),

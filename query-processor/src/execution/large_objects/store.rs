@@ -90,6 +90,29 @@ fn number_in(key: &[u8], index: usize) -> SqlResult<u32> {
     bytes.map(|bytes| u32::from_be_bytes(*bytes)).ok_or_else(corrupt)
 }
 
+/// The OID of the large object that has the page with this key.
+pub fn object_of_page(key: &[u8]) -> Option<Oid> {
+    let is_page = key.starts_with(&prefix(LARGE_OBJECT_TABLE, PRIMARY_INDEX))
+        && key.get(KIND_POSITION) == Some(&PAGE);
+    number_in(key, 0).ok().filter(|_| is_page)
+}
+
+fn database_prefix(database: Oid) -> Vec<u8> {
+    [&prefix(LARGE_OBJECT_TABLE, PRIMARY_INDEX)[..], &database.to_be_bytes()].concat()
+}
+
+/// The key prefix of a database's headers.
+pub fn header_prefix(database: Oid) -> Vec<u8> {
+    [database_prefix(database), vec![HEADER]].concat()
+}
+
+/// The key prefixes of the other rows of the object that has this header.
+pub fn prefixes_of_object(key: &[u8], header: &[u8]) -> SqlResult<Vec<Vec<u8>>> {
+    let has_comment = Header::decode(header)?.object.comment.is_some();
+    let of_kind = |kind| [&key[..KIND_POSITION], &[kind], &key[KIND_POSITION + 1..]].concat();
+    Ok([PAGE].into_iter().chain(has_comment.then_some(COMMENT)).map(of_kind).collect())
+}
+
 /// The state of all large objects at one point of a transaction.
 pub struct Snapshot {
     own_writes: ReadView,
@@ -135,7 +158,7 @@ impl<'a> Store<'a> {
     }
 
     fn database_prefix(&self) -> Vec<u8> {
-        [&prefix(LARGE_OBJECT_TABLE, PRIMARY_INDEX)[..], &self.database.to_be_bytes()].concat()
+        database_prefix(self.database)
     }
 
     /// The key of a row, or a prefix of keys if `numbers` is incomplete.
@@ -365,7 +388,16 @@ impl<'a> Store<'a> {
 
     /// Deletes an object that the transaction has locked.
     pub fn delete(&self, object: &LargeObject) -> SqlResult<()> {
-        self.delete_pages(object.oid, 0)?;
+        match self.delete_pages(object.oid, 0) {
+            // A bad block hides which pages there are.
+            Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => {
+                for page in 0..self.header(object.oid)?.length.div_ceil(PAGE_BYTES) {
+                    limits::check();
+                    self.put(self.key(PAGE, &[object.oid, page as u32]), None)?;
+                }
+            }
+            deleted => deleted?,
+        }
         if object.comment.is_some() {
             self.put(self.key(COMMENT, &[object.oid]), None)?;
         }

@@ -13,6 +13,9 @@
 //! Truncations come first, then deletes, updates and inserts, so that a unique value is free before
 //! it is reused; see also [`Displaced`]. Increments come last, for the sake of their [LSNs](lsn).
 //! Each kind is one pass over the rows, with one chunk in memory.
+//!
+//! A bad block can hide whether there was an old row. Only an INSERT into a table without a primary key
+//! writes there unread, and the time in its row id shows that the row is new.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
@@ -41,6 +44,7 @@ use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
 use crate::logical::slots::lsn;
+use crate::services::identifiers::time_of_row_id;
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
@@ -137,6 +141,8 @@ enum Source {
 pub struct Reader {
     storage: Arc<dyn ReadStorage>,
     tau: Timestamp,
+    /// The latest snapshot of the commits.
+    snapshot: Timestamp,
     /// Filled before the first row is compared.
     displaced: Arc<Mutex<Displaced>>,
     /// An upper bound on the number of changes. Also complete before the first row is compared.
@@ -205,10 +211,14 @@ fn is_matched_by_key(old: &Table, new: &Table, tau: Timestamp) -> SqlResult<bool
     );
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
         .detail("Its rows cannot be matched by key, and inserts or deletes are not published.")
-        .hint(format!(
-            "Advancing the slot to {} skips the whole transaction. Then copy its tables again.",
-            lsn::end(tau)
-        )))
+        .hint(skipping_hint(tau)))
+}
+
+fn skipping_hint(tau: Timestamp) -> String {
+    format!(
+        "Advancing the slot to {} skips the whole transaction. Then copy its tables again.",
+        lsn::end(tau)
+    )
 }
 
 /// The truncations to send. A partition that is sent as its ancestor counts only if all partitions
@@ -349,6 +359,7 @@ impl Reader {
         Reader {
             storage: Arc::clone(storage),
             tau,
+            snapshot: tau,
             displaced: Arc::default(),
             most: Arc::default(),
         }
@@ -356,11 +367,12 @@ impl Reader {
 
     /// The changes of `commits`. `before` is given if they change the catalog.
     pub fn changes(
-        self,
+        mut self,
         commits: &[DecidedTransaction],
         before: Option<&mut Tables>,
         after: &mut Tables,
     ) -> SqlResult<Changes> {
+        self.snapshot = commits.iter().map(|commit| commit.tau_start).max().unwrap_or(self.tau);
         let earlier = before.as_ref().map(|tables| Arc::clone(&tables.catalog));
         let NewStorage { ids, truncated, mut sources } = match before {
             Some(before) => NewStorage::find(commits, before, after, self.tau)?,
@@ -461,8 +473,8 @@ impl Reader {
             NewRow::Deleted | NewRow::Stored | NewRow::Incremented => None,
         }));
         for group in written.chunks(self.group_size()) {
-            let keys = Vec::from_iter(group.iter().map(|(write, _)| write.key.clone()));
-            for ((write, new), old) in group.iter().zip(self.get(&keys, self.tau.previous())?) {
+            let old_rows = self.old_rows(group.iter().map(|(write, _)| *write))?;
+            for ((write, new), old) in group.iter().zip(old_rows) {
                 let Some(old) = old else { continue };
                 self.displaced.lock().note_update(&write.table, write.key.clone(), &old, new)?;
             }
@@ -593,6 +605,30 @@ impl Reader {
         }
     }
 
+    /// The rows that `writes` have replaced.
+    fn old_rows<'a>(
+        &self,
+        writes: impl Iterator<Item = &'a Write> + Clone,
+    ) -> SqlResult<Vec<Option<Bytes>>> {
+        let is_damage = |error: &SqlError| error.sqlstate() == sqlstate::DATA_CORRUPTED;
+        let keys = Vec::from_iter(writes.clone().map(|write| write.key.clone()));
+        match self.get(&keys, self.tau.previous()) {
+            Err(error) if is_damage(&error) => {}
+            read => return read,
+        }
+        let read_one = |write: &Write| {
+            let created_at =
+                time_of_row_id(&write.key).filter(|_| write.table.codec.primary().is_none());
+            match self.get(std::slice::from_ref(&write.key), self.tau.previous()) {
+                Ok(mut rows) => Ok(rows.pop().flatten()),
+                Err(error) if !is_damage(&error) => Err(error),
+                Err(_) if created_at > Some(self.snapshot) => Ok(None),
+                Err(error) => Err(error.hint(skipping_hint(self.tau))),
+            }
+        };
+        writes.map(read_one).collect()
+    }
+
     /// How many rows to read at once.
     fn group_size(&self) -> usize {
         if self.storage.is_remote() { REMOTE_ROWS } else { 1 }
@@ -632,8 +668,7 @@ impl Reader {
 
     /// Returns the size of the rows that were read.
     fn compare_group(&self, writes: Vec<Write>, changes: &mut Vec<Change>) -> SqlResult<usize> {
-        let keys: Vec<Bytes> = writes.iter().map(|write| write.key.clone()).collect();
-        let old_rows = self.get(&keys, self.tau.previous())?;
+        let old_rows = self.old_rows(writes.iter())?;
         let stored =
             writes.iter().filter(|write| matches!(write.new, NewRow::Stored | NewRow::Incremented));
         let stored =

@@ -9,6 +9,7 @@ use memchr::memmem;
 use sha2::{Digest, Sha256};
 use tests::command::{assert_intact, check};
 use tests::connect::{failure, rows, try_connect};
+use tests::wait::poll;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
@@ -35,7 +36,7 @@ fn flip_bit(server: &Server, number: i32) {
 }
 
 /// A damaged single node serves, but is not ready.
-async fn restart(server: &mut Server) -> Client {
+pub(super) async fn restart(server: &mut Server) -> Client {
     server.kill();
     server.spawn();
     let begun = std::time::Instant::now();
@@ -143,4 +144,64 @@ async fn block_that_becomes_readable_again_heals_with_the_writes_since() {
     let client = restart(&mut server).await;
     assert_intact(&server);
     assert_eq!(rows(&client, "select count(hash) from note").await, [(ROWS + 1).to_string()]);
+}
+
+#[tokio::test]
+async fn slot_sends_the_rows_that_are_inserted_into_a_lost_range() {
+    let create = "create table note (id int, hash bytea);
+        insert into note select i, sha256(int4send(i)) from ALL i";
+    for mode in ["--concurrency=optimistic", "--concurrency=locking"] {
+        let (_server, client) = damaged(Options::default().with(&[mode]), create, ROWS).await;
+        rows(&client, "select pg_create_logical_replication_slot('feed', 'test_decoding')").await;
+        for _ in 0..2 {
+            rows(&client, "insert into note values (0, ''), (-1, '')").await;
+            assert_eq!(failure(&client, "select count(hash) from note").await, "XX001");
+        }
+        let inserts = "select count(*) from pg_logical_slot_get_changes('feed', null, null)
+            where data like '%INSERT%'";
+        assert_eq!(rows(&client, inserts).await, ["4"]);
+    }
+}
+
+#[tokio::test]
+async fn dropped_temporary_tables_do_not_keep_the_last_page_damaged() {
+    let create = "create table note (id int, hash bytea);
+        insert into note select i, sha256(int4send(i)) from ALL i";
+    let (server, client) = damaged(Options::default(), create, ROWS).await;
+    rows(&client, "begin; create temp table rolled_back (n int); rollback").await;
+    rows(&client, "create temp table dropped (n int)").await;
+    rows(&client, "create temp table live (n int)").await;
+    rows(&client, "insert into dropped values (1); drop table dropped, live, note").await;
+    let healed = poll(LIMIT, || (check(&server, &[])["ok"] == true).then_some(()));
+    assert!(healed.is_some(), "{:#}", check(&server, &[]));
+}
+
+/// 96 kB that do not compress.
+const LARGE: &str = "(select string_agg(sha256(int4send(i)), '' order by i) from ALL i)";
+
+#[tokio::test]
+async fn damaged_large_object_is_named_and_healed_by_unlinking_it() {
+    let create = format!("select lo_from_bytea(7000, {LARGE}), lo_from_bytea(7001, 'intact')");
+    let (server, client) = damaged(Options::default(), &create, ROWS / 2).await;
+    assert_eq!(failure(&client, "select lo_get(7000)").await, "XX001");
+    let report = check(&server, &[]);
+    assert!(report["problems"].to_string().contains("large object 7000"), "{report:#}");
+    rows(&client, "select lo_unlink(7000)").await;
+    assert_intact(&server);
+    assert_eq!(rows(&client, "select encode(lo_get(7001), 'escape')").await, ["intact"]);
+}
+
+#[tokio::test]
+async fn damaged_large_value_is_healed_by_dropping_its_column() {
+    let create = format!(
+        "create table earlier as select sha512(int4send(i)) from ALL i;
+         create table note (id int primary key, body bytea); insert into note values (1, {LARGE});
+         create table later as table earlier"
+    );
+    let (server, client) = damaged(Options::default(), &create, ROWS / 2).await;
+    assert_eq!(failure(&client, "select md5(body) from note").await, "XX001");
+    assert_eq!(check(&server, &[])["ok"], false);
+    rows(&client, "alter table note drop column body").await;
+    assert_intact(&server);
+    assert_eq!(rows(&client, "table note").await, ["1"]);
 }
