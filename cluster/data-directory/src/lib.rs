@@ -8,7 +8,8 @@
 //! | [`initialization`] | whether a new node with a `--join` list may create a cluster |
 //! | [`origin`] | the archive that a restored or cloned directory came from |
 //! | [`copies`] | distinguishes a copied directory from its original |
-//! | [`rejoin`] | a node with corrupt or missing files joins again under a new id |
+//! | [`rejoin`] | a node with an unusable WAL joins again under a new id |
+//! | [`salvaged`] | marks a copy that is only for dumping |
 //! | [`recovery`] | the survivors continue after the loss of a majority of the voters |
 //! | [`platform`], [`disk_space`] | the real files and threads behind `membership::Platform` |
 //!
@@ -23,6 +24,7 @@ pub mod platform;
 pub mod privacy;
 pub mod recovery;
 pub mod rejoin;
+pub mod salvaged;
 pub mod small_files;
 
 pub use directory::{

@@ -136,12 +136,16 @@ fn report_bad_file(status: &NodeStatus, object: &str, reason: &str, reporter: &m
     let is_of_user = |range: &KeyRange| {
         range.space == Space::Latest && range.start[..] >= FIRST_USER_TABLE.to_be_bytes()[..]
     };
-    let repair = if ranges.is_empty() || !ranges.iter().all(|it| expires(it) || is_of_user(it)) {
+    let is_of_system = |range: &KeyRange| range.space == Space::Latest && !is_of_user(range);
+    let repair = if status.member.membership().peers().is_empty() && ranges.iter().any(is_of_system)
+    {
+        "restore a backup; or run quorate node salvage on a copy of the data directory, and dump that"
+    } else if ranges.is_empty() || !ranges.iter().all(|it| expires(it) || is_of_user(it)) {
         return reporter.corrupt_storage(object, reason);
     } else if ranges.iter().all(expires) {
         "wait: the block has only records of recent commits, and is replaced when they expire"
     } else {
-        "start a node that has an intact copy, or repair the tables and indexes that are named"
+        "start a node that has an intact copy, or repair the objects that are named"
     };
     reporter.violation(object, ProblemKind::CorruptStorage, repair, reason);
 }

@@ -95,6 +95,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         access: status.access.clone(),
         locks: server.locks.clone(),
         lock_changes,
+        is_salvaged: data_directory::salvaged::is_marked(&directory.path),
         slots: status.slots.clone(),
         start: uuid::Uuid::new_v4().as_u64_pair().0,
     };

@@ -56,6 +56,8 @@ pub struct View {
     pub slots: Arc<SlotKeeper>,
     /// A random number that differs each time the node's process starts.
     pub start: u64,
+    /// A [salvaged](data_directory::salvaged) copy takes no writes and runs no jobs, like a standby.
+    pub is_salvaged: bool,
 }
 
 impl View {
@@ -209,7 +211,7 @@ impl commit::Node for View {
     }
 
     fn is_standby(&self) -> bool {
-        self.replication.is_read_only()
+        self.is_salvaged || self.replication.is_read_only()
     }
 
     fn reader_begins(&self) -> Timestamp {

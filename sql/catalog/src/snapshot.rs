@@ -24,6 +24,7 @@ use types::{Oid, oid};
 
 pub use self::bootstrap::bootstrap_descriptors;
 pub use self::encoding::{descriptor_key, membership_key};
+pub use self::stored::needs;
 use crate::collations::Collation;
 use crate::databases::{DATABASE_OWNER, key_in};
 use crate::descriptor::{

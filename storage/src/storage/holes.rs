@@ -10,7 +10,9 @@ use protocol::storage::ReadStorage;
 use super::repair::Repair;
 use crate::engine::paged::Contents;
 use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
-use crate::layout::{EARLY_DELTAS_KEY, HORIZON_KEY, decode_timestamp, encode_timestamp};
+use crate::layout::{
+    EARLY_DELTAS_KEY, HORIZON_KEY, decode_timestamp, encode_timestamp, latest_header,
+};
 use crate::repair::deltas;
 
 /// The other key spaces are restored without a donor, or not at all.
@@ -74,6 +76,16 @@ impl Repair<'_> {
         // The horizon of an idle node stops at its last commit.
         let since = tau.min(storage.changed_at());
         self.vacate(ranges.iter().map(|range| (range.clone(), since)).collect())
+    }
+
+    /// Stores `rows` in the place of lost ones, as of the watermark. For a node that does not run.
+    pub fn substitute(&self, rows: &[(Bytes, Bytes)]) -> Result<(), EngineError> {
+        let (writer, mut batch) = (self.storage.writer.lock(), WriteBatch::new());
+        for (key, value) in rows {
+            let header = latest_header(writer.applied.watermark, Some(value));
+            batch.put(Space::Latest, key, &[&header, value]);
+        }
+        self.pages.write(&batch)
     }
 
     /// The caller must hold the writer lock.

@@ -20,6 +20,7 @@ use crate::copies::{ConfirmMoveOptions, DetachOptions};
 use crate::recover::RecoverOptions;
 use crate::replication::{ReplicationCommand, RpoLimit};
 use crate::reset_wal::ResetWalOptions;
+use crate::salvage::SalvageOptions;
 use crate::{http_client, status};
 
 /// How long a command is retried while the node is unavailable.
@@ -73,6 +74,8 @@ pub enum NodeChange {
     ConfirmMove(ConfirmMoveOptions),
     /// Replace the damaged WAL of a stopped node, and continue from its storage as a new database.
     ResetWal(ResetWalOptions),
+    /// Make a copy of a single node readable for a dump, if a bad block holds system records.
+    Salvage(SalvageOptions),
 }
 
 impl NodeChange {
@@ -80,6 +83,7 @@ impl NodeChange {
         let (command, target) = match self {
             NodeChange::ConfirmMove(options) => return options.run(),
             NodeChange::ResetWal(options) => return options.run().await,
+            NodeChange::Salvage(options) => return options.run().await,
             NodeChange::Drain { node, target } => (Command::Drain { node }, target),
             NodeChange::Undrain { node, target } => (Command::Undrain { node }, target),
             NodeChange::Decommission { nodes, force, target } => {

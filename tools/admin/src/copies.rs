@@ -43,6 +43,15 @@ pub struct ConfirmMoveOptions {
 }
 
 pub(crate) fn lock(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
+    if data_directory::salvaged::is_marked(path) {
+        let message = format!("{} was salvaged, and can only be dumped", path.display());
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
+    lock_any(path)
+}
+
+/// Like [`lock`], but accepts a salvaged copy.
+pub(crate) fn lock_any(path: &Path) -> Result<(DirectoryLock, Identity), Exit> {
     let missing = || {
         let message = format!("{} is not a Quorate data directory", path.display());
         Exit::new(Code::DataDirectory, message)

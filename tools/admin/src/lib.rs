@@ -3,7 +3,7 @@
 //! | module | command |
 //! | --- | --- |
 //! | [`status`], [`safe_to_stop`] | `quorate status`, `url`, `node ls`, `node status`, `node safe-to-stop` |
-//! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover`, `reset_wal` and [`replication`] |
+//! | [`cluster`] | `quorate node` and `quorate cluster`, with `copies`, `recover`, `reset_wal`, `salvage` and [`replication`] |
 //! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
 //! | [`check`] | `quorate check` |
 //! | [`compact`] | `quorate node compact` |
@@ -28,6 +28,7 @@ mod reset_wal;
 pub mod restore;
 pub mod rollout;
 pub mod safe_to_stop;
+mod salvage;
 pub mod status;
 pub mod token;
 pub mod upgrade;

@@ -11,6 +11,7 @@
 //! | `constraints` | one row against its constraints |
 //! | `indexes` | one index against the rows |
 //! | `restore` | recreates missing schemas and roles, on request; the only part that writes |
+//! | [`lost_catalog`] | substitutes for the catalog rows of a bad block, for `quorate node salvage` |
 //! | `report` | what is sent to the client |
 
 mod constraints;
@@ -19,6 +20,7 @@ mod hidden_functions;
 mod indexes;
 mod key_names;
 mod large_values;
+pub mod lost_catalog;
 mod old_collations;
 mod references;
 mod report;

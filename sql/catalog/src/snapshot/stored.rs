@@ -45,7 +45,7 @@ fn newer(oid: Oid) -> SqlError {
 
 /// The objects that a relation needs in order to be usable. If the descriptor of one of them were
 /// unreadable, statements on the relation would return wrong rows or skip a check.
-fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
+pub fn needs(relation: &Relation) -> impl Iterator<Item = Oid> {
     let parents = relation.constraints.iter().filter_map(|constraint| {
         let ConstraintKind::ForeignKey(key) = &constraint.kind else { return None };
         Some(key.parent)

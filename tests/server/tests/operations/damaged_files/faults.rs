@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use memchr::memmem;
 use rand::Rng;
 use rand::rngs::StdRng;
 
@@ -70,6 +71,37 @@ impl Damage {
             Damage::Unreadable => {}
         }
         true
+    }
+}
+
+/// A flipped bit in a known sequence of bytes.
+pub struct Flip {
+    path: PathBuf,
+    at: u64,
+    bytes: Vec<u8>,
+}
+
+impl Flip {
+    /// Damages every occurrence of `bytes` in the files under `folder`.
+    pub fn all(folder: &Path, bytes: &[u8]) -> Vec<Flip> {
+        let mut flips = Vec::new();
+        for path in files(folder).iter().map(|name| folder.join(name)) {
+            let file = File::options().write(true).open(&path).expect("writable");
+            for at in memmem::find_iter(&fs::read(&path).expect("readable"), bytes) {
+                file.write_all_at(&[bytes[0] ^ 1], at as u64).expect("written");
+                flips.push(Flip { path: path.clone(), at: at as u64, bytes: bytes.to_vec() });
+            }
+        }
+        flips
+    }
+
+    /// Does nothing if the node has replaced or reused the file.
+    pub fn undo(&self) {
+        let Ok(file) = File::options().read(true).write(true).open(&self.path) else { return };
+        let mut found = vec![0; self.bytes.len()];
+        if file.read_exact_at(&mut found, self.at).is_ok() && found[1..] == self.bytes[1..] {
+            file.write_all_at(&self.bytes[..1], self.at).expect("written");
+        }
     }
 }
 

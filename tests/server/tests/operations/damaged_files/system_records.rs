@@ -1,0 +1,67 @@
+//! A single node with a bad block in its system tables: `quorate node salvage` makes a copy readable.
+//!
+//! Checks: R1
+
+use sha2::{Digest, Sha512};
+use tests::command::run;
+use tests::connect::{connect, failure, rows, sqlstate};
+use tests::{Options, Server};
+
+use super::bad_blocks::restart;
+use super::faults::{self, Flip};
+
+const TABLES: usize = 60;
+const LOST_TABLE: usize = 30;
+const ZONE: &str = "q7Zx9Kw2Vb5Nm8Jr";
+
+/// Text that does not compress.
+fn text(number: usize) -> String {
+    let bytes = (0..8).flat_map(|part| Sha512::digest((number * 8 + part).to_be_bytes()));
+    bytes.map(|byte| char::from(b'A' + byte % 26 + 32 * (byte >> 7))).collect()
+}
+
+#[tokio::test]
+async fn salvaged_copy_returns_the_tables_whose_definitions_are_intact_and_takes_no_writes() {
+    let mut original =
+        Server::start(Options::default().with(&["--locality", &format!("zone={ZONE}")]));
+    let client = connect(&original).await;
+    let create = |number| {
+        format!(
+            "create table t{number} (id serial primary key, note text default '{}');
+             insert into t{number} default values;",
+            text(number)
+        )
+    };
+    rows(&client, &String::from_iter((0..TABLES).map(create))).await;
+    drop(client);
+    original.stop();
+    let refused = run(&original.data_directory(), &["node", "salvage"]);
+    assert!(refused.stderr.contains("is not a copy"), "{refused:?}");
+    // The row has the same text, but without the quote.
+    let definition = format!("'{}", &text(LOST_TABLE)[..24]);
+    for marker in [ZONE, &definition] {
+        let mut copy = Server::prepare(Options::default());
+        let directory = copy.data_directory();
+        faults::copy(&original.data_directory(), &directory);
+        assert!(!Flip::all(&directory.join("storage"), marker.as_bytes()).is_empty(), "{marker}");
+        copy.spawn();
+        assert_eq!(copy.wait_exit().code(), Some(8), "{}", copy.log());
+        let salvaged = run(&directory, &["node", "salvage"]);
+        assert_eq!(salvaged.code, Some(0), "{salvaged:?}");
+        assert_eq!(run(&directory, &["cluster", "detach"]).code, Some(6));
+        let (client, mut lost) = (restart(&mut copy).await, Vec::new());
+        for number in 0..TABLES {
+            match client.query_one(&format!("select note from t{number}"), &[]).await {
+                Ok(row) => assert_eq!(row.get::<_, String>(0), text(number)),
+                Err(error) if ["XX001", "42P01"].contains(&&*sqlstate(&error)) => lost.push(number),
+                Err(error) => panic!("t{number}: {error:?}"),
+            }
+        }
+        assert!(lost.len() < TABLES / 2, "{lost:?}");
+        assert!(lost.is_empty() || salvaged.stdout.contains("lost their definitions"));
+        if marker == definition {
+            assert_eq!(failure(&client, &format!("table t{LOST_TABLE}")).await, "XX001");
+        }
+        assert_eq!(failure(&client, "create table later ()").await, "25006");
+    }
+}
