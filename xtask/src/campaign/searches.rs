@@ -110,6 +110,11 @@ const SHORT: &[Search] = &[
         "SEED={seed} CRASH_ROUNDS=40 cargo test -p tests --test operations random_kills",
     ),
     search(
+        "damage",
+        180,
+        "SEED={seed} DAMAGE_ROUNDS=8 cargo test -p tests --test operations random_damage",
+    ),
+    search(
         "large-commits",
         90,
         "SEED={seed} LARGE_KILLS=6 cargo test -p tests --test transactions size::crashes",

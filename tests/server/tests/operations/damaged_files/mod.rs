@@ -7,11 +7,16 @@
 //! The kinds of files are taken from a real data directory, so a new kind is covered too. `SEED` chooses
 //! other places for the damage, and `ONLY=TEXT` selects the cases whose names contain that text.
 //!
+//! [`several`] damages more than one node at a time.
+//!
 //! Checks: D1
 
 mod bad_blocks;
 mod faults;
+mod plan;
+mod several;
 mod subject;
+mod system_records;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
