@@ -417,7 +417,8 @@ async fn damaged_wals_are_repaired_while_the_nodes_run() {
     for server in &fixture.servers {
         let is_repaired = || server.log().contains("replaced damaged entries").then_some(());
         poll(LIMIT, is_repaired).expect("it is repaired");
-        assert!(server.log().contains("found damage in the WAL"), "{}", server.log());
+        // The repair may be complete before the scrub reports its own finding.
+        assert!(server.log().contains("an entry of the WAL is damaged"), "{}", server.log());
         wait_for(server, "intact", |it| !it["messages"].to_string().contains("The WAL is damaged"));
     }
     assert_eq!(tests::connect::rows(&client, "select count(*) from notes").await, ["3"]);
