@@ -193,15 +193,16 @@ async fn damaged_large_object_is_named_and_healed_by_unlinking_it() {
 
 #[tokio::test]
 async fn damaged_large_value_is_healed_by_dropping_its_column() {
+    // The first value shares its block with the rows.
     let create = format!(
-        "create table earlier as select sha512(int4send(i)) from ALL i;
-         create table note (id int primary key, body bytea); insert into note values (1, {LARGE});
-         create table later as table earlier"
+        "create table note (id int primary key, body bytea);
+         insert into note values (1, {}), (2, {LARGE})",
+        LARGE.replace("sha256", "sha512")
     );
     let (server, client) = damaged(Options::default(), &create, ROWS / 2).await;
     assert_eq!(failure(&client, "select md5(body) from note").await, "XX001");
     assert_eq!(check(&server, &[])["ok"], false);
     rows(&client, "alter table note drop column body").await;
     assert_intact(&server);
-    assert_eq!(rows(&client, "table note").await, ["1"]);
+    assert_eq!(rows(&client, "table note order by 1").await, ["1", "2"]);
 }

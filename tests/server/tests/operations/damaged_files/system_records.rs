@@ -11,13 +11,18 @@ use super::bad_blocks::restart;
 use super::faults::{self, Flip};
 
 const TABLES: usize = 60;
-const LOST_TABLE: usize = 30;
+const LOST_TABLE: usize = 31;
 const ZONE: &str = "q7Zx9Kw2Vb5Nm8Jr";
 
 /// Text that does not compress.
 fn text(number: usize) -> String {
     let bytes = (0..8).flat_map(|part| Sha512::digest((number * 8 + part).to_be_bytes()));
     bytes.map(|byte| char::from(b'A' + byte % 26 + 32 * (byte >> 7))).collect()
+}
+
+/// A name that only this table's definition has.
+fn column(table: usize) -> String {
+    text(TABLES + table)[..16].to_owned()
 }
 
 #[tokio::test]
@@ -27,9 +32,10 @@ async fn salvaged_copy_returns_the_tables_whose_definitions_are_intact_and_takes
     let client = connect(&original).await;
     let create = |number| {
         format!(
-            "create table t{number} (id serial primary key, note text default '{}');
+            "create table t{number} (id serial primary key, note text default '{}', \"{}\" int);
              insert into t{number} default values;",
-            text(number)
+            text(number),
+            column(number)
         )
     };
     rows(&client, &String::from_iter((0..TABLES).map(create))).await;
@@ -37,8 +43,7 @@ async fn salvaged_copy_returns_the_tables_whose_definitions_are_intact_and_takes
     original.stop();
     let refused = run(&original.data_directory(), &["node", "salvage"]);
     assert!(refused.stderr.contains("is not a copy"), "{refused:?}");
-    // The row has the same text, but without the quote.
-    let definition = format!("'{}", &text(LOST_TABLE)[..24]);
+    let definition = column(LOST_TABLE);
     for marker in [ZONE, &definition] {
         let mut copy = Server::prepare(Options::default());
         let directory = copy.data_directory();
