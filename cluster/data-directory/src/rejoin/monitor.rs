@@ -16,8 +16,7 @@ use protocol::ServiceId;
 use transport::TransportConfig;
 
 use super::{
-    CHECK_INTERVAL, RejoinOptions, Rows, begin, count_replacement, obstacle,
-    reason_to_keep_files,
+    CHECK_INTERVAL, RejoinOptions, Rows, begin, count_replacement, obstacle, reason_to_keep_files,
 };
 use crate::copies::Provenance;
 use crate::{DataDirectory, recovery};
