@@ -33,6 +33,7 @@ mod columns;
 mod conversion;
 mod filter;
 mod holes;
+mod live_rows;
 mod node;
 mod page;
 mod range_drop;
@@ -217,6 +218,8 @@ impl Roots {
 struct Shared {
     base: Arc<dyn KvEngine>,
     cache: Cache,
+    /// See [`PageOptions::page_bytes`].
+    page_bytes: usize,
     pool: ReadPool,
     /// How often a batch was written through. A reader that is older than such a batch trusts only
     /// its view.
@@ -298,6 +301,7 @@ impl PagedEngine {
             shared: Arc::new(Shared {
                 base,
                 cache: Cache::new(options.cache_bytes),
+                page_bytes: options.page_bytes,
                 pool: ReadPool::new(options.read_threads),
                 through_writes: AtomicU64::new(0),
             }),

@@ -30,6 +30,8 @@ const PROBATION_DIVISOR: usize = 4;
 const LEAVES_PER_PASSED: usize = 16;
 /// The cache counts as full if less than its capacity divided by this is free.
 const FULL_DIVISOR: usize = 32;
+/// Copies of [live rows](super::live_rows) take at most the cache's capacity divided by this.
+const COPIES_DIVISOR: usize = 8;
 
 /// The queue that a loaded node enters.
 #[derive(Clone, Copy)]
@@ -124,6 +126,19 @@ impl Drop for Cached {
 struct Usage {
     bytes: AtomicUsize,
     nodes: AtomicUsize,
+    copied_bytes: AtomicUsize,
+}
+
+/// The memory of a copy of live rows. It counts towards the cache's size until it is dropped.
+pub(super) struct Charge {
+    bytes: usize,
+    usage: Arc<Usage>,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.usage.copied_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 pub(super) struct Cache {
@@ -194,8 +209,16 @@ impl Cache {
         self.dirty_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// `None` if the copies would exceed their share of the cache.
+    pub fn charge_copy(&self, bytes: usize) -> Option<Charge> {
+        let before = self.usage.copied_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let charge = Charge { bytes, usage: Arc::clone(&self.usage) };
+        (before + bytes <= self.capacity / COPIES_DIVISOR).then_some(charge)
+    }
+
     pub fn used_bytes(&self) -> usize {
-        self.usage.bytes.load(Ordering::Relaxed) + self.dirty_bytes.load(Ordering::Relaxed)
+        let all = [&self.usage.bytes, &self.usage.copied_bytes, &self.dirty_bytes];
+        all.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// Makes `slots` candidates for eviction, and evicts nodes until the cache fits its capacity.

@@ -1,13 +1,14 @@
 //! The nodes of a page tree in memory.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use protocol::Timestamp;
 
 use super::cache::Slot;
 use super::filter::KeyFilter;
+use super::live_rows::LiveRows;
 use super::page::{Entry, Page, merge};
 use crate::engine::{KeyRange, Space};
 
@@ -17,7 +18,7 @@ pub(super) type Epoch = u64;
 /// The memory that a node takes in addition to its pages, and that each of its children takes while
 /// the child is not loaded.
 const NODE_BYTES: usize = 256;
-const CHILD_BYTES: usize = 96;
+const CHILD_BYTES: usize = 112;
 /// The memory of a [`SeparatePage`] and its empty slot, apart from the filter's bits.
 const SEPARATE_PAGE_BYTES: usize = 160;
 
@@ -179,31 +180,45 @@ impl Tree {
 }
 
 /// Whether all rows below a node of `Latest` are deleted, and since when. Scans compute this, and
-/// later scans then skip the node without loading it.
+/// later scans then skip the node without loading it. If a few rows are left, it may have their
+/// [copy](super::live_rows).
 #[derive(Default)]
-pub(super) struct Deleted(AtomicU64);
+pub(super) struct Deleted {
+    since: AtomicU64,
+    live_rows: OnceLock<Option<Arc<LiveRows>>>,
+}
 
 impl Deleted {
     const UNKNOWN: u64 = 0;
 
     pub fn is_known(&self) -> bool {
-        self.0.load(Ordering::Relaxed) != Deleted::UNKNOWN
+        self.since.load(Ordering::Relaxed) != Deleted::UNKNOWN
     }
 
     /// The timestamp of the last deletion, if all rows are known to be deleted.
     pub fn since(&self) -> Option<Timestamp> {
-        Some(Timestamp(self.0.load(Ordering::Relaxed)))
+        Some(Timestamp(self.since.load(Ordering::Relaxed)))
             .filter(|since| since.0 != Deleted::UNKNOWN && *since != Timestamp::MAX)
     }
 
     /// Records the timestamp of the last deletion, or with `None` that a row exists.
     pub fn set(&self, since: Option<Timestamp>) {
-        self.0.store(since.unwrap_or(Timestamp::MAX).0, Ordering::Relaxed);
+        self.since.store(since.unwrap_or(Timestamp::MAX).0, Ordering::Relaxed);
+    }
+
+    pub fn live_rows(&self) -> Option<&LiveRows> {
+        self.live_rows.get()?.as_deref()
+    }
+
+    /// Keeps the result of `copy`, if this is the first call. Its memory belongs to the cache.
+    pub fn copy_once(&self, copy: impl FnOnce() -> Option<LiveRows>) {
+        self.live_rows.get_or_init(|| limits::uncharged(|| copy().map(Arc::new)));
     }
 }
 
 impl Clone for Deleted {
     fn clone(&self) -> Deleted {
-        Deleted(AtomicU64::new(self.0.load(Ordering::Relaxed)))
+        let since = AtomicU64::new(self.since.load(Ordering::Relaxed));
+        Deleted { since, live_rows: self.live_rows.clone() }
     }
 }

@@ -7,8 +7,11 @@ use std::sync::Arc;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 
+use super::Shared;
 use super::cache::Admission;
+use super::live_rows;
 use super::node::{Child, Leaf, Node, Place};
+use super::page::Page;
 use super::read_counts::counted;
 use super::view::Snapshot;
 use crate::engine::{EngineError, KeyRange, Pair, PairStream, Space};
@@ -25,10 +28,14 @@ struct Frame {
     height: u8,
     /// The children that remain to be scanned.
     rest: Range<usize>,
+    /// Whether the scan's range reaches all children.
+    is_whole: bool,
 }
 
 enum Loaded {
     Leaf(Leaf),
+    /// The copy of a node's [live rows](live_rows).
+    LiveRows(Page),
     /// An inner node and its height.
     Inner(Arc<Node>, u8),
 }
@@ -105,26 +112,38 @@ impl TreeScan {
     /// Makes `child` the current leaf, or adds it to the path. Returns whether it is a leaf.
     fn enter(&mut self, child: Child, loaded: Loaded) -> bool {
         let (start, end) = (&self.start[..], self.end.as_deref());
-        let leaf = match loaded {
-            Loaded::Leaf(leaf) => leaf,
+        let (leaf, is_copy) = match loaded {
+            Loaded::Leaf(leaf) => (leaf, false),
+            Loaded::LiveRows(page) => (Leaf { page, delta: Page::default() }, true),
             Loaded::Inner(node, height) => {
                 let first = node.child_at(start);
                 let rest = first..node.page.range_end(first + 1, end);
-                self.path.push(Frame { child, node, height, rest });
+                let is_whole = rest.len() == node.children.len();
+                self.path.push(Frame { child, node, height, rest, is_whole });
                 return false;
             }
         };
-        if self.live_at.is_some() && !child.deleted().is_known() {
-            let deletions = leaf.pairs().map(|(_, value)| value.and_then(deleted_at));
-            child.deleted().set(last_deletion(deletions));
-        }
         (self.page, self.delta) = (leaf.page.between(start, end), leaf.delta.between(start, end));
+        if self.live_at.is_some() && !is_copy {
+            if !child.deleted().is_known() {
+                let deletions = leaf.pairs().map(|(_, value)| value.and_then(deleted_at));
+                child.deleted().set(last_deletion(deletions));
+            }
+            if self.page.len() == leaf.page.len() {
+                live_rows::copy_leaf(&child, &leaf, &self.snapshot.shared.cache);
+            }
+        }
         self.leaf = Some(leaf);
         self.passed_leaves += 1;
         true
     }
 
     fn load(&self, child: &Child, place: Place<'_>) -> Result<Loaded, EngineError> {
+        if let Some((tau, live)) = self.live_at.zip(child.deleted().live_rows())
+            && live.since <= tau
+        {
+            return Ok(Loaded::LiveRows(live.page.clone()));
+        }
         let mut loader = self.snapshot.loader();
         if place.height == 0 && self.passed_leaves >= SHORT_SCAN_LEAVES {
             loader.admission = Admission::Probation;
@@ -155,6 +174,10 @@ impl TreeScan {
                     if let Some(since) = last_deletion(deletions) {
                         frame.child.deleted().set(Some(since));
                     }
+                }
+                if self.live_at.is_some() && frame.is_whole {
+                    let Shared { cache, page_bytes, .. } = &*self.snapshot.shared;
+                    live_rows::join(&frame.child, &frame.node.children, *page_bytes, cache);
                 }
                 self.path.pop();
                 continue;

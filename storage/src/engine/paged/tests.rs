@@ -17,7 +17,7 @@ use super::*;
 use crate::engine::Pairs;
 use crate::engine::memory::MemoryEngine;
 use crate::engine::overlay::{Base, OverlayEngine};
-use crate::layout::latest_header;
+use crate::layout::{deleted_at, latest_header};
 
 const ALL: Bound<&[u8]> = Bound::Unbounded;
 
@@ -442,6 +442,70 @@ fn scan_skips_deleted_pages_without_loading_them() {
     assert_eq!(count(Direction::Descending, 9), 20_000);
     fill(&engine, [15_000].into_iter(), 12, Some(b"late"));
     assert_eq!(count(Direction::Ascending, 12), 2);
+}
+
+#[test]
+fn scan_of_few_live_rows_loads_no_more_pages_after_more_deletions() {
+    let options = PageOptions { cache_bytes: 2 << 20, page_bytes: 4 << 10, ..Default::default() };
+    for keys in [100_000, 400_000] {
+        let (base, engine) = paged(&options);
+        fill(&engine, 0..keys, 10, None);
+        fill(&engine, (0..keys).step_by(keys as usize / 1_000), 5, Some(b"row"));
+        engine.persist().expect("persists");
+        let count = |tau| {
+            collect(engine.view().live_range(&[], &[0xFF], Direction::Ascending, Timestamp(tau)))
+                .len()
+        };
+        assert_eq!(count(10), 1_000);
+        base.reads.store(0, Ordering::Relaxed);
+        assert_eq!(count(10), 1_000);
+        assert_eq!(base.reads.load(Ordering::Relaxed), 0);
+        fill(&engine, [keys / 2 + 1].into_iter(), 12, Some(b"late"));
+        fill(&engine, [0].into_iter(), 12, None);
+        assert_eq!([count(12), count(11), count(9)], [1_000, 1_002, keys as usize]);
+    }
+}
+
+#[test]
+fn scans_among_tombstones_return_the_pairs_of_a_filter_at_any_timestamp() {
+    const KEYS: u32 = 3_000;
+    let mut random = StdRng::seed_from_u64(9);
+    let options = PageOptions { cache_bytes: 96 << 10, page_bytes: 1 << 10, ..PageOptions::tiny() };
+    let (_, engine) = paged(&options);
+    fill(&engine, 0..KEYS, 1, None);
+    let (mut views, mut copies) = (Vec::new(), 0);
+    for tau in 2..300 {
+        let value = random.random_bool(0.5).then_some(&b"row"[..]);
+        let first = random.random_range(0..KEYS);
+        fill(&engine, first..first + value.map_or(20, |_| 1), tau, value);
+        if random.random_bool(0.1) {
+            engine.persist().expect("persists");
+            views.truncate(2);
+            views.insert(0, engine.view());
+        }
+        for view in views.iter().chain([&engine.view()]) {
+            let at = Timestamp(random.random_range(tau.saturating_sub(8)..=tau));
+            let [start, end] = [0..KEYS / 2, KEYS / 3..2 * KEYS]
+                .map(|keys| random.random_range(keys).saturating_sub(KEYS / 4).to_be_bytes());
+            let direction =
+                [Direction::Ascending, Direction::Descending][random.random_range(0..2)];
+            let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+            let mut expected = collect(view.range(Space::Latest, bounds.0, bounds.1, direction));
+            expected.retain(|(_, stored)| deleted_at(stored).is_none_or(|deleted| deleted > at));
+            assert!(collect(view.live_range(&start, &end, direction, at)) == expected, "at {tau}");
+        }
+        copies += joined_copies(
+            &engine.roots().trees[Space::Latest.index()].as_ref().expect("rows").root,
+        );
+    }
+    assert!(copies > 100, "inner nodes had {copies} copies");
+}
+
+/// The number of inner nodes in memory that have a copy of their live rows.
+fn joined_copies(child: &Child) -> usize {
+    let Some(node) = child.in_memory().filter(|node| !node.children.is_empty()) else { return 0 };
+    let below: usize = node.children.iter().map(joined_copies).sum();
+    below + usize::from(child.deleted().live_rows().is_some())
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::engine::{EngineError, KeyRange, KvView, Pair, PairStream, Pairs, Spac
 
 /// One state of the trees, with a view of the base engine that holds their clean nodes.
 pub(super) struct Snapshot {
-    shared: Arc<Shared>,
+    pub shared: Arc<Shared>,
     pub roots: Arc<Roots>,
     /// `None` if the roots have their own view.
     base: Option<(Box<dyn KvView>, u64)>,
