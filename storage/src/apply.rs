@@ -29,7 +29,7 @@ use protocol::threshold::Threshold;
 
 pub(crate) use self::early::{EarlyWrites, revert_delta_results};
 use crate::buffer::segment::{Change, Commit, Entry, Segment, Version};
-use crate::engine::{EngineError, KvEngine, Space, WriteBatch};
+use crate::engine::{EngineError, KvEngine, SHARED_VALUE_BYTES, Space, WriteBatch};
 use crate::layout::{
     GarbageKind, LATEST_HEADER_BYTES, encode_garbage, history_key, kind_of, latest_header,
     split_latest, timed_key,
@@ -145,7 +145,8 @@ impl<'a> SliceMerge<'a> {
             written.map(|one| (one, segment.key(one))).unzip();
         let bytes = entries.iter().zip(&keys).map(|(entry, key)| {
             let value = versions_of(entry).next().and_then(|version| version.change.value());
-            key.len() + value.map_or(0, <[u8]>::len) + OVERHEAD_BYTES
+            let inline = value.filter(|value| value.len() < SHARED_VALUE_BYTES.get());
+            key.len() + inline.map_or(0, <[u8]>::len) + OVERHEAD_BYTES
         });
         // The old versions are about as large as the new ones. Unused room is never touched.
         let (bytes, count) = (bytes.sum::<usize>(), self.commits.len() + META_RECORDS);
@@ -238,6 +239,8 @@ impl<'a> SliceMerge<'a> {
         let is_early = self.writes_early()
             && self.early.accepts_delta_results
             && versions.iter().all(|version| matches!(version.change, Change::Deltas(_)));
+        // A large old version leaves the memory before the new one is copied.
+        self.early.write_if_full()?;
         match value {
             Some(row) if is_early => self.early.put_delta_result(key, tau, &row),
             value => self.put_latest(key, tau, value.as_deref()),

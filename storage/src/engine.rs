@@ -13,11 +13,14 @@ pub mod memory;
 pub mod overlay;
 pub mod paged;
 
+use std::io::{self, Read};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use lsm_tree::Slice;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ExpectedReads};
+use protocol::threshold::Threshold;
 use serde::{Deserialize, Serialize};
 
 /// A separate ordered key space, like a column family.
@@ -184,10 +187,16 @@ impl EngineError {
     }
 }
 
-/// An atomic set of writes. Keys and values are stored contiguously in one buffer.
+/// A value of this size has an allocation of its own, which batches, memtables and files pass on without
+/// a copy.
+pub(crate) const SHARED_VALUE_BYTES: Threshold = Threshold::new(256 << 10, 64..=4_096);
+
+/// An atomic set of writes. Keys and all but the shared values are stored contiguously in one buffer.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
     bytes: Vec<u8>,
+    shared: Vec<Slice>,
+    shared_bytes: usize,
     writes: Vec<PlacedWrite>,
 }
 
@@ -197,8 +206,16 @@ struct PlacedWrite {
     /// The key's offset. The preceding byte identifies its space.
     start: usize,
     key_bytes: u32,
-    /// The size of the value, which follows the key; `None` if this write removes the key.
-    value_bytes: Option<u32>,
+    value: PlacedValue,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum PlacedValue {
+    Removal,
+    /// The size of the value, which follows the key.
+    Inline(u32),
+    /// An index into `WriteBatch::shared`.
+    Shared(u32),
 }
 
 /// One write of a batch.
@@ -209,6 +226,8 @@ pub struct BatchWrite<'a> {
     /// The key prefixed by its space's byte, for engines that keep all spaces in one tree.
     pub spaced_key: &'a [u8],
     pub value: Option<&'a [u8]>,
+    /// The allocation of `value`, if it has its own.
+    shared: Option<&'a Slice>,
 }
 
 impl WriteBatch {
@@ -226,6 +245,8 @@ impl WriteBatch {
     pub fn clear(&mut self, usual_bytes: usize) {
         self.writes.clear();
         self.bytes.clear();
+        self.shared.clear();
+        self.shared_bytes = 0;
         if self.bytes.capacity() / 4 > usual_bytes {
             self.bytes = Vec::new();
         }
@@ -238,17 +259,29 @@ impl WriteBatch {
 
     /// Like [`WriteBatch::put`], for the key that consists of `prefix` and `key`.
     pub fn put_prefixed(&mut self, space: Space, prefix: &[u8], key: &[u8], parts: &[&[u8]]) {
+        let value_bytes: usize = parts.iter().map(|part| part.len()).sum();
+        if value_bytes >= SHARED_VALUE_BYTES.get() {
+            return self.put_shared(space, (prefix, key), concatenate(parts, value_bytes));
+        }
         let (start, key_bytes) = self.place_key(space, prefix, key);
         for part in parts {
             self.bytes.extend_from_slice(part);
         }
-        let value_bytes = Some(self.bytes_since(start + key_bytes as usize));
-        self.writes.push(PlacedWrite { space, start, key_bytes, value_bytes });
+        let value = PlacedValue::Inline(self.bytes_since(start + key_bytes as usize));
+        self.writes.push(PlacedWrite { space, start, key_bytes, value });
+    }
+
+    fn put_shared(&mut self, space: Space, (prefix, key): (&[u8], &[u8]), shared: Slice) {
+        let (start, key_bytes) = self.place_key(space, prefix, key);
+        let value = PlacedValue::Shared(self.shared.len() as u32);
+        self.shared_bytes += shared.len();
+        self.shared.push(shared);
+        self.writes.push(PlacedWrite { space, start, key_bytes, value });
     }
 
     pub fn remove(&mut self, space: Space, key: &[u8]) {
         let (start, key_bytes) = self.place_key(space, &[], key);
-        self.writes.push(PlacedWrite { space, start, key_bytes, value_bytes: None });
+        self.writes.push(PlacedWrite { space, start, key_bytes, value: PlacedValue::Removal });
     }
 
     fn place_key(&mut self, space: Space, prefix: &[u8], key: &[u8]) -> (usize, u32) {
@@ -266,11 +299,12 @@ impl WriteBatch {
 
     /// Adds the writes of `later`.
     pub fn append(&mut self, later: &WriteBatch) {
-        self.reserve(later.len(), later.size_bytes());
+        self.reserve(later.len(), later.bytes.len());
         for write in later.writes() {
-            match write.value {
-                Some(value) => self.put(write.space, write.key, &[value]),
-                None => self.remove(write.space, write.key),
+            match (write.shared, write.value) {
+                (Some(shared), _) => self.put_shared(write.space, (&[], write.key), shared.clone()),
+                (None, Some(value)) => self.put(write.space, write.key, &[value]),
+                (None, None) => self.remove(write.space, write.key),
             }
         }
     }
@@ -278,11 +312,22 @@ impl WriteBatch {
     pub fn writes(&self) -> impl Iterator<Item = BatchWrite<'_>> {
         self.writes.iter().map(|placed| {
             let (start, key_end) = (placed.start, placed.start + placed.key_bytes as usize);
+            let (value, shared) = match placed.value {
+                PlacedValue::Removal => (None, None),
+                PlacedValue::Inline(bytes) => {
+                    (Some(&self.bytes[key_end..][..bytes as usize]), None)
+                }
+                PlacedValue::Shared(index) => {
+                    let shared = &self.shared[index as usize];
+                    (Some(&shared[..]), Some(shared))
+                }
+            };
             BatchWrite {
                 space: placed.space,
                 key: &self.bytes[start..key_end],
                 spaced_key: &self.bytes[start - 1..key_end],
-                value: placed.value_bytes.map(|bytes| &self.bytes[key_end..][..bytes as usize]),
+                value,
+                shared,
             }
         })
     }
@@ -296,8 +341,20 @@ impl WriteBatch {
     }
 
     pub fn size_bytes(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.shared_bytes
     }
+
+    /// Whether a shared value has more than `bytes`.
+    fn has_value_above(&self, bytes: usize) -> bool {
+        self.shared.iter().any(|value| value.len() > bytes)
+    }
+}
+
+/// Copies `parts`, which have `bytes` in total, into the type in which the LSM tree takes values.
+fn concatenate(parts: &[&[u8]], bytes: usize) -> Slice {
+    let empty: Box<dyn Read + '_> = Box::new(io::empty());
+    let mut all = parts.iter().fold(empty, |all, part| Box::new(all.chain(*part)));
+    Slice::from_reader(&mut all, bytes).expect("the parts have that size")
 }
 
 /// Receives the parts of one atomic write.

@@ -83,6 +83,8 @@ pub struct DiskOptions {
     /// Once the tree would have this many files, they grow with it, up to 128 times `file_bytes`. That
     /// keeps the open files, the manifest and the work of a start about constant.
     pub tree_files: u64,
+    /// A larger value gets a file of its own, which merges neither read nor write.
+    pub large_value_bytes: usize,
     /// The free disk space below which writes are rejected. This reserve is for flushes and
     /// compactions.
     pub reserve_bytes: u64,
@@ -98,6 +100,7 @@ impl Default for DiskOptions {
             ingest_writes: 16 << 10,
             file_bytes: 8 << 20,
             tree_files: 256,
+            large_value_bytes: usize::MAX,
             reserve_bytes: 128 << 20,
             open_files: 900,
         }

@@ -21,6 +21,7 @@
 //! 4. Until [`KvEngine::enable_pages`] is called, all calls pass through to the base engine, which
 //!    then has the *row layout* of cluster versions 1 and 2.
 //! 5. Dirty nodes have a memory limit. A batch that would exceed it is [written through](write_through).
+//!    So is a large value, which is then in a file before the next one enters the memory.
 //! 6. The writes to a node that cannot be read may be [kept aside](aside).
 //!
 //! Locks are taken in the order `checkpointing`, `writer`, `current`.
@@ -99,6 +100,8 @@ pub struct PageOptions {
     /// A checkpoint is requested after writes of this size, which bounds the replay after a crash. It
     /// is also requested when dirty nodes take two thirds of the cache.
     pub checkpoint_bytes: usize,
+    /// A batch with a larger value is written through, unless the disk is full.
+    pub large_value_bytes: usize,
     /// The most threads that [read pages ahead](read_ahead). With zero, each caller reads its own.
     pub read_threads: usize,
 }
@@ -111,6 +114,7 @@ impl Default for PageOptions {
             delta_bytes: 2 << 10,
             fanout: 64,
             checkpoint_bytes: 128 << 20,
+            large_value_bytes: usize::MAX,
             read_threads: 0,
         }
     }
@@ -143,6 +147,7 @@ impl PageOptions {
             delta_bytes: 160,
             fanout: 4,
             checkpoint_bytes: 16 << 10,
+            large_value_bytes: usize::MAX,
             read_threads: 0,
         }
     }
@@ -375,7 +380,11 @@ impl PagedEngine {
     /// on a full disk.
     fn write_pages(&self, batch: &WriteBatch) -> Result<(), EngineError> {
         self.limit_dirty_bytes()?;
-        if self.write_in_memory(batch)? {
+        if batch.has_value_above(self.options.large_value_bytes)
+            && self.check_space(batch.size_bytes() as u64).is_ok()
+        {
+            self.dirtied_bytes.store(batch.size_bytes(), Ordering::Relaxed);
+        } else if self.write_in_memory(batch)? {
             return Ok(());
         }
         metrics::counter!("quorate_storage_streamed_batches_total").increment(1);

@@ -42,7 +42,7 @@ fn entry(write: &BatchWrite<'_>, seqno: SeqNo) -> InternalValue {
         Some(value) if long_keys::is_long(write.key) => {
             Slice::new(&long_keys::stored_value(write.key, value))
         }
-        Some(value) => Slice::new(value),
+        Some(value) => write.shared.map_or_else(|| Slice::new(value), Slice::clone),
         None => return InternalValue::new_tombstone(key, seqno),
     };
     InternalValue::from_components(key, value, seqno, ValueType::Value)

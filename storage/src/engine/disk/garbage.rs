@@ -13,7 +13,7 @@ use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 use lsm_tree::{Slice, Table};
 
 use super::salvage::in_file;
-use super::tree::{Run, file_bytes, find, first_key};
+use super::tree::{Run, file_bytes, first_key, has_key};
 
 /// With this many samples, the standard error is at most 3 % of the files' size.
 const SAMPLES_MAX: u64 = 256;
@@ -88,8 +88,9 @@ pub(super) fn estimate(runs: &[Run], span_bytes: u64, round: u64) -> lsm_tree::R
             while offset < bytes {
                 if depth > 0 {
                     let key = key_at(file, offset).map_err(|error| in_file(file, error))?;
-                    garbage[span_of(&key)][depth] +=
-                        find(&runs[..depth], &key)?.map_or(0, |_| stride);
+                    if has_key(&runs[..depth], &key)? {
+                        garbage[span_of(&key)][depth] += stride;
+                    }
                 }
                 offset += stride;
             }

@@ -8,6 +8,9 @@
 //! read. A tombstone that hides an entry is therefore copied, even into the oldest run. The next
 //! merge finds that it hides nothing, and drops it.
 //!
+//! A large value has a file of its own, which is kept or dropped unread. A merge would otherwise have such
+//! a value of each input in memory.
+//!
 //! A merge for garbage takes one [`KeySpan`] of the older runs. Its first steps [split](super::split) the files
 //! at the span's ends. After its last step no input has a key of the span, so the output joins the oldest run.
 //! It also drops the entries that the newer runs hide, without rewriting those runs. That is safe because
@@ -23,7 +26,7 @@ use super::output::{Layout, Output};
 use super::salvage::in_file;
 use super::split::split_one;
 use super::store::Store;
-use super::tree::{Run, file_bytes, find, first_key, last_key};
+use super::tree::{Run, file_bytes, first_key, has_key, has_one_entry, last_key};
 use super::{identity, translate};
 use crate::engine::EngineError;
 
@@ -51,6 +54,16 @@ impl Input {
             Some((entry, _)) => Some(&entry.key.user_key),
             None => self.files.front().map(first_key),
         }
+    }
+
+    /// Takes the next file if it has only one value, of more than `large_bytes`, and adds it to `read`.
+    fn take_large(&mut self, large_bytes: usize, read: &mut HashSet<TableId>) -> Option<Table> {
+        let file = self.files.front().filter(|_| self.reading.is_none())?;
+        let is_large = has_one_entry(file)
+            && file.metadata.tombstone_count == 0
+            && file_bytes(file) > large_bytes as u64;
+        is_large.then(|| read.insert(file.id()))?;
+        self.files.pop_front()
     }
 
     /// Takes the entry of [`Input::next_key`]. If it is the last of its file, adds that to `read`.
@@ -169,7 +182,7 @@ impl Merge {
         let most = self.layout.file_bytes.min(room);
         let mut output = Output::new(store, self.layout);
         let (mut read, mut read_bytes) = (HashSet::new(), 0);
-        let mut newer = Vec::new();
+        let (mut newer, large_bytes) = (Vec::new(), store.options.large_value_bytes);
         if self.is_partial {
             newer.extend(store.tree().runs.iter().take_while(|run| !self.involves(run)).cloned());
         }
@@ -182,23 +195,46 @@ impl Merge {
                 output.adopt(file)?;
                 continue;
             }
+            if let Some(file) = self.inputs[first].take_large(large_bytes, &mut read) {
+                read_bytes +=
+                    self.drop_hidden(first_key(&file), large_bytes, &mut read)?.unwrap_or(0);
+                if !has_key(&newer, first_key(&file)).map_err(translate)? {
+                    output.adopt(file)?;
+                }
+                continue;
+            }
             // Inputs are ordered from new to old, and so are the entries of one key in a file.
             let newest = self.inputs[first].take(&mut read).map_err(translate)?;
-            let (key, mut hides_entry) = (&newest.key.user_key[..], false);
-            read_bytes += (key.len() + newest.value.len()) as u64;
-            for input in &mut self.inputs[first..] {
-                while input.next_key() == Some(key) {
-                    let hidden = input.take(&mut read).map_err(translate)?;
-                    read_bytes += (key.len() + hidden.value.len()) as u64;
-                    hides_entry = true;
-                }
-            }
-            let is_needed = hides_entry || !self.is_deepest || !newest.is_tombstone();
-            if is_needed && find(&newer, key).map_err(translate)?.is_none() {
+            let key = &newest.key.user_key[..];
+            let hidden_bytes = self.drop_hidden(key, large_bytes, &mut read)?;
+            read_bytes += (key.len() + newest.value.len()) as u64 + hidden_bytes.unwrap_or(0);
+            let is_needed = hidden_bytes.is_some() || !self.is_deepest || !newest.is_tombstone();
+            if is_needed && !has_key(&newer, key).map_err(translate)? {
                 output.copy(newest)?;
             }
         }
         Ok((read, output.finish()?))
+    }
+
+    /// Takes the remaining entries of `key`. Returns the bytes that it has read, or `None` if there were no
+    /// entries.
+    fn drop_hidden(
+        &mut self,
+        key: &[u8],
+        large_bytes: usize,
+        read: &mut HashSet<TableId>,
+    ) -> Result<Option<u64>, EngineError> {
+        let mut read_bytes = None;
+        for input in &mut self.inputs {
+            while input.next_key() == Some(key) {
+                let bytes = match input.take_large(large_bytes, read) {
+                    Some(_) => 0,
+                    None => key.len() + input.take(read).map_err(translate)?.value.len(),
+                };
+                *read_bytes.get_or_insert(0) += bytes as u64;
+            }
+        }
+        Ok(read_bytes)
     }
 
     /// The newest of the inputs with the lowest next key.

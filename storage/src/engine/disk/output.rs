@@ -81,6 +81,10 @@ impl<'a> Output<'a> {
     /// Adds an entry, whose key must be above all earlier ones.
     pub fn write(&mut self, entry: InternalValue) -> Result<(), EngineError> {
         let bytes = entry.key.user_key.len() + entry.value.len() + ENTRY_OVERHEAD_BYTES;
+        let is_large = entry.value.len() > self.store.options.large_value_bytes;
+        if is_large {
+            self.end_file()?;
+        }
         let writer = match self.writer.as_mut() {
             Some(writer) => writer,
             None => {
@@ -90,7 +94,7 @@ impl<'a> Output<'a> {
         };
         writer.write(entry).map_err(translate)?;
         self.bytes += bytes as u64;
-        if self.bytes - self.file_start >= self.layout.file_bytes {
+        if is_large || self.bytes - self.file_start >= self.layout.file_bytes {
             self.end_file()?;
         }
         Ok(())

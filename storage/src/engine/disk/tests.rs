@@ -304,16 +304,46 @@ fn merge_for_garbage_rewrites_as_much_in_a_tree_of_four_times_the_size() {
     }
 }
 
+#[test]
+fn merge_keeps_or_drops_the_files_of_large_values_without_rewriting_them() {
+    const LARGE: usize = 20 << 10;
+    let folder = folder();
+    let options = DiskOptions { large_value_bytes: LARGE - 1, ..options() };
+    let store = open_store_with(folder.path(), &options);
+    add_run(&store, 1, [(1, 9), (2, LARGE), (3, LARGE), (4, LARGE), (5, 9), (6, 9)].into_iter());
+    add_run(&store, 2, [(0, 9), (2, LARGE), (3, 0), (5, LARGE), (7, 9)].into_iter());
+    let large_files = || -> BTreeMap<_, _> {
+        let tree = store.tree();
+        let oldest_first = tree.runs.iter().rev().flat_map(|run| run.files.iter());
+        oldest_first
+            .filter(|file| tree::file_bytes(file) > LARGE as u64)
+            .map(|file| (tree::first_key(file)[4], file.id()))
+            .collect()
+    };
+    let (mut expected, contents) = (large_files(), stored_contents(&store));
+    assert!(expected.remove(&3).is_some());
+    let mut merge = Merge::new(&store, &store.tree().runs, true);
+    while merge.step(&store, u64::MAX).expect("merges") {}
+    assert_eq!((large_files(), store.tree().runs.len()), (expected, 1));
+    assert!(stored_contents(&store) == contents);
+}
+
 /// Runs are added and merges are given up between the steps, as flushes and crashes do.
 #[test]
 fn every_step_of_merges_of_random_spans_leaves_the_same_contents() {
     let mut random = StdRng::seed_from_u64(4);
     let folder = folder();
-    let store = open_store_with(folder.path(), &DiskOptions { file_bytes: 8 << 10, ..options() });
+    let store = open_store_with(
+        folder.path(),
+        &DiskOptions { file_bytes: 8 << 10, large_value_bytes: 2_000, ..options() },
+    );
     let (mut model, mut merge) = (Model::new(), None::<Merge>);
     for seqno in 1..200 {
         if seqno < 4 || random.random_bool(0.08) {
-            let size = |key| (key, [0, 0, 30, 600][random.random_range(0..4)]);
+            let size = |key| {
+                let is_large = key % 50 == 0 && random.random_bool(0.7);
+                (key, if is_large { 3_000 } else { [0, 0, 30, 600][random.random_range(0..4)] })
+            };
             let mut entries: Vec<_> = (0..400).map(size).collect();
             entries.retain(|_| random.random_bool(0.3));
             for (key, bytes) in entries.iter().copied() {

@@ -102,6 +102,20 @@ pub(super) fn find(runs: &[Run], key: &[u8]) -> lsm_tree::Result<Option<Internal
     Ok(None)
 }
 
+/// Whether `file` has a single entry, whose key is then known without a read.
+pub(super) fn has_one_entry(file: &Table) -> bool {
+    file.metadata.item_count == 1
+}
+
+/// Whether [`find`] would return an entry. It does not read a value that has a file of its own.
+pub(super) fn has_key(runs: &[Run], key: &[u8]) -> lsm_tree::Result<bool> {
+    let has_alone = |run: &Run| {
+        let file = run.files.get(run.files.partition_point(|file| last_key(file) < key));
+        file.is_some_and(|file| has_one_entry(file) && first_key(file) == key)
+    };
+    Ok(runs.iter().any(has_alone) || find(runs, key)?.is_some())
+}
+
 /// Only the contents of `active` ever change.
 #[derive(Clone)]
 pub(super) struct Tree {

@@ -13,7 +13,7 @@ use super::tree::Tree;
 use super::{guarded, spaced, translate};
 use crate::engine::corruption::CorruptionLatch;
 use crate::engine::long_keys::{self, Merged};
-use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, Space};
+use crate::engine::{EngineError, KvView, Pair, PairStream, Pairs, SHARED_VALUE_BYTES, Space};
 
 /// Keys shorter than this are looked up without allocating.
 const SHORT_KEY_BYTES: usize = 256;
@@ -69,7 +69,11 @@ impl KvView for DiskView {
         } else {
             self.stored_value(&spaced(space, key))?
         };
-        Ok(stored.map(|value| Bytes::copy_from_slice(&value)))
+        // A small value would keep its whole block in memory.
+        Ok(stored.map(|value| match value.len() < SHARED_VALUE_BYTES.get() {
+            true => Bytes::copy_from_slice(&value),
+            false => Bytes::from_owner(value),
+        }))
     }
 
     fn range(

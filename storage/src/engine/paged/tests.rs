@@ -363,6 +363,19 @@ fn fill(engine: &PagedEngine, numbers: impl Iterator<Item = u32>, tau: u64, valu
 }
 
 #[test]
+fn large_value_is_stored_at_once_unless_the_disk_is_full() {
+    let (base, engine) = paged(&PageOptions { large_value_bytes: 1 << 20, ..Default::default() });
+    let value = vec![7; 2 << 20];
+    fill(&engine, 0..1, 1, Some(&value));
+    assert_eq!(engine.dirty_bytes(), 0);
+    base.is_full.store(true, Ordering::Relaxed);
+    fill(&engine, 1..2, 2, Some(&value));
+    assert!(engine.dirty_bytes() > 2 << 20);
+    let stored = collect(engine.view().range(Space::Latest, ALL, ALL, Direction::Ascending));
+    assert!(stored.len() == 2 && stored.iter().all(|(_, stored)| stored.ends_with(&value)));
+}
+
+#[test]
 fn no_checkpoint_follows_one_that_panicked() {
     let (base, engine) = paged(&PageOptions::default());
     fill(&engine, 0..100, 1, Some(&[7; 100]));
@@ -462,7 +475,7 @@ fn scan_of_few_live_rows_loads_no_more_pages_after_more_deletions() {
         assert_eq!(base.reads.load(Ordering::Relaxed), 0);
         fill(&engine, [keys / 2 + 1].into_iter(), 12, Some(b"late"));
         fill(&engine, [0].into_iter(), 12, None);
-        assert_eq!([count(12), count(11), count(9)], [1_000, 1_002, keys as usize]);
+        assert_eq!([count(12), count(11), count(9)], [1_000, 1_001, keys as usize]);
     }
 }
 
