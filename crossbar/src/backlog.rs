@@ -10,19 +10,18 @@ use std::task::Waker;
 
 use protocol::JournalId;
 
-/// The limit on the bytes that journals have delivered and storage has not yet applied. It is
-/// divided equally among the journals. Each journal may exceed its share by one batch of entries.
-pub const MAX_BACKLOG_BYTES: usize = 64 << 20;
-
 #[derive(Default)]
 pub(crate) struct Backlog {
     bytes: BTreeMap<JournalId, usize>,
+    /// It is divided equally among the journals. Each may exceed its share by one batch of entries.
+    limit_bytes: usize,
     waiting: Vec<Waker>,
 }
 
 impl Backlog {
-    pub fn new(journals: impl Iterator<Item = JournalId>) -> Backlog {
-        Backlog { bytes: journals.map(|journal| (journal, 0)).collect(), waiting: Vec::new() }
+    pub fn new(journals: impl Iterator<Item = JournalId>, limit_bytes: usize) -> Backlog {
+        let bytes = journals.map(|journal| (journal, 0)).collect();
+        Backlog { bytes, limit_bytes, waiting: Vec::new() }
     }
 
     pub fn add(&mut self, journal: JournalId, bytes: usize) {
@@ -39,7 +38,7 @@ impl Backlog {
     }
 
     pub fn is_full(&self, journal: JournalId) -> bool {
-        self.bytes.get(&journal).is_some_and(|bytes| *bytes >= MAX_BACKLOG_BYTES / self.bytes.len())
+        self.bytes.get(&journal).is_some_and(|bytes| *bytes > self.limit_bytes / self.bytes.len())
     }
 
     pub fn wait(&mut self, waker: Waker) {

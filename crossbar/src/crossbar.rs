@@ -13,7 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
-use protocol::adjudication::{ClosedTimestampSink, PushedClosedTimestamp, TimestampCloser};
+use protocol::adjudication::{
+    ClosedTimestamp, ClosedTimestampSink, PushedClosedTimestamp, TimestampCloser,
+};
 use protocol::delivery::{DeliverySink, WatermarkError, WatermarkWait};
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
 use protocol::{JournalId, Timestamp};
@@ -33,16 +35,18 @@ pub struct Crossbar {
 impl Crossbar {
     /// Creates the crossbar. The subscribers have already applied each journal up to its position
     /// in `journals`, and every commit up to `watermark`. The caller must run the returned driver.
-    /// The driver keeps the subscribers alive until it ends.
+    /// The driver keeps the subscribers alive until it ends. Above `backlog_bytes` of entries that they
+    /// have not applied, the journals get back-pressure.
     pub fn new(
         journals: &BTreeMap<JournalId, Position>,
         watermark: Timestamp,
         adjudicators: Arc<dyn TimestampCloser>,
         subscribers: Vec<Arc<dyn DeliverySink>>,
+        backlog_bytes: usize,
     ) -> (Arc<Crossbar>, Driver) {
         let shared = Arc::new(Shared {
             inbox: Mutex::new(Inbox {
-                backlog: Backlog::new(journals.keys().copied()),
+                backlog: Backlog::new(journals.keys().copied(), backlog_bytes),
                 ..Inbox::default()
             }),
             watermark: AtomicU64::new(watermark.0),
@@ -98,6 +102,15 @@ impl JournalSink for Crossbar {
             backlog.wait(context.waker().clone());
             Poll::Pending
         })))
+    }
+
+    /// Timestamps ascend within a journal, so the announcement closes all those below `tau`.
+    fn announce(&self, journal: JournalId, delivered: Position, tau: Timestamp) -> BoxFuture<()> {
+        let closed = ClosedTimestamp { journal, up_to: tau.previous(), after: delivered };
+        self.shared.inbox.lock().inputs.push(Input::Announced(closed));
+        let reached = self.wait_for(closed.up_to);
+        // If the wait is refused, the entry is only delivered early.
+        Box::pin(async move { drop(reached.await) })
     }
 
     /// The crossbar cannot fill a gap. The sink that wraps it stops the deliveries and restarts the

@@ -337,6 +337,7 @@ impl Driver {
                 }
                 // The only possible error, a closed timestamp for an unknown journal, is ignored.
                 Input::Pushed(closed) => drop(self.merge.close_pushed(closed)),
+                Input::Announced(closed) => self.merge.close(closed)?,
             }
         }
         let waited_for = waited_for.unwrap_or_default().min(self.cap.unwrap_or(Timestamp::MAX));

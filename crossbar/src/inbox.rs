@@ -7,7 +7,7 @@ use std::task::Waker;
 use std::thread::Thread;
 
 use parking_lot::Mutex;
-use protocol::adjudication::PushedClosedTimestamp;
+use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp};
 use protocol::journal::{JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
 
@@ -20,6 +20,8 @@ use crate::waiters::Waiters;
 pub(crate) enum Input {
     Entries(JournalId, Vec<(Position, Arc<JournalEntry>)>),
     Pushed(PushedClosedTimestamp),
+    /// What follows from the timestamp of a large entry that waits in its log.
+    Announced(ClosedTimestamp),
 }
 
 #[derive(Default)]

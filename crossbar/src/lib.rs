@@ -45,7 +45,6 @@ mod merge;
 mod metrics;
 mod waiters;
 
-pub use crate::backlog::MAX_BACKLOG_BYTES;
 pub use crate::crossbar::Crossbar;
 pub use crate::driver::{Driver, InlinePolicy};
 pub use crate::merge::{Merge, MergeError};

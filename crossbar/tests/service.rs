@@ -18,6 +18,8 @@ use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use uuid::Uuid;
 
+const BACKLOG_BYTES: usize = 1 << 20;
+
 /// Fake adjudicators that close every requested timestamp, and count the requests per journal.
 #[derive(Default)]
 struct Adjudicators {
@@ -126,6 +128,7 @@ fn world(journals: u32) -> World {
         Timestamp(100),
         adjudicators.clone(),
         vec![sink.clone() as Arc<dyn DeliverySink>],
+        BACKLOG_BYTES,
     );
     let thread = std::thread::spawn(move || driver.with_inline_policy(EvenInline).run());
     World { crossbar, adjudicators, sink, thread }
@@ -294,8 +297,13 @@ impl DeliverySink for PanickingSink {
 fn panic_in_a_subscriber_ends_the_driver_and_fails_watermark_waits() {
     let positions = [(JournalId(0), Position(0))].into();
     let adjudicators = Arc::new(Adjudicators::default());
-    let (crossbar, driver) =
-        Crossbar::new(&positions, Timestamp(100), adjudicators, vec![Arc::new(PanickingSink)]);
+    let (crossbar, driver) = Crossbar::new(
+        &positions,
+        Timestamp(100),
+        adjudicators,
+        vec![Arc::new(PanickingSink)],
+        BACKLOG_BYTES,
+    );
     let thread = std::thread::spawn(move || driver.run());
     let reason = "panic: a broken invariant".to_owned();
     let waited = block_on(crossbar.wait_for(Timestamp(200)));
@@ -370,8 +378,8 @@ fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
         let positions = [0, 1].map(|journal| (JournalId(journal), Position(0))).into();
         let adjudicators = Arc::new(Adjudicators::default());
         let (crossbar, mut driver) =
-            Crossbar::new(&positions, Timestamp(100), adjudicators, Vec::new());
-        let value = Some(vec![0; crossbar::MAX_BACKLOG_BYTES / 2].into());
+            Crossbar::new(&positions, Timestamp(100), adjudicators, Vec::new(), BACKLOG_BYTES);
+        let value = Some(vec![0; BACKLOG_BYTES / 2].into());
         let entry = JournalEntry::Transactions(vec![DecidedTransaction {
             id: TransactionId(Uuid::from_u128(1)),
             tau_start: Timestamp(tau - 1),
@@ -387,5 +395,48 @@ fn back_pressure_blocks_only_the_full_journal_until_it_drains() {
         while driver.step().expect("no failure") {}
         assert!(room.as_mut().poll(&mut context).is_ready(), "a commit at {tau}");
         assert_eq!(crossbar.backlog_bytes(), 0);
+    }
+}
+
+/// Adjudicators that have closed far later timestamps, after entries that have not been delivered.
+struct FarAhead;
+
+impl TimestampCloser for FarAhead {
+    fn close_timestamp(
+        &self,
+        journal: JournalId,
+        _: Timestamp,
+    ) -> BoxFuture<Result<ClosedTimestamp, CloseTimestampError>> {
+        let closed = ClosedTimestamp { journal, up_to: Timestamp(1_000), after: Position(1) };
+        Box::pin(std::future::ready(Ok(closed)))
+    }
+}
+
+#[test]
+fn announced_entries_get_their_turns_in_timestamp_order() {
+    let positions = [0, 1, 2].map(|journal| (JournalId(journal), Position(0))).into();
+    let (crossbar, mut driver) =
+        Crossbar::new(&positions, Timestamp(100), Arc::new(FarAhead), Vec::new(), BACKLOG_BYTES);
+    let mut context = Context::from_waker(Waker::noop());
+    let announce = |(journal, tau)| {
+        (journal, tau, crossbar.announce(JournalId(journal), Position(0), Timestamp(tau)))
+    };
+    let mut waiting = Vec::from([(1, 120), (2, 130), (0, 140)].map(announce));
+    while !waiting.is_empty() {
+        let mut poll = |(.., turn): &mut (_, _, BoxFuture<()>)| turn.as_mut().poll(&mut context);
+        assert!(waiting.iter_mut().all(|one| poll(one).is_pending()));
+        while driver.step().expect("no failure") {}
+        let mut first = waiting.remove(0);
+        assert!(poll(&mut first).is_ready());
+        let (journal, tau, _) = first;
+        assert_eq!(crossbar.watermark(), Timestamp(tau - 1));
+        let entry = JournalEntry::Transactions(vec![DecidedTransaction {
+            id: TransactionId(Uuid::from_u128(tau.into())),
+            tau_start: Timestamp(100),
+            tau_commit: Timestamp(tau),
+            writes: Default::default(),
+            row_deltas: Vec::new(),
+        }]);
+        crossbar.deliver(JournalId(journal), vec![(Position(1), Arc::new(entry))]);
     }
 }

@@ -56,7 +56,7 @@ pub use group::network::{
     GroupRequest, GroupResponse, InProcessTransport, Receiver, Transport, TransportError,
 };
 pub use group::wire::{JournalService, WireTransport};
-pub use log::{DiskLatency, LogProgress, PeerEntry};
+pub use log::{DiskLatency, EntryLimits, LogProgress, PeerEntry};
 pub use membership::{GroupStatus, Member, MembershipError, Remainder};
 pub use mutation::Mutation;
 pub use node::{JournalConfig, Node, Regions, WalBudget};

@@ -43,6 +43,7 @@ pub(crate) mod format;
 pub(crate) mod holes;
 mod housekeeper;
 pub(crate) mod inventory;
+mod memory;
 mod missing;
 pub(crate) mod outline;
 pub(crate) mod preflight;
@@ -81,6 +82,7 @@ use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
 pub use self::end::end_file;
+pub use self::memory::EntryLimits;
 pub use self::missing::PeerEntry;
 pub use self::progress::LogProgress;
 pub use self::recovery::{RecordPlace, last_batch_offset, record_places};
@@ -110,6 +112,7 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// The memory for caching written entries.
     pub cache_bytes: u64,
+    pub limits: EntryLimits,
     /// The node whose votes the WAL holds.
     pub node: u64,
     /// The number of groups for which the end file needs room.

@@ -37,7 +37,7 @@ use crate::group::storage::GroupLog;
 use crate::group::types::JournalTypes;
 use crate::handle::{JournalHandle, Limits, Submitter};
 use crate::log::preflight::Expected;
-use crate::log::{DiskLatency, Log, LogConfig, LogProgress, PeerEntry, Peers};
+use crate::log::{DiskLatency, EntryLimits, Log, LogConfig, LogProgress, PeerEntry, Peers};
 use crate::reader::RemoteJournals;
 use crate::transfer::Transfers;
 
@@ -92,6 +92,7 @@ pub struct JournalConfig {
     pub segment_bytes: u64,
     /// The size of the in-memory cache of recent entries, which all journals share.
     pub cache_bytes: u64,
+    pub limits: EntryLimits,
     /// The maximum number of appends in flight per journal. Further ones fail with `Overloaded`.
     pub appends_max: usize,
     /// The maximum bytes of appends in flight per journal.
@@ -138,6 +139,7 @@ impl JournalConfig {
             stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
             cache_bytes: 16 << 20,
+            limits: EntryLimits::default(),
             appends_max: 8192,
             append_bytes_max: 256 << 20,
             heartbeat_ms: 200,
@@ -153,13 +155,24 @@ impl JournalConfig {
 
     pub(crate) fn log_config(&self, groups: usize) -> LogConfig {
         let JournalConfig { identity, node, segment_bytes, cache_bytes, .. } = *self;
+        let limits = self.limits.clone();
         let peers = match (self.peers.is_empty(), self.may_repair) {
             (true, _) => Peers::None,
             (false, false) => Peers::CannotRepair,
             (false, true) => Peers::CanRepair,
         };
         let (directory, version) = (self.directory.clone(), Some(self.version.clone()));
-        LogConfig { directory, identity, segment_bytes, cache_bytes, node, groups, peers, version }
+        LogConfig {
+            directory,
+            identity,
+            segment_bytes,
+            cache_bytes,
+            limits,
+            node,
+            groups,
+            peers,
+            version,
+        }
     }
 }
 

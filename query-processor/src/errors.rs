@@ -70,6 +70,15 @@ pub fn system_writes_too_large(limit: usize) -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
 }
 
+pub fn commit_exceeds_memory(bytes: u64, limit: u64, node: u32) -> SqlError {
+    let (size, most) = (bytes.div_ceil(1 << 20), limit >> 20);
+    SqlError::new(sqlstate::OUT_OF_MEMORY, "out of memory")
+        .detail(format!(
+            "A value or commit of {size} MiB exceeds the {most} MiB that node {node} can hold."
+        ))
+        .hint("Raise --max-memory on that node, or reduce its caches.")
+}
+
 pub fn row_too_large_for_version() -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "maximum row size exceeded").hint(FINALIZE_HINT)
 }

@@ -8,6 +8,7 @@
 //!
 //! The caller watches [`Member::failed`] throughout and ends the process when it resolves.
 
+pub mod budget;
 pub mod clocks;
 pub mod cluster_version;
 pub mod hooks;
@@ -44,6 +45,7 @@ use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
 use crate::health::quorum::QuorumMonitor;
 use crate::health::{lost_commits, stale_data_check};
+use crate::member::budget::CommitBudget;
 use crate::member::clocks::{ClockStatus, ClockSync};
 use crate::member::cluster_version::Versions;
 use crate::member::hooks::Hooks;
@@ -102,6 +104,7 @@ pub struct MemberConfig {
     /// The options for storage. Their `share` field (the part of the rows that this node stores) is
     /// ignored, because `identity` determines the share.
     pub storage: StorageOptions,
+    pub budget: CommitBudget,
     /// A lower bound for the election timeout, which is otherwise derived from round-trip times.
     pub min_election_timeout: Duration,
     /// How long a node may be unresponsive before another node replaces it as a voter. An ephemeral
@@ -196,6 +199,7 @@ pub struct Member {
     quorum: Arc<QuorumMonitor>,
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
+    budget: CommitBudget,
     is_ephemeral: bool,
     divide: Divide,
     network: Network,
@@ -221,6 +225,10 @@ impl Member {
 
     pub fn membership(&self) -> &Arc<Membership> {
         &self.context.membership
+    }
+
+    pub fn budget(&self) -> CommitBudget {
+        self.budget
     }
 
     pub fn heartbeats(&self) -> &Arc<Heartbeats> {
@@ -378,6 +386,8 @@ impl Member {
         let mut own = description.record(self.membership().node_id());
         own.is_ephemeral =
             self.is_ephemeral && self.membership().version().has(Feature::EphemeralNodes);
+        let has_limits = self.membership().version().has(Feature::CommitLimits);
+        own.commit_bytes = self.budget.commit_bytes.filter(|_| has_limits);
         // If the node was started without `--locality`, keep the locality in its membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
@@ -398,6 +408,10 @@ impl Member {
         self.heartbeats().set_in_service(true);
         self.mover_started.call_once(|| {
             runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
+            if let Some(bytes) = self.budget.commit_bytes.filter(|_| !has_limits) {
+                let (membership, changes) = (self.membership().clone(), self.changes.clone());
+                runtime::spawn(budget::publish_after_upgrade(membership, changes, bytes));
+            }
         });
         // Delay this node's readiness until the node that it replaces is no longer a Raft voter, and
         // until this node has its rows. This matters when an operator replaces disks one by one, and

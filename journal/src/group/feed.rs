@@ -5,6 +5,10 @@
 //! entries from the WAL as the sink drains. So replay, catch-up and join need bounded memory
 //! however long the log is.
 //!
+//! A [large](crate::EntryLimits::large_bytes) entry always enters the backlog. The feed announces its
+//! timestamp, and reads it again once the sink has applied all earlier commits. Otherwise the sink would
+//! need the next entry of every journal in memory, to know which is first.
+//!
 //! The Raft state machine must not wait for the sink. The sink drains only when every journal has a
 //! leader that can append, and an append completes only when the state machine has applied it.
 //!
@@ -16,8 +20,8 @@ use std::sync::Arc;
 
 use openraft::EntryPayload;
 use parking_lot::Mutex;
-use protocol::JournalId;
 use protocol::journal::{BoxFuture, JournalEntry, JournalSink, Position};
+use protocol::{JournalId, Timestamp};
 
 use super::storage::GroupLog;
 use super::types::Entry;
@@ -29,6 +33,7 @@ pub(crate) struct Committed {
     pub index: u64,
     pub position: Position,
     pub entry: Arc<JournalEntry>,
+    pub is_large: bool,
 }
 
 /// The inclusive range of log indexes that are committed but not yet delivered.
@@ -77,7 +82,8 @@ impl Feed {
             return;
         }
         assert_eq!(first.position.0, state.delivered.0 + 1, "no position is skipped silently");
-        if self.sink.back_pressure(self.journal).is_some() {
+        if entries.iter().any(|one| one.is_large) || self.sink.back_pressure(self.journal).is_some()
+        {
             state.backlog = Some(Backlog { first: first.index, last: last.index });
             runtime::spawn(self.clone().catch_up());
         } else {
@@ -140,15 +146,25 @@ impl Feed {
 
     async fn catch_up(self: Arc<Feed>) {
         let _guard = self.log.log.stop_on_panic("the delivery of a journal's backlog");
-        let log = &self.log;
+        let (log, mut announced) = (&self.log, None);
         loop {
             match self.sink.back_pressure(self.journal) {
                 Some(drained) => drained.await,
                 None => tokio::task::yield_now().await,
             }
             let Some(backlog) = self.state.lock().backlog else { return };
+            let large = log.log.shared.wait_to_read(log.group, backlog.first).await;
             let read = log.read_or_wait(backlog.first, backlog.last + 1).await;
             let Some(read) = read.transpose() else { continue };
+            if large.is_some()
+                && announced.replace(backlog.first) != Some(backlog.first)
+                && let Some(tau) = read.as_deref().ok().and_then(first_commit)
+                && let Some(earlier_applied) = self.announce(backlog.first, tau)
+            {
+                drop((read, large));
+                earlier_applied.await;
+                continue;
+            }
             if let Err(error) = self.deliver_backlog(backlog.first, read) {
                 let (journal, reason) = (self.journal.0, error.to_string());
                 return log.log.stop(LogFailure::Consensus { journal, reason });
@@ -157,6 +173,13 @@ impl Feed {
                 return;
             }
         }
+    }
+
+    /// Announces the entry at the log index `first`, if that is still the next one.
+    fn announce(&self, first: u64, tau: Timestamp) -> Option<BoxFuture<()>> {
+        let state = self.state.lock();
+        state.backlog.filter(|backlog| backlog.first == first)?;
+        Some(self.sink.announce(self.journal, state.delivered, tau))
     }
 
     /// Passes entries that were read from the WAL, starting at log index `first`, to the sink. Does
@@ -181,5 +204,14 @@ impl Feed {
         }
         self.sink.deliver(self.journal, entries);
         Ok(())
+    }
+}
+
+/// The timestamp of the first commit in the first of `entries`.
+fn first_commit(entries: &[Entry]) -> Option<Timestamp> {
+    let EntryPayload::Normal(proposal) = &entries.first()?.payload else { return None };
+    match &*proposal.entry {
+        JournalEntry::Transactions(all) => Some(all.first()?.tau_commit),
+        JournalEntry::Ceiling(_) => None,
     }
 }

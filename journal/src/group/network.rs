@@ -132,6 +132,9 @@ pub trait Transport: Send + Sync {
 pub struct AppendStream {
     pub(crate) sender: StreamSender,
     pub(crate) receiver: StreamReceiver,
+    /// The streams of all journals to one node share this lock. It is held while an append is in flight
+    /// that exceeds any flow control window.
+    pub(crate) oversized: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Dispatches incoming RPCs to the node's Raft groups.

@@ -460,7 +460,8 @@ impl StateMachine {
                     }
                 }
                 let (position, entry) = (self.state.position, proposal.entry.clone());
-                Some(Committed { index: id.index, position, entry })
+                let is_large = self.log.log.shared.is_large(proposal.encoded.len());
+                Some(Committed { index: id.index, position, entry, is_large })
             }
         }
     }

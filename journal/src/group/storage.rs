@@ -171,11 +171,15 @@ impl RaftLogReader<JournalTypes> for GroupLog {
     {
         let (start, end) = bounds(range);
         // Read in chunks, because a long range may not fit in memory.
-        let pieces =
-            futures::stream::unfold((self.clone(), start), move |(log, start)| async move {
+        let pieces = futures::stream::unfold(
+            (self.clone(), start, None),
+            move |(log, start, large)| async move {
+                // The caller has used the previous piece.
+                drop(large);
                 if start >= end {
                     return None;
                 }
+                let large = log.log.shared.wait_to_read(log.group, start).await;
                 let (piece, next) = match log.read_or_wait(start, end).await {
                     Ok(Some(entries)) if entries.is_empty() => return None,
                     Ok(entries) => {
@@ -185,8 +189,9 @@ impl RaftLogReader<JournalTypes> for GroupLog {
                     }
                     Err(error) => (vec![Err(error)], end),
                 };
-                Some((piece, (log, next)))
-            });
+                Some((piece, (log, next, large)))
+            },
+        );
         Box::pin(futures::StreamExt::flat_map(pieces, futures::stream::iter))
     }
 }

@@ -12,9 +12,13 @@
 //! entries are pipelined on one stream per group, in the journal class. Snapshots use the bulk
 //! class; they contain no rows, so one request is enough.
 //!
+//! A stream's window lets one message of any size pass. So that a follower need not hold one for each
+//! journal, a node sends it one such append at a time, and waits until that is durable.
+//!
 //! openraft treats the responses on a stream as cumulative. So a follower omits a response that
 //! would repeat the previous one, as for an append that carries only the commit index.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,13 +28,15 @@ use openraft::base::BoxStream;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
 use protocol::{JournalId, ServiceId};
 use runtime::inline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tokio::time::Instant;
-use transport::config::INLINE_BYTES_MAX;
+use transport::config::{INLINE_BYTES_MAX, WINDOW_BYTES_MAX};
 use transport::{Caller, Class, Route, Service, Stream as WireStream, Transport as Wire};
 
 use super::commit_updates::CoalescedAppends;
@@ -41,6 +47,7 @@ use super::network::{
     UNREACHABLE_PAUSE,
 };
 use super::types::{Entry, JournalTypes};
+use crate::log::Log;
 
 const WIRE_VERSION: u8 = 1;
 /// The maximum number of append responses handled in one batch. The bytes of the appends in flight
@@ -69,7 +76,13 @@ fn take_header(bytes: &mut Bytes) -> Result<JournalId, String> {
 }
 
 fn encode(message: &impl Serialize) -> Result<Bytes, String> {
-    let bytes = postcard::to_extend(message, Vec::with_capacity(256));
+    encode_with_entries(message, 0)
+}
+
+/// The room for `entry_bytes` spares a large message the copies of a growing buffer.
+fn encode_with_entries(message: &impl Serialize, entry_bytes: usize) -> Result<Bytes, String> {
+    let bytes =
+        postcard::to_extend(message, Vec::with_capacity(256 + entry_bytes + entry_bytes / 16));
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
@@ -87,11 +100,13 @@ fn decode_extended<T: DeserializeOwned, E: DeserializeOwned>(
 #[derive(Clone)]
 pub struct WireTransport {
     wire: Arc<dyn Wire>,
+    /// [`AppendStream::oversized`] of each node.
+    oversized: Arc<Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>>,
 }
 
 impl WireTransport {
     pub fn new(wire: Arc<dyn Wire>) -> WireTransport {
-        WireTransport { wire }
+        WireTransport { wire, oversized: Arc::default() }
     }
 }
 
@@ -133,9 +148,10 @@ impl Transport for WireTransport {
     ) -> Option<BoxFuture<Result<AppendStream, TransportError>>> {
         let route = Route { node: target, class: Class::Journal, service: ServiceId::Journal };
         let opening = self.wire.open(route, header(journal).freeze(), timeout);
+        let oversized = Arc::clone(self.oversized.lock().entry(target).or_default());
         Some(Box::pin(async move {
             let WireStream { sender, receiver } = opening.await.map_err(failed)?;
-            Ok(AppendStream { sender, receiver })
+            Ok(AppendStream { sender, receiver, oversized })
         }))
     }
 
@@ -181,25 +197,35 @@ pub(crate) fn pipeline<S>(
 where
     S: Stream<Item = AppendEntriesRequest<JournalTypes>> + OptionalSend + Unpin + 'static,
 {
-    let AppendStream { mut sender, receiver } = appends;
+    let AppendStream { mut sender, receiver, oversized } = appends;
+    let acknowledge = watch::Sender::new(None);
+    let acknowledged = acknowledge.clone();
     let sending = SendTask(inline::spawn(async move {
         while let Some(mut append) = input.next().await {
             let last = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
-            let is_large =
-                append.entries.iter().map(size_of_entry).sum::<usize>() > INLINE_BYTES_MAX;
-            if is_large {
+            let bytes: usize = append.entries.iter().map(size_of_entry).sum();
+            if bytes > INLINE_BYTES_MAX {
                 inline::hand_off().await;
             }
             let message = match outgoing.omit(&mut append).await {
                 Some(omitted) => encode(&(append, omitted)),
-                None => encode(&append),
+                None => encode_with_entries(&{ append }, bytes),
             };
             let Ok(message) = message else { return };
+            let turn = match message.len() > WINDOW_BYTES_MAX {
+                true => Some((oversized.lock().await, acknowledged.subscribe())),
+                false => None,
+            };
             if sender.send(message).await.is_err() {
                 return;
             }
             if let Some(last) = last {
                 outgoing.note_sent(last);
+            }
+            if let Some((_guard, mut durable)) = turn
+                && durable.wait_for(|durable| *durable >= last).await.is_err()
+            {
+                return;
             }
         }
         sender.finish();
@@ -222,7 +248,13 @@ where
             }
         }
     });
-    Box::pin(responses)
+    Box::pin(responses.inspect(move |response| {
+        if let Ok(Ok(durable)) = response
+            && acknowledge.receiver_count() > 0
+        {
+            acknowledge.send_replace(*durable);
+        }
+    }))
 }
 
 /// The RPC service that receives Raft messages from other nodes.
@@ -286,15 +318,25 @@ impl Service for JournalService {
 
 /// Decodes an append, and fetches the entries that the leader has left out.
 async fn whole_append(
-    transport: Arc<dyn Transport>,
+    (transport, log): (Arc<dyn Transport>, Log),
     journal: JournalId,
     message: Bytes,
 ) -> Option<AppendEntriesRequest<JournalTypes>> {
     if message.len() > INLINE_BYTES_MAX {
         inline::hand_off().await;
     }
-    let (mut append, omitted) =
-        decode_extended::<AppendEntriesRequest<JournalTypes>, Omitted>(&message)?;
+    let is_large = log.shared.is_large(message.len());
+    let decode = move || decode_extended::<AppendEntriesRequest<JournalTypes>, Omitted>(&message);
+    let (mut append, omitted) = if is_large {
+        // This future is not polled while its stream waits for the leader, so a task takes the turn.
+        let decoding = runtime::spawn(async move {
+            let _turn = log.shared.large_turn().await;
+            decode()
+        });
+        decoding.await.ok()??
+    } else {
+        decode()?
+    };
     if let Some(omitted) = omitted {
         append.entries = omitted.fetch(&*transport, journal).await?;
     }
@@ -311,14 +353,15 @@ async fn serve_appends(
     let WireStream { mut sender, receiver: messages } = stream;
     // End the stream if an append cannot be decoded or completed, or if no WAL space can be reserved
     // for it. The leader then opens a new stream.
-    let transport = receiver.transport.clone();
+    let node = (receiver.transport.clone(), receiver.log.clone());
     let messages = futures::stream::unfold(messages, |mut messages| async move {
         Some((messages.next().await.ok()??, messages))
     });
-    let whole = messages.map(move |message| whole_append(transport.clone(), journal, message));
+    let whole = messages.map(move |message| whole_append(node.clone(), journal, message));
     let whole = Box::pin(whole.buffered(FETCHES_MAX));
     let appends =
         futures::stream::unfold((whole, receiver), move |(mut whole, receiver)| async move {
+            receiver.log.shared.wait_for_writer().await;
             let mut append = whole.next().await??;
             receiver.check_committed(journal, &append).ok()?;
             receiver.reserve_wal_space(&mut append).await.ok()?;

@@ -88,6 +88,13 @@ pub trait JournalSink: Send + Sync {
         None
     }
 
+    /// Announces that the entry after `delivered` has no commit below `tau`, and resolves when the commits
+    /// of all journals below `tau` are applied. Until then, a large entry can stay in the log.
+    fn announce(&self, journal: JournalId, delivered: Position, tau: Timestamp) -> BoxFuture<()> {
+        let _ = (journal, delivered, tau);
+        Box::pin(std::future::ready(()))
+    }
+
     /// Reports that the entries in `(from, to]` will never be delivered to this node, because they
     /// were trimmed and a Raft snapshot has replaced them.
     fn skipped(&self, journal: JournalId, from: Position, to: Position);

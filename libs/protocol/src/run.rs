@@ -241,7 +241,11 @@ impl RunBuilder {
             class,
         });
         let value = value.unwrap_or_default();
-        self.buffer.reserve(key.len() + value.len());
+        let bytes = key.len() + value.len();
+        if self.buffer.capacity() - self.buffer.len() < bytes {
+            // Without the extra room, a small write after a huge one would double the buffer.
+            self.buffer.reserve(bytes + bytes / 16);
+        }
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
     }

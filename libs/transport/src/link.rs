@@ -38,6 +38,8 @@ use crate::window::Growth;
 const READ_BYTES: usize = 32 << 10;
 /// A write buffer with a larger capacity is freed instead of reused.
 const SPARE_BYTES_MAX: usize = 1 << 20;
+/// A read buffer that has held this much is freed with its frame.
+const LONG_FRAME_BYTES: usize = 8 << 20;
 /// The number of keep-alive periods without input after which the connection is closed.
 const SILENCES_MAX: u32 = 3;
 /// An unused connection outside the control class is silent for this many more keep-alive periods before
@@ -418,7 +420,7 @@ impl Link {
         let (mut silences, mut unused_periods) = (0, 0);
         let mut progress_reported = Instant::now();
         loop {
-            let mut handled = Ok(());
+            let (mut handled, before) = (Ok(()), [buffer.len(), expanded.len()]);
             // This thread polls the inline tasks that the input wakes, and then the write loop.
             inline::run(|| {
                 handled = self.handle_input(&mut buffer, &mut expanded);
@@ -429,6 +431,8 @@ impl Link {
             if let Err(problem) = handled {
                 return format!("protocol violation by node {}: {problem}", self.caller.node);
             }
+            fit_to_frame(&mut buffer, before[0]);
+            fit_to_frame(&mut expanded, before[1]);
             if !(buffer.is_empty() && expanded.is_empty()) && silences == 0 {
                 // Part of a long frame has arrived, and the peer's pings and pongs are queued
                 // behind it. So count the partial frame as activity, and send a pong to show the
@@ -619,5 +623,20 @@ impl Link {
         };
         let serving = service.stream(self.caller, body, stream);
         drop(if service.is_inline() { inline::spawn(serving) } else { tokio::spawn(serving) });
+    }
+}
+
+/// Keeps a long frame from taking a multiple of its size, or from leaving its memory to `buffer`. That had
+/// `before` bytes until its complete frames were taken.
+fn fit_to_frame(buffer: &mut BytesMut, before: usize) {
+    if before >= LONG_FRAME_BYTES && buffer.len() < before {
+        *buffer = BytesMut::from(&buffer[..]);
+    } else if buffer.len() >= LONG_FRAME_BYTES / 4
+        && let Some(prefix) = buffer.first_chunk()
+    {
+        let bytes = size_of::<u32>() + u32::from_le_bytes(*prefix) as usize;
+        if (LONG_FRAME_BYTES..=4 * buffer.len()).contains(&bytes) {
+            buffer.reserve(bytes.saturating_sub(buffer.len()) + SEGMENT_BYTES_MAX);
+        }
     }
 }

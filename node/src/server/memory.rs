@@ -4,6 +4,8 @@ use std::ffi::{c_int, c_long};
 use std::path::Path;
 
 use limits::Budget;
+use membership::Role;
+use membership::member::budget::CommitBudget;
 // Links the allocator's C library.
 use mimalloc as _;
 use rustix::process::{Resource, getrlimit};
@@ -30,6 +32,11 @@ const WRITE_SET_BYTES_MIN: u64 = 4 << 20;
 pub const LONG_PURGE_DELAY: c_long = 10_000;
 pub const SHORT_PURGE_DELAY: c_long = 10;
 const AMPLE_BYTES: u64 = 1 << 30;
+/// Without ample memory, a larger object is mapped on its own. The allocator never unmaps its arenas, and
+/// the gaps that such objects leave there would use up `ulimit -d`.
+const ARENA_OBJECT_KIB: c_long = 8 << 10;
+/// For the same reason, further arenas then begin at this size.
+const ARENA_KIB: c_long = 64 << 10;
 
 /// Lowers the caches and `--transaction-memory` so that they fit the node's memory limit.
 pub fn fit(options: &mut StartOptions, node_bytes: u64) {
@@ -47,19 +54,27 @@ pub fn fit(options: &mut StartOptions, node_bytes: u64) {
         tracing::info!(write_set_bytes, "--transaction-memory is reduced to fit the memory limit");
     }
     keep_freed_memory(if working < AMPLE_BYTES { SHORT_PURGE_DELAY } else { LONG_PURGE_DELAY });
+    if working < AMPLE_BYTES {
+        set_allocator_option((45, "MIMALLOC_ARENA_MAX_OBJECT_SIZE"), ARENA_OBJECT_KIB);
+        set_allocator_option((23, "MIMALLOC_ARENA_RESERVE"), ARENA_KIB);
+    }
 }
 
-/// Sets how many milliseconds the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` does.
-#[expect(unsafe_code, reason = "the binding has no safe way to set an option")]
+/// Sets how many milliseconds the allocator keeps freed memory.
 pub fn keep_freed_memory(milliseconds: c_long) {
-    const PURGE_DELAY: c_int = 15;
+    set_allocator_option((15, "MIMALLOC_PURGE_DELAY"), milliseconds);
+}
+
+/// Sets the option with this number in mimalloc.h, unless its environment variable does.
+#[expect(unsafe_code, reason = "the binding has no safe way to set an option")]
+fn set_allocator_option((number, variable): (c_int, &str), value: c_long) {
     // SAFETY: this is the signature in mimalloc.h. The function accepts any option number, and stores
-    // one word that the allocator reads when it next frees a page.
+    // one word that the allocator reads when it next needs it.
     unsafe extern "C" {
         safe fn mi_option_set(option: c_int, value: c_long);
     }
-    if std::env::var_os("MIMALLOC_PURGE_DELAY").is_none() {
-        mi_option_set(PURGE_DELAY, milliseconds);
+    if std::env::var_os(variable).is_none() {
+        mi_option_set(number, value);
     }
 }
 
@@ -82,6 +97,12 @@ pub fn budget(options: &StartOptions) -> Budget {
         statement_bytes: limit(statement).unwrap_or(usize::MAX),
         node_bytes: node.and_then(limit).unwrap_or(usize::MAX),
     }
+}
+
+/// The memory of commits between the journals and storage's files. `options` must be [fitted](fit).
+pub fn commit_budget(options: &StartOptions, role: Role) -> CommitBudget {
+    let caches = options.cache.saturating_add(options.row_cache);
+    CommitBudget::new(role, Budget::installed().node_bytes as u64, caches)
 }
 
 fn default_node_bytes(available: u64, caches: u64) -> u64 {

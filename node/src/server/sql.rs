@@ -79,6 +79,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     member.subscribe(Arc::<LockChanges>::downgrade(&lock_changes));
     let view = View {
         storage: rows.clone(),
+        budget: member.budget(),
         replica: member.storage().clone(),
         garbage: garbage.clone(),
         heartbeats: member.heartbeats().clone(),

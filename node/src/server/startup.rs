@@ -23,7 +23,9 @@ use super::audit::OpenAuditLog;
 use super::listeners::{Listeners, address_of};
 use super::open_files::{FileBudget, LimitedListener};
 use super::serving::{StopSignals, signals};
-use super::{Server, SqlListeners, backup, identity, rejoin_options, removed, standby, thresholds};
+use super::{
+    Server, SqlListeners, backup, identity, memory, rejoin_options, removed, standby, thresholds,
+};
 use crate::binary::installed::Installed;
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
@@ -191,6 +193,7 @@ fn member_config(
             chronyd: options.chrony_addr,
         },
         storage: storage_options(options),
+        budget: memory::commit_budget(options, directory.identity.role),
         min_election_timeout: options.min_election_timeout,
         repair_after: options.repair_after,
         copy_after: options.copy_after,
@@ -270,11 +273,17 @@ fn system_platform(
     let block_cache_bytes = (options.cache / 4).max(options.cache.min(32 << 20));
     let page_cache_bytes = (options.cache - block_cache_bytes).saturating_add(options.row_cache);
     let cache_bytes = usize::try_from(page_cache_bytes).unwrap_or(usize::MAX);
-    let pages = PageOptions { cache_bytes, read_threads: READ_THREADS, ..PageOptions::default() };
-    let pages = thresholds::pages(pages);
+    let large_value_bytes = memory::commit_budget(options, directory.identity.role).large_bytes;
+    let pages = thresholds::pages(PageOptions {
+        cache_bytes,
+        large_value_bytes,
+        read_threads: READ_THREADS,
+        ..PageOptions::default()
+    });
     let disk = DiskOptions {
         cache_bytes: block_cache_bytes,
         memtable_bytes: (options.cache / 16).clamp(4 << 20, 16 << 20),
+        large_value_bytes,
         reserve_bytes: options.disk_reserve / 2,
         open_files: files.storage_files,
         ..DiskOptions::default()

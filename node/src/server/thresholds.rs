@@ -12,6 +12,7 @@ pub const WRITE_BUFFER_BYTES: Threshold = Threshold::new(32 << 20, 8 << 10..=512
 const BLOCK_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
 const MEMTABLE_BYTES: Threshold = Threshold::unlimited(256 << 10..=4 << 20);
 const FILE_BYTES: Threshold = Threshold::unlimited(64 << 10..=1 << 20);
+const LARGE_VALUE_BYTES: Threshold = Threshold::unlimited(64 << 10..=256 << 10);
 const INGEST_WRITES: Threshold = Threshold::unlimited(16..=256);
 
 const PAGE_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
@@ -32,6 +33,7 @@ pub fn disk(normal: DiskOptions) -> DiskOptions {
         memtable_bytes: MEMTABLE_BYTES.cap(normal.memtable_bytes),
         file_bytes: FILE_BYTES.cap(normal.file_bytes),
         ingest_writes: INGEST_WRITES.get().min(normal.ingest_writes),
+        large_value_bytes: LARGE_VALUE_BYTES.get().min(normal.large_value_bytes),
         ..normal
     }
 }
@@ -43,6 +45,7 @@ pub fn pages(normal: PageOptions) -> PageOptions {
         delta_bytes: DELTA_BYTES.get().min(normal.delta_bytes),
         fanout: FANOUT.get().min(normal.fanout),
         checkpoint_bytes: CHECKPOINT_BYTES.get().min(normal.checkpoint_bytes),
+        large_value_bytes: LARGE_VALUE_BYTES.get().min(normal.large_value_bytes),
         ..normal
     }
 }

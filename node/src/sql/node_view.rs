@@ -12,6 +12,7 @@ use bytes::Bytes;
 use commit::pending_reads::last_write_above_watermark;
 use commit::uncertain_reads::KeyRange;
 use membership::health::heartbeat::Heartbeats;
+use membership::member::budget::{COMMIT_BYTES_MIN, CommitBudget};
 use membership::member::cluster_version::Versions;
 use membership::table::view::Membership;
 use protocol::journal::BoxFuture;
@@ -22,7 +23,7 @@ use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::logical::slots::CommitBatch;
 use query_processor::logical::slots::record::CommitPosition;
 use query_processor::logical::slots::sweep::SlotLimits;
-use query_processor::services::node::{LockChanges, LockIndex};
+use query_processor::services::node::{CommitLimit, LockChanges, LockIndex};
 use query_processor::{NodeView, PageSample, Start, Unreadable};
 use replication::Replication;
 use storage::engine::Space;
@@ -32,10 +33,13 @@ use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 use crate::server::access::Access;
 use crate::sql::slots::SlotKeeper;
 
+const _: () = assert!(CommitLimit::LEAST_BYTES <= COMMIT_BYTES_MIN);
+
 /// Gives query processors access to the node's state, such as its storage, cluster membership and
 /// journals.
 pub struct View {
     pub storage: Arc<dyn ReadStorage>,
+    pub budget: CommitBudget,
     /// This node's own replica.
     pub replica: Arc<storage::Storage>,
     pub garbage: Arc<GarbageCollector>,
@@ -320,6 +324,11 @@ impl NodeView for View {
 
     fn commits_are_paused(&self) -> bool {
         self.replication.is_paused()
+    }
+
+    fn commit_limit(&self) -> SqlResult<Option<CommitLimit>> {
+        let lowest = self.budget.lowest_limit(&self.membership);
+        Ok(lowest.map(|(bytes, node)| CommitLimit { bytes, node }))
     }
 
     fn epoch(&self) -> u64 {

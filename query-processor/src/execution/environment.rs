@@ -232,6 +232,8 @@ impl StatementEnvironment {
         request: CommitRequest,
         meanwhile: impl FnOnce() -> SqlResult<T>,
     ) -> SqlResult<T> {
+        let values = request.writes.iter().filter_map(|write| write.value.map(<[u8]>::len));
+        crate::services::commit::check_size(&self.services, values.max().unwrap_or(0))?;
         let (id, committing) = (request.id, self.services.committer.commit_ahead(request));
         let result = meanwhile();
         match self.services.block_on(committing) {

@@ -241,6 +241,9 @@ impl<'a> Rewrite<'a> {
             transaction.write(after.write(Some(ConflictClass::Exclusive))?)?;
             transaction.finish_statement();
             let mut request = transaction.commit_request();
+            // A step has all values of its last row.
+            let row_bytes = request.writes.size_bytes().saturating_sub(STEP_BYTES.get());
+            crate::services::commit::check_size(&self.system.services, row_bytes)?;
             // Only this job writes to the new table, so the copied rows need no conflict checks.
             // Schema checks are not needed either, because the commit that switches to the new
             // table checks the table's definition.

@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 22;
+const NUMBER: u32 = 23;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -386,6 +386,8 @@ pub enum Request {
     ReloadConfiguration,
     /// Implements CHECKPOINT. Response: `Result<(), WireError>`.
     Checkpoint,
+    /// Response: `Result<Option<CommitLimit>, WireError>`.
+    CommitLimit,
     /// Chooses the pages that ANALYZE reads. Response: `Option<PageSample>`.
     SamplePages { range: (Bytes, Bytes), wanted: usize },
     /// Finds what a scan may skip. Response: `Result<Unreadable, WireError>`.

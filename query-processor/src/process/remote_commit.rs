@@ -16,7 +16,7 @@ use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
 use crate::services::commit::history::commit_number;
-use crate::services::node::{LockIndex, NodeView, Unreadable};
+use crate::services::node::{CommitLimit, LockIndex, NodeView, Unreadable};
 use crate::statistics::sample::PageSample;
 
 pub struct RemoteCommit {
@@ -148,6 +148,11 @@ impl NodeView for RemoteNodeView {
 
     fn checkpoint(&self) -> SqlResult<()> {
         let answer: Result<_, WireError> = self.rpc.call(&Request::Checkpoint)?;
+        Ok(answer?)
+    }
+
+    fn commit_limit(&self) -> SqlResult<Option<CommitLimit>> {
+        let answer: Result<_, WireError> = self.rpc.call(&Request::CommitLimit)?;
         Ok(answer?)
     }
 

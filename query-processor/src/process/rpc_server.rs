@@ -142,6 +142,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         }
         Request::ReloadConfiguration => respond(services, &services.node.reload_configuration()),
         Request::Checkpoint => respond(services, &sql_to_wire(services.node.checkpoint())),
+        Request::CommitLimit => respond(services, &sql_to_wire(services.node.commit_limit())),
         Request::SamplePages { range, wanted } => {
             respond(services, &services.node.sample_pages(range, wanted))
         }

@@ -95,6 +95,19 @@ pub enum Unreadable {
     },
 }
 
+/// The size of the largest value or commit that every node of the cluster can hold.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CommitLimit {
+    pub bytes: u64,
+    /// The node that can hold no more.
+    pub node: u32,
+}
+
+impl CommitLimit {
+    /// No limit is lower, so smaller writes need not ask for it.
+    pub const LEAST_BYTES: u64 = 8 << 20;
+}
+
 /// The query processor's interface to its node.
 pub trait NodeView: commit::Node {
     /// Returns the node's id and a number that changes each time the node's process restarts.
@@ -130,6 +143,9 @@ pub trait NodeView: commit::Node {
     /// Whether sessions must wait before they commit writes, because all standbys lag by more than
     /// the RPO limit.
     fn commits_are_paused(&self) -> bool;
+
+    /// `None` if all nodes can hold any commit.
+    fn commit_limit(&self) -> SqlResult<Option<CommitLimit>>;
 
     /// The replication epoch of the primary and its standbys, which increases with each switchover
     /// or failover. Called only in the node's own process.

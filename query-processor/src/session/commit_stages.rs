@@ -24,6 +24,7 @@ use types::{SqlError, SqlResult};
 use crate::errors;
 use crate::execution::ddl::conflict_errors::describe_relation_conflict;
 use crate::execution::environment::describe_key;
+use crate::services::commit::check_size;
 use crate::services::commit::reservations::Admitted;
 use crate::services::{Services, advisory, interruptible};
 use crate::session::Session;
@@ -36,7 +37,8 @@ use crate::session::ddl_merge::Merge;
 use crate::session::execute::run_blocking;
 use crate::session::failures::finding_of;
 use crate::session::large_commit::{
-    abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope,
+    ValueTurn, abort_staged, check_not_reclaimed, resolve_staged, revalidation_scope,
+    wait_for_value_turn,
 };
 use crate::session::local_commit::LocalCommit;
 use crate::session::locking::{note_commit, release_with_commit, validate_statements};
@@ -82,8 +84,9 @@ pub async fn try_commit(session: &mut Session, local: &mut LocalCommit) -> SqlRe
     let Some(transaction) = session.block.transaction().cloned() else {
         return commit_xid(&session.services, &session.block).await;
     };
+    let mut value_turn = None;
     let built = match finish_statements(session, &transaction, local).await? {
-        true => build_request(session, &transaction).await?,
+        true => build_request(session, &transaction, &mut value_turn).await?,
         false => None,
     };
     let Some(built) = built else {
@@ -161,9 +164,10 @@ async fn finish_deferred(session: &mut Session, transaction: &Arc<Transaction>) 
 async fn build_request(
     session: &mut Session,
     transaction: &Arc<Transaction>,
+    value_turn: &mut ValueTurn,
 ) -> SqlResult<Option<Built>> {
     let staged = match transaction.is_large(&session.services) {
-        true => Some(Box::new(Box::pin(stage_writes(session, transaction)).await?)),
+        true => Some(Box::new(Box::pin(stage_writes(session, transaction, value_turn)).await?)),
         false => None,
     };
     notify::fold(
@@ -177,6 +181,7 @@ async fn build_request(
     }
     transaction.id(session.services.clock.now().latest);
     let mut request = transaction.commit_request();
+    check_size(&session.services, request.writes.size_bytes())?;
     let merge = Merge::prepare(session, transaction, &request).filter(|_| staged.is_none());
     transaction.tables.add_checks(&*session.current_catalog()?, &mut request);
     match check_not_reclaimed(&session.services, transaction, request.tau_start).await {
@@ -189,12 +194,14 @@ async fn build_request(
 async fn stage_writes(
     session: &mut Session,
     transaction: &Arc<Transaction>,
+    value_turn: &mut ValueTurn,
 ) -> SqlResult<StagedCommit> {
     let mut uses =
         request_at(TransactionId(uuid::Uuid::nil()), transaction.tau_start(), Vec::new());
     uses.schema = transaction.schema_uses();
     transaction.tables.add_checks(&*session.current_catalog()?, &mut uses);
     wait_for_standbys_and_ddl(session, transaction, &uses).await?;
+    *value_turn = wait_for_value_turn(session, transaction).await?;
     let (services, own) = (Arc::clone(&session.services), Arc::clone(transaction));
     let staged = run_blocking(session, move || own.stage(&services)).await?;
     staged.or_else(|refusal| Err(refusal_error(session, transaction, refusal)?))

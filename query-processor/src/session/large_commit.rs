@@ -11,14 +11,36 @@ use protocol::key::FIRST_USER_TABLE;
 use protocol::transaction::{Refusal, SchemaUse};
 use protocol::{TableId, Timestamp};
 use session::StopReason;
+use tokio::sync::{Mutex, MutexGuard};
 use types::{Severity, SqlError, SqlResult, sqlstate};
 
 use crate::execution::session_cell::SessionCell;
-use crate::services::Services;
 use crate::services::commit::relation_of;
+use crate::services::node::CommitLimit;
+use crate::services::{Services, interruptible};
 use crate::session::Session;
 use crate::session::execute::run_blocking;
 use crate::transaction::Transaction;
+
+/// The right to commit a value that takes much of some node's memory.
+pub type ValueTurn = Option<MutexGuard<'static, ()>>;
+
+/// A value is in memory several times while it commits, and no limit can stop a commit. So the sessions
+/// of a process commit values near the [`CommitLimit`] one after another.
+pub async fn wait_for_value_turn(
+    session: &mut Session,
+    transaction: &Transaction,
+) -> SqlResult<ValueTurn> {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let bytes = transaction.largest_write() as u64;
+    if bytes <= CommitLimit::LEAST_BYTES
+        || session.services.node.commit_limit()?.is_none_or(|limit| bytes <= limit.bytes / 4)
+    {
+        return Ok(None);
+    }
+    let governor = &session.governor;
+    interruptible::wait(std::pin::pin!(TURN.lock()), || governor.check()).await.map(Some)
+}
 
 /// Checks that the garbage collector has not deleted the rows that the transaction committed ahead
 /// before `tau_start`. The commit itself checks the time after that.

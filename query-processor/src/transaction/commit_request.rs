@@ -34,6 +34,10 @@ impl Transaction {
         size.replaced = size.replaced.and(rows);
     }
 
+    pub fn largest_write(&self) -> usize {
+        self.inner.lock().size.largest_write
+    }
+
     /// Removes the writes and row locks of local tables, and returns the writes in key order.
     pub fn take_local_writes(&self) -> Option<Changes> {
         let (inner, (start, end)) = (&mut *self.inner.lock(), local_keys());

@@ -18,7 +18,7 @@ pub(super) struct WrittenSize {
     /// The bytes that the finished statements have written.
     pub finished: usize,
     pub statement: usize,
-    largest_write: usize,
+    pub largest_write: usize,
     /// A rollback does not lower this.
     pub replaced: ReplacedRows,
 }

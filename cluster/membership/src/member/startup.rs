@@ -14,8 +14,8 @@ use adjudicator::rpc::{RpcRemoteShards, ShardService};
 use bytes::Bytes;
 use crossbar::Crossbar;
 use journal::{
-    Candidacy, JournalConfig, JournalService, Node as Journals, OpenError, Regions, StoredCommits,
-    WireTransport,
+    Candidacy, EntryLimits, JournalConfig, JournalService, Node as Journals, OpenError, Regions,
+    StoredCommits, WireTransport,
 };
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
@@ -27,6 +27,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
+use super::budget::TakingTurns;
 use super::routing::{DeferredAdjudicators, ShardLeaders, SingleNodeInline};
 use super::subscriber::LateSubscriber;
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
@@ -72,6 +73,7 @@ struct Startup {
     /// The position that storage has applied in each journal.
     positions: BTreeMap<JournalId, Position>,
     stored_commits: StoredCommits,
+    entry_limits: EntryLimits,
     membership: Arc<Membership>,
     clock: Arc<dyn Clock>,
     clock_sync: Option<Arc<ClockSync>>,
@@ -201,6 +203,7 @@ impl Startup {
         Startup {
             late_subscriber: Arc::new(LateSubscriber::new(storage.applied().watermark)),
             repair: RepairState::listen(&storage, &membership, identity.role),
+            entry_limits: config.budget.entry_limits(),
             config,
             storage,
             positions,
@@ -282,14 +285,20 @@ impl Startup {
         };
         let subscribers: Vec<Arc<dyn DeliverySink>> = vec![
             self.late_subscriber.clone(),
-            rows,
+            Arc::new(TakingTurns { sink: rows, limits: self.entry_limits.clone() }),
             self.adjudicators.clone(),
             self.membership.clone(),
         ];
         let closed_timestamps = config.hooks.closed_timestamps(self.adjudicators.clone());
         let watermark = self.storage.applied().watermark;
-        let (crossbar, driver) =
-            Crossbar::new(&self.positions, watermark, closed_timestamps, subscribers);
+        let backlog_bytes = config.budget.backlog_bytes;
+        let (crossbar, driver) = Crossbar::new(
+            &self.positions,
+            watermark,
+            closed_timestamps,
+            subscribers,
+            backlog_bytes,
+        );
         self.storage.connect(crossbar.clone());
         let policy =
             SingleNodeInline { storage: self.storage.clone(), membership: self.membership.clone() };
@@ -319,6 +328,8 @@ impl Startup {
             peers,
             peer_entries: peer_entries.collect(),
             waits_for_voters: self.waits_for_voters(),
+            cache_bytes: self.config.budget.wal_cache_bytes,
+            limits: self.entry_limits.clone(),
             may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
             version: self.membership.version().clone(),
             stored: self.stored_commits.clone(),
@@ -409,6 +420,7 @@ impl Startup {
             quorum: QuorumMonitor::new(context.clone()),
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
+            budget: config.budget,
             is_ephemeral: config.is_ephemeral,
             divide: config.divide,
             network: config.network.clone(),

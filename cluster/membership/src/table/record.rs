@@ -1,13 +1,13 @@
 //! Rows of the membership table: one per node, and one for the cluster settings.
 //!
 //! ```text
-//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral │ slots
+//! node       version │ id, addresses, locality, binary version │ from version 2: role, state │ tags │ storage shard │ ephemeral │ slots │ largest commit
 //! settings   version │ voters per journal, leader regions │ placement mode, preferred voters │ division │ slot weights │ lost commits
 //! ```
 //!
 //! A full member without tags is written in version 1, which older binaries also read. The
 //! slots, the placement mode and the preferred voters are written only from cluster version 3 on,
-//! the division and the weights from version 4 on, and the lost commits from version 6 on.
+//! the division and the weights from version 4 on, and the lost commits and the largest commit from version 6 on.
 
 use std::collections::BTreeSet;
 
@@ -182,6 +182,9 @@ pub struct NodeRecord {
     /// wanted slots.
     #[serde(skip)]
     pub assigned: Option<SlotSet>,
+    /// The size of the [largest commit](crate::member::budget) that the node can hold, if that is a limit.
+    #[serde(skip)]
+    pub commit_bytes: Option<u64>,
 }
 
 impl NodeRecord {
@@ -259,12 +262,16 @@ impl NodeRecord {
     pub fn encode(&self) -> Vec<u8> {
         let more = (self.role, self.state);
         let slots = (self.wanted, self.held, self.assigned);
-        let has_slots = slots != (None, None, None);
+        let has_slots = slots != (None, None, None) || self.commit_bytes.is_some();
         if more == (Role::Full, NodeState::Member) && self.tags.is_empty() && !has_slots {
             return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
         }
         let fields = (self, more, &self.tags, self.share);
         let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
+        if self.commit_bytes.is_some() {
+            let rest = (self.is_ephemeral, slots, self.commit_bytes);
+            return postcard::to_extend(&rest, bytes).expect("plain data");
+        }
         if has_slots {
             return postcard::to_extend(&(self.is_ephemeral, slots), bytes).expect("plain data");
         }
@@ -291,7 +298,8 @@ impl NodeRecord {
                     (take_optional(&mut more).ok()?, take_optional(&mut more).ok()?);
                 let is_ephemeral = take_optional(&mut more).ok()?;
                 let (wanted, held, assigned) = take_optional(&mut more).ok()?;
-                let record = NodeRecord { wanted, held, assigned, ..record };
+                let commit_bytes = take_optional(&mut more).ok()?;
+                let record = NodeRecord { wanted, held, assigned, commit_bytes, ..record };
                 Some(NodeRecord { role, state, tags, share, is_ephemeral, ..record })
             }
             _ => None,
@@ -460,7 +468,12 @@ mod tests {
         };
         let gaining = NodeRecord { held, ..ephemeral.clone() };
         let gone = NodeRecord::gone(9);
-        for record in [plain, storage, drained, witness, tagged, ephemeral, moving, gaining, gone] {
+        let small = NodeRecord { commit_bytes: Some(129), ..reader.clone() };
+        let appended = vec![0, 0, 0, 0, 1, 129, 1];
+        assert_eq!(small.encode(), [reader.encode(), appended].concat(), "must not change");
+        let limited = NodeRecord { commit_bytes: Some(1), ..plain.clone() };
+        let earlier = [plain, storage, drained, witness, tagged, ephemeral, moving, gaining, gone];
+        for record in earlier.into_iter().chain([small, limited]) {
             let written = record.write();
             assert_eq!(written.key, NodeRecord::key(record.node));
             assert_eq!(NodeRecord::decode(&written.value.expect("a value")), Some(record));

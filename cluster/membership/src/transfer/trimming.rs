@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::journal::{BoxFuture, JournalSink, Position};
-use protocol::{Feature, JournalId, ServiceId};
+use protocol::{Feature, JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::repair::Repair;
 use storage::{Applied, EngineError, MaintenanceEvents};
@@ -313,6 +313,10 @@ impl JournalSink for GapGuard {
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
         self.sink.back_pressure(journal)
+    }
+
+    fn announce(&self, journal: JournalId, delivered: Position, tau: Timestamp) -> BoxFuture<()> {
+        self.sink.announce(journal, delivered, tau)
     }
 
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {

@@ -159,6 +159,9 @@ impl Environment for StatementEnvironment {
         if !self.transaction.may_spill() && !self.services.has(Feature::LargeTransactions) {
             Transaction::check_row_for_version_1(&write)?;
         }
+        if let Some(value) = &write.value {
+            crate::services::commit::check_size(&self.services, value.len())?;
+        }
         if write.class.is_some() {
             self.session.trace.note_key(&write.key, true);
         }

@@ -21,6 +21,7 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
 use crate::logical::slots::lsn;
+use crate::services::commit::check_size;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
 use crate::transaction::state::TransactionState;
@@ -54,6 +55,7 @@ impl LogicalMessage {
 
     /// Commits the message in a transaction of its own, and returns the commit's timestamp.
     fn commit_alone(&self, services: &Services) -> SqlResult<Timestamp> {
+        check_size(services, self.prefix.len() + self.content.len())?;
         let snapshot = services.committer.fresh_snapshot(Timestamp::ZERO);
         let (tau, storage) =
             (interruptible::block_on(services, snapshot)?, services.storage.clone());

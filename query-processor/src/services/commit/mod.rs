@@ -15,13 +15,15 @@ use protocol::journal::BoxFuture;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Refusal};
 use tokio::runtime::Handle;
-use types::Oid;
+use types::{Oid, SqlResult};
 
+use crate::errors;
 use crate::services::Services;
 use crate::services::advisory::CommitTerms;
 use crate::services::commit::reservations::Admitted;
 use crate::services::distance::blocking;
 use crate::services::monitor::Monitor;
+use crate::services::node::CommitLimit;
 use crate::shortcuts::Shortcut;
 use crate::statistics::trace::Origin;
 
@@ -40,6 +42,22 @@ pub fn read_id(relation: Oid) -> TableId {
 /// ids: its OID for writes, and its OID with `READ_BIT` set for reads.
 pub fn relation_of(id: TableId) -> Oid {
     id.0 & !READ_BIT
+}
+
+/// Refuses `bytes` that must pass through a journal in one piece, if some node could not apply them. The
+/// node's commit path cannot do that, because a large transaction commits its values after its decision.
+#[inline]
+pub(crate) fn check_size(services: &Services, bytes: usize) -> SqlResult<()> {
+    let bytes = bytes as u64;
+    if bytes <= CommitLimit::LEAST_BYTES {
+        return Ok(());
+    }
+    match services.node.commit_limit()? {
+        Some(limit) if bytes > limit.bytes => {
+            Err(errors::commit_exceeds_memory(bytes, limit.bytes, limit.node))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 impl Services {

@@ -13,6 +13,7 @@ mod home_regions;
 mod identifiers;
 mod import;
 mod jobs;
+mod large_values;
 mod membership;
 mod moves;
 mod old_copies;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbar::Crossbar;
-use journal::{Entries, JournalConfig};
+use journal::{Entries, EntryLimits, JournalConfig};
 use membership::Role;
 use membership::member::hooks::{Event, Hooks, Mutation};
 use protocol::adjudication::{CloseTimestampError, ClosedTimestamp, TimestampCloser};
@@ -23,6 +23,8 @@ impl Hooks for Setup {
         JournalConfig {
             segment_bytes: self.plan.segment_bytes,
             cache_bytes: self.plan.cache_bytes,
+            // The crossbar runs on the journals' thread here, so it cannot wait for their turn to end.
+            limits: EntryLimits { large_turn: Arc::default(), ..config.limits },
             trim_stride: 4,
             simulated_latency: Some(self.disk_latency.clone()),
             ..config
@@ -164,6 +166,10 @@ impl JournalSink for RecordingSink {
         }
         self.setup.trace.mark("delivery held back");
         Some(Box::pin(tokio::time::sleep(BACK_PRESSURE_PAUSE)))
+    }
+
+    fn announce(&self, journal: JournalId, delivered: Position, tau: Timestamp) -> BoxFuture<()> {
+        self.crossbar.announce(journal, delivered, tau)
     }
 
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {

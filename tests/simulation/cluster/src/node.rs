@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use commit::Committer;
 use journal::DiskLatency;
+use membership::member::budget::CommitBudget;
 use membership::member::identity::{FORMAT, JoinProgress};
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::transfer::join::{self, Admission, JoinRequest};
@@ -204,6 +205,17 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     let retention_nanos = setup.plan.retention;
     let storage = StorageOptions { retention_nanos, buffer_bytes, ..StorageOptions::default() };
     let waits_for_voters = setup.directory.lock().waits_for_voters;
+    // In a quarter of the seeds, some entries are large and followers wait for their WAL.
+    let ample = CommitBudget::new(identity.role, u64::MAX, 0);
+    let budget = match setup.plan.seed % 4 {
+        3 => CommitBudget {
+            unwritten_bytes: 256,
+            large_bytes: 256,
+            commit_bytes: Some(1 << 20),
+            ..ample
+        },
+        _ => ample,
+    };
     let config = MemberConfig {
         identity,
         platform,
@@ -212,6 +224,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         node_addr: setup.node.to_string(),
         clock: ClockSource::External(clock),
         storage,
+        budget,
         min_election_timeout: Duration::ZERO,
         repair_after: Duration::from_nanos(setup.plan.repair_after),
         copy_after: Duration::from_nanos(setup.plan.repair_after * 4 / 3),

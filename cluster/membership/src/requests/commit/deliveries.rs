@@ -121,6 +121,10 @@ impl JournalSink for NotifyingSink {
         self.sink.back_pressure(journal)
     }
 
+    fn announce(&self, journal: JournalId, delivered: Position, tau: Timestamp) -> BoxFuture<()> {
+        self.sink.announce(journal, delivered, tau)
+    }
+
     fn skipped(&self, journal: JournalId, from: Position, to: Position) {
         self.sink.skipped(journal, from, to);
     }
