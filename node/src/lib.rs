@@ -9,8 +9,10 @@
 //! | [`binary`] | checks other builds of the program, and watches the installed one |
 //! | [`protections`] | warns of the protections that are not in force |
 //! | [`events`] | commits the cluster's events to `sys.events` |
+//! | `allocator` | mimalloc and its options |
 //! | [`metric_list`] | the names and meanings of all metrics |
 
+mod allocator;
 mod binary;
 mod cli;
 mod events;
@@ -26,6 +28,7 @@ mod sql;
 use std::mem::ManuallyDrop;
 use std::process::ExitCode;
 
+pub use allocator::Allocator;
 use server::memory::{SHORT_PURGE_DELAY, keep_freed_memory};
 
 /// The size limit of tokio's blocking thread pool. Background jobs, subscriptions and parallel scans

@@ -3,8 +3,8 @@
 //! dependencies are still being optimized.
 
 #[global_allocator]
-static ALLOCATOR: limits::CountingAllocator<mimalloc::MiMalloc> =
-    limits::CountingAllocator(mimalloc::MiMalloc);
+static ALLOCATOR: limits::CountingAllocator<node::Allocator> =
+    limits::CountingAllocator(node::Allocator);
 
 fn main() -> std::process::ExitCode {
     node::run()

@@ -1,15 +1,14 @@
 //! The node's memory budgets. Their defaults depend on the memory of the machine or container.
 
-use std::ffi::{c_int, c_long};
+use std::ffi::c_long;
 use std::path::Path;
 
 use limits::Budget;
 use membership::Role;
 use membership::member::budget::CommitBudget;
-// Links the allocator's C library.
-use mimalloc as _;
 use rustix::process::{Resource, getrlimit};
 
+use crate::allocator;
 use crate::cli::StartOptions;
 
 /// The default memory limit of a node, as a percentage of the available memory. The remainder is
@@ -55,27 +54,14 @@ pub fn fit(options: &mut StartOptions, node_bytes: u64) {
     }
     keep_freed_memory(if working < AMPLE_BYTES { SHORT_PURGE_DELAY } else { LONG_PURGE_DELAY });
     if working < AMPLE_BYTES {
-        set_allocator_option((45, "MIMALLOC_ARENA_MAX_OBJECT_SIZE"), ARENA_OBJECT_KIB);
-        set_allocator_option((23, "MIMALLOC_ARENA_RESERVE"), ARENA_KIB);
+        allocator::set(allocator::ARENA_MAX_OBJECT_SIZE, ARENA_OBJECT_KIB);
+        allocator::set(allocator::ARENA_RESERVE, ARENA_KIB);
     }
 }
 
 /// Sets how many milliseconds the allocator keeps freed memory.
 pub fn keep_freed_memory(milliseconds: c_long) {
-    set_allocator_option((15, "MIMALLOC_PURGE_DELAY"), milliseconds);
-}
-
-/// Sets the option with this number in mimalloc.h, unless its environment variable does.
-#[expect(unsafe_code, reason = "the binding has no safe way to set an option")]
-fn set_allocator_option((number, variable): (c_int, &str), value: c_long) {
-    // SAFETY: this is the signature in mimalloc.h. The function accepts any option number, and stores
-    // one word that the allocator reads when it next needs it.
-    unsafe extern "C" {
-        safe fn mi_option_set(option: c_int, value: c_long);
-    }
-    if std::env::var_os(variable).is_none() {
-        mi_option_set(number, value);
-    }
+    allocator::set(allocator::PURGE_DELAY, milliseconds);
 }
 
 fn fitted_caches(wanted: [u64; 2], node_bytes: u64) -> [u64; 2] {

@@ -51,6 +51,8 @@ const MAXIMUM_UNDIGESTED_BYTES: usize = 64;
 const DIGEST_TAG: u8 = 0x7F;
 pub const MAXIMUM_VALUE_BYTES: usize = 256 << 20;
 pub const MAXIMUM_ROW_BYTES: usize = MAXIMUM_VALUE_BYTES + (1 << 20);
+/// A row gets room for a value of this size in advance, because a growing buffer would double.
+const LONG_VALUE_BYTES: usize = 1 << 20;
 /// The number of row codecs that each thread caches, so that a prepared statement need not rebuild
 /// its codecs on every execution.
 const CACHED_CODECS: Threshold = Threshold::new(32, 1..=4);
@@ -254,11 +256,14 @@ impl RowCodec {
     fn encode(&self, row: &[Datum], out: &mut Vec<u8>) -> SqlResult<()> {
         // Start the size estimate with room for the row header, the column offsets and the `xmin`
         // version stamp.
-        let mut expected_bytes = 12 + 3 * row.len();
+        let (mut expected_bytes, mut long_bytes) = (12 + 3 * row.len(), 0);
         for value in row {
             check_nesting(value)?;
             let bytes = value_bytes(value);
             expected_bytes += bytes;
+            if bytes >= LONG_VALUE_BYTES && !matches!(value, Datum::Array(_)) {
+                long_bytes += bytes + bytes / 16;
+            }
             if bytes > MAXIMUM_VALUE_BYTES {
                 return Err(SqlError::new(
                     sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -269,6 +274,11 @@ impl RowCodec {
         // Cap the initial allocation, because `expected_bytes` can be several times too high for an
         // array.
         out.reserve(expected_bytes.min(1 << 10));
+        if long_bytes > 0 {
+            let bytes = long_bytes.min(MAXIMUM_ROW_BYTES);
+            limits::reserve(bytes);
+            out.reserve(bytes);
+        }
         encode_row(row, &self.types, out)?;
         check_row_size(out.len())
     }

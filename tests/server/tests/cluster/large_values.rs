@@ -77,6 +77,10 @@ async fn single_node_under_a_data_limit_stores_or_refuses_each_value() {
     ] {
         assert_eq!(failure(&client, &sql).await, "53200", "{sql}");
     }
+    // The allocator keeps the address space of those statements.
+    drop(client);
+    server.stop();
+    server.restart();
     let writer = |first: u32| {
         let server = &server;
         async move {

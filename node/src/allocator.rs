@@ -1,0 +1,74 @@
+//! The allocator: mimalloc, and its options.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long};
+
+use mimalloc::MiMalloc;
+
+/// The number of an option in mimalloc.h, and its environment variable.
+pub(crate) type Setting = (c_int, &'static str);
+pub(crate) const PURGE_DELAY: Setting = (15, "MIMALLOC_PURGE_DELAY");
+pub(crate) const ARENA_RESERVE: Setting = (23, "MIMALLOC_ARENA_RESERVE");
+pub(crate) const ARENA_MAX_OBJECT_SIZE: Setting = (45, "MIMALLOC_ARENA_MAX_OBJECT_SIZE");
+const ANY_OBJECT_KIB: c_long = 2 << 20;
+
+// SAFETY: these are the signatures in mimalloc.h. The functions accept any option number, and store or
+// load one word, which the allocator reads when it next needs it.
+#[expect(unsafe_code, reason = "the binding has no safe way to set an option")]
+unsafe extern "C" {
+    safe fn mi_option_set(option: c_int, value: c_long);
+    safe fn mi_option_get(option: c_int) -> c_long;
+}
+
+/// Sets an option, unless its environment variable does.
+pub(crate) fn set((number, variable): Setting, value: c_long) {
+    if std::env::var_os(variable).is_none() {
+        mi_option_set(number, value);
+    }
+}
+
+/// mimalloc. An object that cannot be mapped on its own, as under `ulimit -d`, takes the free room of
+/// the arenas.
+pub struct Allocator;
+
+#[inline]
+fn or_in_arena(allocate: impl Fn() -> *mut u8) -> *mut u8 {
+    let block = allocate();
+    if !block.is_null() {
+        return block;
+    }
+    let (number, _) = ARENA_MAX_OBJECT_SIZE;
+    let before = mi_option_get(number);
+    mi_option_set(number, ANY_OBJECT_KIB);
+    let block = allocate();
+    // If another thread had raised the option, that one restores it.
+    if before != ANY_OBJECT_KIB {
+        mi_option_set(number, before);
+    }
+    block
+}
+
+// SAFETY: every method passes its arguments to mimalloc and returns its result. It repeats only a call
+// that has failed, and so has changed nothing.
+#[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        or_in_arena(|| unsafe { MiMalloc.alloc(layout) })
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        or_in_arena(|| unsafe { MiMalloc.alloc_zeroed(layout) })
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        or_in_arena(|| unsafe { MiMalloc.realloc(block, layout, size) })
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
