@@ -18,14 +18,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use commit::outcome::{self, Xid, XidAllocator};
-use protocol::TableId;
-use protocol::key::{FIRST_SPREAD_TABLE, renumbered};
+use protocol::key::{FIRST_SPREAD_TABLE, FIRST_TEMPORARY_TABLE, renumbered};
+use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
 pub use self::blocks::Blocks as IdBlocks;
 pub(super) use self::spaces::first_table_with_rows;
 pub use self::spaces::{Space, first_reused_id};
+use crate::services::temporary_tables::FIRST_LOCAL_TABLE;
 use crate::services::{Services, interruptible, sequences};
 
 /// The OIDs of temporary objects. No stored object has one, and no session sees those of another.
@@ -71,11 +72,29 @@ pub fn allocate_index(services: &Services, database: Oid, table: Oid) -> SqlResu
     Ok(u16::try_from(id).expect("the space holds index ids"))
 }
 
+fn has_wrapped(services: &Services, space: Space) -> SqlResult<bool> {
+    let counter = blocks::read_counter(services, space, services.storage.watermark())?;
+    Ok(counter.is_some_and(|counter| counter.has_wrapped))
+}
+
+/// Whether the snapshot `tau` sees rows of an earlier table under the newly allocated id `table`. That
+/// happens if it lies between the drop of that table and the deletion of its rows.
+pub fn has_old_rows(services: &Services, table: TableId, tau: Timestamp) -> SqlResult<bool> {
+    let may_have = match table.0 {
+        // The rows of local tables have no old versions.
+        FIRST_LOCAL_TABLE.. => false,
+        FIRST_TEMPORARY_TABLE..FIRST_LOCAL_TABLE => true,
+        0..FIRST_TEMPORARY_TABLE => has_wrapped(services, Space::of_table(table))?,
+    };
+    // A READ COMMITTED snapshot can be ahead of storage. It sees no more old rows than storage has now.
+    let tau = tau.min(services.storage.watermark());
+    Ok(may_have && first_table_with_rows(services, &(table.0..table.0 + 1), tau)?.is_some())
+}
+
 /// Prepares the OID of a new sequence. An earlier sequence with that OID may have left a counter
 /// behind, and blocks of values on any node.
 pub fn reset_sequence(services: &Services, oid: Oid) -> SqlResult<()> {
-    let counter = blocks::read_counter(services, Space::Objects, services.storage.watermark())?;
-    if !counter.is_some_and(|counter| counter.has_wrapped) {
+    if !has_wrapped(services, Space::Objects)? {
         return Ok(());
     }
     let reset = |_| Ok((sequences::rows::reset(oid), ()));

@@ -63,6 +63,9 @@ pub trait DdlEnvironment: CatalogView {
     /// Allocates an unused table id with the same home region and placement as `like`.
     fn allocate_table_id(&self, like: TableId) -> SqlResult<TableId>;
 
+    /// Whether the transaction sees rows of a dropped table under the id that it wants for a new one.
+    fn has_old_rows(&self, table: TableId) -> SqlResult<bool>;
+
     /// Allocates an unused table id for the rows of a temporary table.
     fn allocate_temporary_table(&self) -> SqlResult<TableId>;
 

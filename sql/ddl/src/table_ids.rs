@@ -93,15 +93,17 @@ fn home_region_number(
 }
 
 /// Chooses the id under which a new table's rows are stored. It is derived from the table's OID,
-/// unless that is too large, or the table is temporary or has the `home_region` parameter.
+/// unless that is too large or has old rows, or the table is temporary or has the `home_region` parameter.
 pub(crate) fn assign_table_id(
     environment: &dyn DdlEnvironment,
     relation: &mut Relation,
 ) -> SqlResult<()> {
     let is_apart = relation.is_temporary() || home_region(relation).is_some();
-    relation.table_id = match is_apart || relation.oid >= FIRST_SPREAD_TABLE {
-        true => allocate_table_id(environment, relation)?,
-        false => id_without_home_region(environment, relation.oid),
+    let derived = (!is_apart && relation.oid < FIRST_SPREAD_TABLE)
+        .then(|| id_without_home_region(environment, relation.oid));
+    relation.table_id = match derived {
+        Some(table) if !environment.has_old_rows(table)? => table,
+        _ => allocate_table_id(environment, relation)?,
     };
     Ok(())
 }

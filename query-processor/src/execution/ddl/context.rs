@@ -42,6 +42,20 @@ pub fn row_type(relation: &Relation) -> Arc<UserType> {
     })
 }
 
+/// Allocates table ids until the transaction's snapshot sees no rows under one.
+fn first_without_rows(
+    environment: &StatementEnvironment,
+    allocate: impl Fn() -> SqlResult<TableId>,
+) -> SqlResult<TableId> {
+    loop {
+        let table = allocate()?;
+        if !environment.has_old_rows(table)? {
+            return Ok(table);
+        }
+        limits::check();
+    }
+}
+
 impl DdlEnvironment for StatementEnvironment {
     fn catalog(&self) -> &Catalog {
         &self.catalog
@@ -85,7 +99,11 @@ impl DdlEnvironment for StatementEnvironment {
     }
 
     fn allocate_table_id(&self, like: TableId) -> SqlResult<TableId> {
-        identifiers::allocate_rows(&self.services, like)
+        first_without_rows(self, || identifiers::allocate_rows(&self.services, like))
+    }
+
+    fn has_old_rows(&self, table: TableId) -> SqlResult<bool> {
+        identifiers::has_old_rows(&self.services, table, self.transaction.tau_start())
     }
 
     fn prepare_sequence(&self, oid: Oid) -> SqlResult<()> {
@@ -95,7 +113,8 @@ impl DdlEnvironment for StatementEnvironment {
     fn allocate_temporary_table(&self) -> SqlResult<TableId> {
         let (process_id, ranges) = (self.interrupts.process_id(), self.session.temporary.ranges());
         let owner = TemporaryTableOwner { process_id, ranges };
-        self.services.shared.ids.temporary_table(&self.services, owner)
+        let ids = &self.services.shared.ids;
+        first_without_rows(self, || ids.temporary_table(&self.services, owner.clone()))
     }
 
     fn allocate_index_id(&self, table: &Relation, leading: Option<LeadingType>) -> SqlResult<u16> {

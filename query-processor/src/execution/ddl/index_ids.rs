@@ -39,9 +39,12 @@ pub fn allocate(
     for _ in 0..REUSE_TRIES {
         let id = identifiers::allocate_index(services, environment.catalog.database, table.oid)?;
         let number = leading.map_or(id, |leading| leading.index_number(id));
-        let tau = services.storage.watermark();
+        let now = services.storage.watermark();
+        let empty_at = |tau| first_empty(services, (table.table_id, leading), id, tau);
+        // The transaction's snapshot may still see entries that have been deleted since.
         if indexes().all(|index| index.number != number)
-            && first_empty(services, (table.table_id, leading), id, tau)? == id
+            && empty_at(now)? == id
+            && empty_at(environment.transaction.tau_start().min(now))? == id
         {
             return Ok(id);
         }

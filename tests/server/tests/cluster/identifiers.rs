@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use tests::connect::{connect, rows, sqlstate};
+use tests::server::metric;
+use tests::wait::poll;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -120,6 +122,28 @@ async fn temporary_table_ids_are_reused_except_those_of_live_tables() {
             assert_eq!(value(&busy, "insert into t values (1); select count(*) from t").await, "1");
         }
         assert_eq!(value(&idle, "select count(*) from t").await, "0");
+    }
+}
+
+/// The snapshot lies between the drop of the earlier tables and the deletion of their rows, five seconds
+/// later. If a loaded machine misses that time, the tables must be empty all the same.
+#[tokio::test]
+async fn new_table_shows_an_old_snapshot_no_rows_of_its_predecessor() {
+    const TABLES: u32 = 40;
+    let options = Options::default().with(&["--tiny-thresholds=1", "--version-retention=1s"]);
+    let server = Server::start(options);
+    let (earlier, later) = (connect(&server).await, connect(&server).await);
+    for number in 0..TABLES {
+        rows(&earlier, &format!("create temp table t{number} as select 42 as n")).await;
+    }
+    drop(earlier);
+    rows(&later, "select pg_sleep(2.5)").await;
+    rows(&later, "begin isolation level repeatable read; select count(*) from pg_class").await;
+    let reclaimed = || metric(&server, "quorate_reclaimed_ranges_total");
+    let _ = poll(Duration::from_secs(15), || reclaimed().filter(|n| *n >= f64::from(TABLES)));
+    for number in 0..TABLES {
+        rows(&later, &format!("create temp table t{number} (n int)")).await;
+        assert_eq!(rows(&later, &format!("select count(*) from t{number}")).await, ["0"]);
     }
 }
 

@@ -151,6 +151,10 @@ impl DdlEnvironment for Session {
         Ok(protocol::key::renumbered(like, number).expect("a small number"))
     }
 
+    fn has_old_rows(&self, _: TableId) -> SqlResult<bool> {
+        Ok(false)
+    }
+
     fn allocate_temporary_table(&self) -> SqlResult<TableId> {
         self.allocate_oid(Lifetime::Permanent)
             .map(|oid| TableId(protocol::key::FIRST_TEMPORARY_TABLE | oid))
