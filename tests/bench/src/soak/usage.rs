@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use ::tests::Server;
+use ::tests::server::processors;
 use consistency::gauges;
-use tests::Server;
-use tests::server::processors;
 
 use crate::servers::processor_time;
 
