@@ -53,6 +53,8 @@ define_shortcuts! {
     SharedWrites "shared_writes";
     /// Under overload, new transactions and logins wait or are refused.
     LoadShedding "load_shedding";
+    /// Storage's scans keep copies of the few live rows among many tombstones.
+    LiveRowCopies "live_row_copies";
 }
 
 impl Shortcut {

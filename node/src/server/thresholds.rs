@@ -45,6 +45,7 @@ pub fn pages(normal: PageOptions) -> PageOptions {
         delta_bytes: DELTA_BYTES.get().min(normal.delta_bytes),
         fanout: FANOUT.get().min(normal.fanout),
         checkpoint_bytes: CHECKPOINT_BYTES.get().min(normal.checkpoint_bytes),
+        copies_live_rows: Shortcut::LiveRowCopies.is_on(),
         large_value_bytes: LARGE_VALUE_BYTES.get().min(normal.large_value_bytes),
         ..normal
     }

@@ -102,6 +102,8 @@ pub struct PageOptions {
     pub checkpoint_bytes: usize,
     /// A batch with a larger value is written through, unless the disk is full.
     pub large_value_bytes: usize,
+    /// Whether scans keep copies of the [live rows](live_rows) among many tombstones.
+    pub copies_live_rows: bool,
     /// The most threads that [read pages ahead](read_ahead). With zero, each caller reads its own.
     pub read_threads: usize,
 }
@@ -115,6 +117,7 @@ impl Default for PageOptions {
             fanout: 64,
             checkpoint_bytes: 128 << 20,
             large_value_bytes: usize::MAX,
+            copies_live_rows: true,
             read_threads: 0,
         }
     }
@@ -148,6 +151,7 @@ impl PageOptions {
             fanout: 4,
             checkpoint_bytes: 16 << 10,
             large_value_bytes: usize::MAX,
+            copies_live_rows: true,
             read_threads: 0,
         }
     }
@@ -225,6 +229,8 @@ struct Shared {
     cache: Cache,
     /// See [`PageOptions::page_bytes`].
     page_bytes: usize,
+    /// See [`PageOptions::copies_live_rows`].
+    copies_live_rows: bool,
     pool: ReadPool,
     /// How often a batch was written through. A reader that is older than such a batch trusts only
     /// its view.
@@ -307,6 +313,7 @@ impl PagedEngine {
                 base,
                 cache: Cache::new(options.cache_bytes),
                 page_bytes: options.page_bytes,
+                copies_live_rows: options.copies_live_rows,
                 pool: ReadPool::new(options.read_threads),
                 through_writes: AtomicU64::new(0),
             }),

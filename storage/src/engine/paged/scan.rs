@@ -129,7 +129,7 @@ impl TreeScan {
                 let deletions = leaf.pairs().map(|(_, value)| value.and_then(deleted_at));
                 child.deleted().set(last_deletion(deletions));
             }
-            if self.page.len() == leaf.page.len() {
+            if self.page.len() == leaf.page.len() && self.snapshot.shared.copies_live_rows {
                 live_rows::copy_leaf(&child, &leaf, &self.snapshot.shared.cache);
             }
         }

@@ -481,10 +481,17 @@ fn scan_of_few_live_rows_loads_no_more_pages_after_more_deletions() {
 
 #[test]
 fn scans_among_tombstones_return_the_pairs_of_a_filter_at_any_timestamp() {
+    let copies = scan_among_tombstones(true);
+    assert!(copies > 100, "inner nodes had {copies} copies");
+    assert_eq!(scan_among_tombstones(false), 0);
+}
+
+/// Returns the sum of [`joined_copies`] over all rounds.
+fn scan_among_tombstones(copies_live_rows: bool) -> usize {
     const KEYS: u32 = 3_000;
     let mut random = StdRng::seed_from_u64(9);
     let options = PageOptions { cache_bytes: 96 << 10, page_bytes: 1 << 10, ..PageOptions::tiny() };
-    let (_, engine) = paged(&options);
+    let (_, engine) = paged(&PageOptions { copies_live_rows, ..options });
     fill(&engine, 0..KEYS, 1, None);
     let (mut views, mut copies) = (Vec::new(), 0);
     for tau in 2..300 {
@@ -511,7 +518,7 @@ fn scans_among_tombstones_return_the_pairs_of_a_filter_at_any_timestamp() {
             &engine.roots().trees[Space::Latest.index()].as_ref().expect("rows").root,
         );
     }
-    assert!(copies > 100, "inner nodes had {copies} copies");
+    copies
 }
 
 /// The number of inner nodes in memory that have a copy of their live rows.
