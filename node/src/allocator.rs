@@ -2,6 +2,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long};
+use std::sync::{Mutex, PoisonError};
 
 use mimalloc::MiMalloc;
 
@@ -34,17 +35,19 @@ pub struct Allocator;
 #[inline]
 fn or_in_arena(allocate: impl Fn() -> *mut u8) -> *mut u8 {
     let block = allocate();
-    if !block.is_null() {
-        return block;
-    }
+    if block.is_null() { in_arena(&allocate) } else { block }
+}
+
+#[cold]
+fn in_arena(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
+    // The option is global, so no other thread may restore it meanwhile. Linux's lock does not allocate.
+    static RAISED: Mutex<()> = Mutex::new(());
+    let _raised = RAISED.lock().unwrap_or_else(PoisonError::into_inner);
     let (number, _) = ARENA_MAX_OBJECT_SIZE;
     let before = mi_option_get(number);
     mi_option_set(number, ANY_OBJECT_KIB);
     let block = allocate();
-    // If another thread had raised the option, that one restores it.
-    if before != ANY_OBJECT_KIB {
-        mi_option_set(number, before);
-    }
+    mi_option_set(number, before);
     block
 }
 
