@@ -76,7 +76,7 @@ pub fn commit_exceeds_memory(bytes: u64, limit: u64, node: u32) -> SqlError {
         .detail(format!(
             "A value or commit of {size} MiB exceeds the {most} MiB that node {node} can hold."
         ))
-        .hint("Raise --max-memory on that node, or reduce its caches.")
+        .hint("Raise --max-memory on that node, reduce its caches, or remove it if it is down for good.")
 }
 
 pub fn row_too_large_for_version() -> SqlError {
