@@ -23,7 +23,8 @@
 //! so only a node that goes on applying commits can supply it.
 //!
 //! Example: B cannot repair its storage, and A has a bad block in other rows. A's snapshot reaches that block,
-//! fetches the range from B, and continues. B sets its files aside once it has the whole copy.
+//! fetches the range from B, and continues. B sets its files aside once it has the whole copy. If no source has all of
+//! B's slots, B copies from one source after the other until each slot has been read, and keeps the last copy.
 //!
 //! Upholds: R1
 
@@ -35,6 +36,7 @@ use std::time::Duration;
 use journal::recovery::trimmed_positions;
 use protocol::JournalId;
 use protocol::journal::Position;
+use protocol::slots::SlotSet;
 use storage::StorageOptions;
 use transport::Network;
 
@@ -98,7 +100,8 @@ impl Resync {
                 return self.heal(reason, repairer.as_deref()).await;
             }
         };
-        while !self.copy("storage is behind the journals", &|at| reaches(at, required)).await? {
+        let is_recent = |at: &Positions| reaches(at, required);
+        while !self.copy("storage is behind the journals", &is_recent, SlotSet::NONE).await? {
             tracing::warn!(
                 "no node could supply this node's rows; retrying. Start a node that has them, or join a new node \
                  and run quorate node decommission {}",
@@ -129,7 +132,7 @@ impl Resync {
             {
                 return platform.remove(Folder::PartialSnapshot);
             }
-            if self.copy("storage is damaged", &|at| reaches(at, &required)).await? {
+            if self.copy("storage is damaged", &|at| reaches(at, &required), SlotSet::NONE).await? {
                 return self.set_aside();
             }
         }
@@ -154,7 +157,10 @@ impl Resync {
                 journals.is_following(journal) || is_kept && is_readable
             })
         };
-        let stored = self.copy("storage is damaged", &is_recent).await;
+        // This node may have the only intact copy of a block that another holder has not read yet.
+        let own = self.membership.get(self.identity.node_id);
+        let unread = own.map(|own| own.kept_slots()).unwrap_or_default();
+        let stored = self.copy("storage is damaged", &is_recent, unread).await;
         // After a copy, the last checkpoint before the restart must not trim the log either.
         repair.is_copying.store(stored == Ok(true), Ordering::Relaxed);
         stored
@@ -169,21 +175,39 @@ impl Resync {
         self.platform.rename(Folder::Storage, Folder::DamagedStorage)
     }
 
-    /// Tries each source once. Returns whether a verified, recent copy is stored.
-    async fn copy(&self, why: &str, is_recent: IsRecent<'_>) -> Result<bool, NodeError> {
+    /// Tries each source once. Returns whether a verified, recent copy is stored. None is kept before
+    /// the sources have together supplied the slots in `unread`.
+    async fn copy(
+        &self,
+        why: &str,
+        is_recent: IsRecent<'_>,
+        mut unread: SlotSet,
+    ) -> Result<bool, NodeError> {
         let Resync { identity, network, platform, .. } = self;
         let partial = Folder::PartialSnapshot;
         let fetcher = Fetcher { network, platform, folder: partial, identity };
         let mut sources = self.sources();
         fetcher.prefer_unfinished(&mut sources).await;
         for source in sources {
+            let record = u32::try_from(source).ok().and_then(|node| self.membership.get(node));
+            let held = record.map(|record| record.held_slots()).unwrap_or_default();
+            if !unread.is_empty() && (unread & held).is_empty() {
+                continue;
+            }
             tracing::warn!(source, "{why}; fetching a snapshot");
             match fetcher.fetch(source).await {
-                Ok(()) if is_recent(&self.verify(partial).await?) => {
-                    platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
-                    return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
+                Ok(()) => {
+                    let (positions, slots) = self.verify(partial).await?;
+                    unread -= slots;
+                    if !unread.is_empty() {
+                        tracing::warn!(slots = unread.len(), "other nodes must supply more slots");
+                    } else if is_recent(&positions) {
+                        platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
+                        return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
+                    } else {
+                        tracing::warn!(source, "that node's storage is behind too");
+                    }
                 }
-                Ok(()) => tracing::warn!(source, "that node's storage is behind too"),
                 Err(FetchError::Remote(reason)) => {
                     tracing::warn!(source, reason, "could not fetch the snapshot");
                 }
@@ -222,15 +246,16 @@ impl Resync {
         sources.into_iter().map(|(_, _, node)| node).collect()
     }
 
-    /// Reads a copy back from the disk, and returns its positions.
-    async fn verify(&self, folder: Folder) -> Result<Positions, NodeError> {
+    /// Reads a copy back from the disk, and returns its positions and its slots.
+    async fn verify(&self, folder: Folder) -> Result<(Positions, SlotSet), NodeError> {
         let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
         let verify = move || {
             storage.verify(&mut |_| true).map_err(|error| {
                 NodeError::Corrupt(format!("the copied rows cannot be read back: {error}"))
             })?;
             // A copy with which the start fails would be followed by another one.
-            view::read_stored(&storage).map(|_| storage.applied().positions)
+            view::read_stored(&storage)
+                .map(|_| (storage.applied().positions, storage.slots().held()))
         };
         blocking(&*self.platform, verify).await.map_err(NodeError::Failed)?
     }

@@ -236,6 +236,39 @@ async fn node_that_cannot_repair_a_file_keeps_it_and_its_id_until_it_has_a_whole
     assert!(!third.log().contains("behind the journals"), "it has copied twice: {}", third.log());
 }
 
+/// Checks: R1
+#[tokio::test(flavor = "multi_thread")]
+async fn node_keeps_its_storage_until_each_of_its_slots_was_read_from_another_node() {
+    let half = |share: &str| Options::default().with(&["--role=storage", "--share", share]);
+    let servers = forming::nodes_of(vec![Options::adjudicators(1), half("1/2"), half("2/2")], None);
+    let client = connect_soon(&servers[0]).await;
+    rows(&client, "create table t (id int primary key, v bytea)").await;
+    let insert =
+        format!("insert into t select id * 4096, {VALUE} from generate_series(1, 1900) id");
+    rows(&client, &insert).await;
+    rows(&client, "analyze t").await;
+    let mut fixture = Fixture { summary: rows(&client, SUMMARY).await, servers };
+    drop(client);
+    // The comparison waits until the other nodes have the rows.
+    run(&fixture.servers[0].data_directory(), &["check", "--replicas"]);
+    fixture.stop();
+    let stored = std::fs::read(largest_file(&fixture.servers[2])).expect("read");
+    let id = (500..900).find(|id| memmem::find(&stored, &part_of_row(*id)).is_some());
+    flip_bit(&fixture.servers[2], id.expect("the second half has some of these rows"));
+    fixture.start("never");
+
+    let full = &fixture.servers[0];
+    change_block(full, 1500, |path, bytes| {
+        let file = File::options().write(true).open(path).expect("opened");
+        file.write_all_at(bytes, 0).expect("written");
+    });
+    run(&full.data_directory(), &["check"]);
+    let has_copied = || full.data_directory().join("damaged/storage").exists().then_some(());
+    assert!(poll(2 * LIMIT, has_copied).is_some(), "{}", full.log());
+    wait_for(full, "ready", |status| status["state"] == "ready");
+    assert_eq!(rows(&connect_soon(full).await, SUMMARY).await, fixture.summary);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn node_joins_although_every_donor_has_a_bad_block() {
     let mut fixture = Fixture::new().await;
