@@ -155,12 +155,6 @@ impl IdAllocator for LocalIds {
 /// The difference between two consecutive row ids. The bits below it identify the process.
 pub const ROW_ID_STEP: u128 = 1 << 64;
 
-/// When the row with this key was inserted, if its table has no primary key.
-pub fn time_of_row_id(key: &[u8]) -> Option<protocol::Timestamp> {
-    let id = u128::from_be_bytes(key.get(protocol::key::PREFIX_BYTES..)?.try_into().ok()?);
-    u64::try_from(id / ROW_ID_STEP).ok().map(protocol::Timestamp)
-}
-
 /// Generates the keys of rows without a primary key.
 pub struct RowIds {
     last: AtomicU64,

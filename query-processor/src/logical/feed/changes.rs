@@ -44,7 +44,6 @@ use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
 use crate::errors;
 use crate::logical::slots::lsn;
-use crate::services::identifiers::time_of_row_id;
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
@@ -141,8 +140,6 @@ enum Source {
 pub struct Reader {
     storage: Arc<dyn ReadStorage>,
     tau: Timestamp,
-    /// The latest snapshot of the commits.
-    snapshot: Timestamp,
     /// Filled before the first row is compared.
     displaced: Arc<Mutex<Displaced>>,
     /// An upper bound on the number of changes. Also complete before the first row is compared.
@@ -359,7 +356,6 @@ impl Reader {
         Reader {
             storage: Arc::clone(storage),
             tau,
-            snapshot: tau,
             displaced: Arc::default(),
             most: Arc::default(),
         }
@@ -367,12 +363,11 @@ impl Reader {
 
     /// The changes of `commits`. `before` is given if they change the catalog.
     pub fn changes(
-        mut self,
+        self,
         commits: &[DecidedTransaction],
         before: Option<&mut Tables>,
         after: &mut Tables,
     ) -> SqlResult<Changes> {
-        self.snapshot = commits.iter().map(|commit| commit.tau_start).max().unwrap_or(self.tau);
         let earlier = before.as_ref().map(|tables| Arc::clone(&tables.catalog));
         let NewStorage { ids, truncated, mut sources } = match before {
             Some(before) => NewStorage::find(commits, before, after, self.tau)?,
@@ -608,25 +603,14 @@ impl Reader {
     /// The rows that `writes` have replaced.
     fn old_rows<'a>(
         &self,
-        writes: impl Iterator<Item = &'a Write> + Clone,
+        writes: impl Iterator<Item = &'a Write>,
     ) -> SqlResult<Vec<Option<Bytes>>> {
-        let is_damage = |error: &SqlError| error.sqlstate() == sqlstate::DATA_CORRUPTED;
-        let keys = Vec::from_iter(writes.clone().map(|write| write.key.clone()));
-        match self.get(&keys, self.tau.previous()) {
-            Err(error) if is_damage(&error) => {}
-            read => return read,
-        }
-        let read_one = |write: &Write| {
-            let created_at =
-                time_of_row_id(&write.key).filter(|_| write.table.codec.primary().is_none());
-            match self.get(std::slice::from_ref(&write.key), self.tau.previous()) {
-                Ok(mut rows) => Ok(rows.pop().flatten()),
-                Err(error) if !is_damage(&error) => Err(error),
-                Err(_) if created_at > Some(self.snapshot) => Ok(None),
-                Err(error) => Err(error.hint(skipping_hint(self.tau))),
-            }
-        };
-        writes.map(read_one).collect()
+        let keys = Vec::from_iter(writes.map(|write| write.key.clone()));
+        // Without the old row, an insert cannot be told from an update.
+        self.get(&keys, self.tau.previous()).map_err(|error| match error.sqlstate() {
+            sqlstate::DATA_CORRUPTED => error.hint(skipping_hint(self.tau)),
+            _ => error,
+        })
     }
 
     /// How many rows to read at once.
