@@ -123,6 +123,8 @@ impl Resync {
         // The next start deals with a damaged WAL, and copies again if this copy is then too old.
         let trimmed = move || trimmed_positions(&*files, &config).unwrap_or_default();
         let required = blocking(platform, trimmed).await.map_err(NodeError::Failed)?;
+        // Storage that opens may have the only intact copy of some rows.
+        let unread = repairer.map(|repairer| repairer.storage.slots().held()).unwrap_or_default();
         for attempt in 0..DAMAGED_ATTEMPTS_MAX {
             if attempt > 0 {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -132,7 +134,7 @@ impl Resync {
             {
                 return platform.remove(Folder::PartialSnapshot);
             }
-            if self.copy("storage is damaged", &|at| reaches(at, &required), SlotSet::NONE).await? {
+            if self.copy("storage is damaged", &|at| reaches(at, &required), unread).await? {
                 return self.set_aside();
             }
         }
