@@ -42,6 +42,10 @@ impl World {
             self.trace.mark("leader cut off with some nodes");
             crate::regions::split(self);
         }
+        let silent_drops = self.plan.regions.as_ref().map_or(0, |regions| regions.silent_drops);
+        if silent_drops > 0 && self.random.per_mille(silent_drops) {
+            self.drop_silently();
+        }
         let rates = self.plan.rates.clone();
         let faults: [(u64, &'static str, fn(&mut World)); 16] = [
             (rates.kills, "process killed", World::kill_one),
@@ -263,6 +267,20 @@ impl World {
             let lasts = self.fault_duration();
             let link = Link { extra_delay, ..self.net.link(from, to) };
             self.change(from, to, link, lasts);
+        }
+    }
+
+    /// Forgets the connections of two nodes, or drops the large segments of a link for a while.
+    fn drop_silently(&mut self) {
+        let Some((from, to)) = self.two() else { return };
+        if self.random.per_mille(500) {
+            self.trace.mark("connections forgotten");
+            self.trace.line(format_args!("connections of {from} and {to} are forgotten"));
+            self.net.forget(from, to);
+        } else {
+            self.trace.mark("large segments dropped");
+            let lasts = self.fault_duration();
+            self.change(from, to, Link { drops_large: true, ..self.net.link(from, to) }, lasts);
         }
     }
 

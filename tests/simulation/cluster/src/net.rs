@@ -3,7 +3,8 @@
 //! A lost segment is retransmitted and arrives late, and data sent over a cut link waits until the
 //! link is healed. A connection breaks when a process exits or the network resets it. After a power
 //! loss the peer notices only when the machine is back. Connections are independent, so messages on
-//! different ones can overtake each other.
+//! different ones can overtake each other. On a link with limited bandwidth, they take turns to send
+//! a packet.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -14,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use simulation_core::plan::{MICRO, MILLI};
+use simulation_core::plan::{MICRO, MILLI, SECOND};
 use simulation_core::random::Random;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
@@ -25,6 +26,10 @@ use crate::trace::{Trace, mix};
 /// The maximum number of bytes that may be in flight or unread in one direction of a connection.
 const WINDOW: usize = 256 << 10;
 const SEGMENT: usize = 64 << 10;
+/// The most that a link with limited bandwidth sends at once.
+const PACKET: usize = 1_400;
+/// The largest segment that passes a link which drops large ones.
+const SMALL_SEGMENT: usize = 200;
 /// The limit on connections that wait for a listener to accept them.
 const BACKLOG: usize = 64;
 
@@ -39,6 +44,8 @@ pub enum Port {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Link {
     pub is_cut: bool,
+    /// Whether large segments are dropped, as on a path with a wrong MTU.
+    pub drops_large: bool,
     /// The extra delay in nanoseconds.
     pub extra_delay: u64,
 }
@@ -58,10 +65,20 @@ struct State {
     links: BTreeMap<(u64, u64), Link>,
     /// The delays between nodes of different regions. They are not faults.
     distances: BTreeMap<(u64, u64), u64>,
+    /// The links with limited bandwidth. That is no fault either.
+    bottlenecks: BTreeMap<(u64, u64), Bottleneck>,
     pipes: BTreeMap<u64, Pipe>,
     last_pipe: u64,
     listeners: BTreeMap<(u64, Port), Listener>,
     dials: Vec<Dial>,
+}
+
+struct Bottleneck {
+    bytes_per_second: u64,
+    /// When the latest packet has left.
+    free_at: u64,
+    /// The pipes with unsent data, in the order of their turns.
+    turns: VecDeque<u64>,
 }
 
 #[derive(Default)]
@@ -82,6 +99,8 @@ struct Dial {
 struct Pipe {
     from: u64,
     to: u64,
+    /// The segments that wait for bandwidth.
+    unsent: VecDeque<Bytes>,
     /// The segments in flight, with their arrival times. An empty one is a FIN.
     in_flight: VecDeque<(u64, Bytes)>,
     arrived: VecDeque<Bytes>,
@@ -93,10 +112,21 @@ struct Pipe {
     ended: bool,
     /// The connection was reset, for both endpoints.
     reset: bool,
-    /// Whether one side has lost power. No data arrives, and the other side is not notified.
+    /// Whether one side has lost power, or a firewall has forgotten the connection. No data
+    /// arrives, and nobody is notified.
     silent: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
+}
+
+impl Pipe {
+    fn send_fin(&mut self, now: u64) {
+        if self.unsent.is_empty() {
+            self.in_flight.push_back((self.last_arrival.max(now + MILLI), Bytes::new()));
+        } else {
+            self.unsent.push_back(Bytes::new());
+        }
+    }
 }
 
 fn broken() -> io::Error {
@@ -126,6 +156,7 @@ impl State {
         let pipe = Pipe {
             from,
             to,
+            unsent: VecDeque::new(),
             in_flight: VecDeque::new(),
             arrived: VecDeque::new(),
             held: 0,
@@ -141,6 +172,31 @@ impl State {
         self.last_pipe
     }
 
+    /// Sends the packets for which the links with limited bandwidth have had time.
+    fn transmit(&mut self) {
+        let mut bottlenecks = std::mem::take(&mut self.bottlenecks);
+        for ((from, to), bottleneck) in &mut bottlenecks {
+            while bottleneck.free_at <= self.now
+                && let Some(number) = bottleneck.turns.pop_front()
+            {
+                let time = self.time(*from, *to);
+                let Some(pipe) = self.pipes.get_mut(&number) else { continue };
+                let Some(front) = pipe.unsent.front_mut() else { continue };
+                let packet = front.split_to(front.len().min(PACKET));
+                if front.is_empty() {
+                    pipe.unsent.pop_front();
+                }
+                bottleneck.free_at += packet.len() as u64 * SECOND / bottleneck.bytes_per_second;
+                pipe.last_arrival = pipe.last_arrival.max(bottleneck.free_at + time);
+                pipe.in_flight.push_back((pipe.last_arrival, packet));
+                if !pipe.unsent.is_empty() {
+                    bottleneck.turns.push_back(number);
+                }
+            }
+        }
+        self.bottlenecks = bottlenecks;
+    }
+
     /// Delivers the segments that are due, and returns the readers to wake.
     fn deliver(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
@@ -149,7 +205,8 @@ impl State {
             if link.is_cut || pipe.silent {
                 continue;
             }
-            while pipe.in_flight.front().is_some_and(|(at, _)| *at <= self.now) {
+            let fits = |bytes: &Bytes| !link.drops_large || bytes.len() <= SMALL_SEGMENT;
+            while pipe.in_flight.front().is_some_and(|(at, bytes)| *at <= self.now && fits(bytes)) {
                 let Some((_, bytes)) = pipe.in_flight.pop_front() else { break };
                 self.trace.line(format_args!(
                     "net {}>{} #{number} {} bytes {:08x}",
@@ -203,6 +260,7 @@ impl Net {
             loss,
             links: BTreeMap::new(),
             distances: BTreeMap::new(),
+            bottlenecks: BTreeMap::new(),
             pipes: BTreeMap::new(),
             last_pipe: 0,
             listeners: BTreeMap::new(),
@@ -217,6 +275,7 @@ impl Net {
         {
             let state = &mut *self.0.lock();
             state.now = now;
+            state.transmit();
             let links = &state.links;
             let cut = |from, to| links.get(&(from, to)).is_some_and(|link: &Link| link.is_cut);
             for dial in std::mem::take(&mut state.dials) {
@@ -235,6 +294,11 @@ impl Net {
 
     pub fn set_distance(&self, from: u64, to: u64, delay: u64) {
         self.0.lock().distances.insert((from, to), delay);
+    }
+
+    pub fn set_bandwidth(&self, from: u64, to: u64, bytes_per_second: u64) {
+        let bottleneck = Bottleneck { bytes_per_second, free_at: 0, turns: VecDeque::new() };
+        self.0.lock().bottlenecks.insert((from, to), bottleneck);
     }
 
     pub fn set_link(&self, from: u64, to: u64, link: Link) {
@@ -271,11 +335,19 @@ impl Net {
 
     /// Silently drops all traffic of a machine that has lost power.
     pub fn silence(&self, node: u64) {
-        for pipe in self.0.lock().pipes.values_mut() {
-            if pipe.from == node || pipe.to == node {
-                pipe.silent = true;
-                pipe.in_flight.clear();
-            }
+        self.silence_where(|pipe| pipe.from == node || pipe.to == node);
+    }
+
+    /// Silently drops all traffic of the open connections between two nodes. New ones work.
+    pub fn forget(&self, one: u64, other: u64) {
+        self.silence_where(|pipe| [(one, other), (other, one)].contains(&(pipe.from, pipe.to)));
+    }
+
+    fn silence_where(&self, which: impl Fn(&Pipe) -> bool) {
+        for pipe in self.0.lock().pipes.values_mut().filter(|pipe| which(pipe)) {
+            pipe.silent = true;
+            pipe.unsent.clear();
+            pipe.in_flight.clear();
         }
     }
 
@@ -395,8 +467,17 @@ impl AsyncWrite for Socket {
         let count = bytes.len().min(room).min(SEGMENT);
         pipe.held += count;
         if !pipe.silent && count > 0 {
-            pipe.last_arrival = pipe.last_arrival.max(now + time);
-            pipe.in_flight.push_back((pipe.last_arrival, Bytes::copy_from_slice(&bytes[..count])));
+            let segment = Bytes::copy_from_slice(&bytes[..count]);
+            if let Some(bottleneck) = state.bottlenecks.get_mut(&(from, to)) {
+                bottleneck.free_at = bottleneck.free_at.max(now);
+                if pipe.unsent.is_empty() {
+                    bottleneck.turns.push_back(self.write);
+                }
+                pipe.unsent.push_back(segment);
+            } else {
+                pipe.last_arrival = pipe.last_arrival.max(now + time);
+                pipe.in_flight.push_back((pipe.last_arrival, segment));
+            }
         }
         Poll::Ready(Ok(count))
     }
@@ -409,8 +490,7 @@ impl AsyncWrite for Socket {
         let state = &mut *self.net.0.lock();
         let now = state.now;
         if let Some(pipe) = state.pipes.get_mut(&self.write) {
-            let at = pipe.last_arrival.max(now + MILLI);
-            pipe.in_flight.push_back((at, Bytes::new()));
+            pipe.send_fin(now);
         }
         Poll::Ready(Ok(()))
     }
@@ -423,9 +503,8 @@ impl Drop for Socket {
             let state = &mut *self.net.0.lock();
             let now = state.now;
             if let Some(pipe) = state.pipes.get_mut(&self.write) {
-                let at = pipe.last_arrival.max(now + MILLI);
                 if !pipe.silent {
-                    pipe.in_flight.push_back((at, Bytes::new()));
+                    pipe.send_fin(now);
                 }
                 pipe.writer = None;
             }
@@ -468,5 +547,71 @@ impl Sockets for NodeSockets {
     fn accept(&self) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         let accepted = self.net.accept(self.node, Port::Nodes);
         Box::pin(async move { Ok(Box::new(accepted.await?) as Box<dyn Io>) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// Node 1 can send 100 kB per second to node 2.
+    fn narrow_network() -> Net {
+        let net = Net::new(1, MILLI, 0, Trace::new(false));
+        net.set_bandwidth(1, 2, 100_000);
+        net
+    }
+
+    fn pass(net: &Net, millis: u64) {
+        let now = net.0.lock().now;
+        (1..=millis).for_each(|tick| net.advance(now + tick * MILLI));
+    }
+
+    fn connect(net: &Net) -> (Socket, Socket) {
+        let sides =
+            futures::future::try_join(net.dial(1, 2, Port::Nodes), net.accept(2, Port::Nodes));
+        pass(net, 5);
+        sides.now_or_never().expect("connected").expect("accepted")
+    }
+
+    fn send(socket: &mut Socket, bytes: usize) {
+        socket.write_all(&vec![1; bytes]).now_or_never().expect("room").expect("open");
+    }
+
+    fn arrived(socket: &mut Socket) -> usize {
+        let mut bytes = Vec::new();
+        assert!(socket.read_to_end(&mut bytes).now_or_never().is_none(), "it is still open");
+        bytes.len()
+    }
+
+    #[test]
+    fn connections_share_the_bandwidth_of_a_link() {
+        let net = narrow_network();
+        let (mut bulk, mut small) = (connect(&net), connect(&net));
+        send(&mut bulk.0, 100_000);
+        send(&mut small.0, 10);
+        pass(&net, 40);
+        assert_eq!(arrived(&mut small.1), 10);
+        pass(&net, 460);
+        assert!((47_000..=50_000).contains(&arrived(&mut bulk.1)));
+    }
+
+    #[test]
+    fn silent_drops_give_no_error() {
+        let net = narrow_network();
+        let mut old = connect(&net);
+        net.forget(1, 2);
+        let mut new = connect(&net);
+        net.set_link(1, 2, Link { drops_large: true, ..Link::default() });
+        send(&mut old.0, 10);
+        send(&mut new.0, 10);
+        send(&mut new.0, 1_000);
+        pass(&net, 100);
+        assert_eq!((arrived(&mut old.1), arrived(&mut new.1)), (0, 10));
+        net.calm();
+        pass(&net, 1);
+        assert_eq!((arrived(&mut old.1), arrived(&mut new.1)), (0, 1_000));
     }
 }

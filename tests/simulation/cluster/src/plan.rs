@@ -53,6 +53,8 @@ const DAMAGE: (&str, &str) = ("damage", include_str!("../../plans/damage.toml"))
 const OLD_COPIES: (&str, &str) = ("old-copies", include_str!("../../plans/old-copies.toml"));
 /// The fault mix in which leaders read above their watermark.
 const DISTANT: (&str, &str) = ("distant", include_str!("../../plans/distant.toml"));
+/// The fault mix in which distant links also have limited bandwidth, jitter and silent drops.
+const LINKS: (&str, &str) = ("links", include_str!("../../plans/links.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -156,6 +158,11 @@ pub struct Mix {
     pub regions: Option<Range>,
     /// The delay from one region to another, in addition to `delay_ms`.
     pub distance_ms: Range,
+    /// The bandwidth from a machine to one in another region, in kbit/s.
+    pub kilobits: Option<Range>,
+    /// The rate of faults that forget two nodes' connections, or drop a link's large segments. It
+    /// needs `regions`.
+    pub silent_drops: u64,
     /// The rate of partitions that leave a leader with only some of the nodes. It needs `regions`.
     pub splits: u64,
 }
@@ -205,6 +212,8 @@ impl Default for Mix {
             restores_copies: false,
             regions: None,
             distance_ms: never,
+            kilobits: None,
+            silent_drops: 0,
             splits: 0,
         }
     }
@@ -347,7 +356,7 @@ impl Plan {
                 match MIXES
                     .iter()
                     .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
-                    .chain([&OLD_COPIES])
+                    .chain([&OLD_COPIES, &LINKS])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {
@@ -493,7 +502,7 @@ impl Plan {
 
     /// Whether leaders may use the short timestamp lead, and clients read above the watermark.
     pub fn has_short_lead(&self) -> bool {
-        self.mix == DISTANT.0
+        [DISTANT.0, LINKS.0].contains(&self.mix.as_str())
     }
 
     pub fn is(&self, mutant: Mutant) -> bool {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use simulation_core::plan::MILLI;
 use simulation_core::random::Random;
 
+use crate::net::Net;
 use crate::plan::Mix;
 use crate::world::World;
 
@@ -14,6 +15,10 @@ pub struct Regions {
     count: u64,
     /// The delay from one region to another. It differs between the two directions.
     delays: BTreeMap<(u64, u64), u64>,
+    /// The bytes per second from one region to another, if they are limited.
+    bandwidths: BTreeMap<(u64, u64), u64>,
+    /// The rate of silent drops between two nodes.
+    pub silent_drops: u64,
     /// The rate of partitions into two sides.
     pub splits: u64,
     /// Whether rows are divided, so that nodes follow by stream. Otherwise all non-voters are learners.
@@ -27,11 +32,17 @@ impl Regions {
         let ([fewest, most], [nearest, furthest]) = (mix.regions?, mix.distance_ms);
         let count = random.between(fewest, most.max(fewest)).max(1);
         let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
-        let delays = pairs
+        let delays: BTreeMap<_, _> = pairs
             .filter(|(from, to)| from != to)
             .map(|pair| (pair, random.between(nearest, furthest.max(nearest)) * MILLI))
             .collect();
-        Some(Regions { count, delays, splits: mix.splits, divides_rows: random.per_mille(500) })
+        let divides_rows = random.per_mille(500);
+        let mut bandwidth =
+            |[least, most]: [u64; 2]| random.between(least, most.max(least)).max(1) * 125;
+        let bandwidths =
+            delays.keys().filter_map(|pair| Some((*pair, bandwidth(mix.kilobits?)))).collect();
+        let Mix { silent_drops, splits, .. } = *mix;
+        Some(Regions { count, delays, bandwidths, silent_drops, splits, divides_rows })
     }
 
     pub fn of(&self, node: u64) -> u64 {
@@ -40,6 +51,14 @@ impl Regions {
 
     pub fn delay(&self, from: u64, to: u64) -> u64 {
         self.delays.get(&(self.of(from), self.of(to))).copied().unwrap_or_default()
+    }
+
+    /// Gives the link between two machines its delay and its bandwidth.
+    pub fn connect(&self, net: &Net, from: u64, to: u64) {
+        net.set_distance(from, to, self.delay(from, to));
+        if let Some(bytes_per_second) = self.bandwidths.get(&(self.of(from), self.of(to))) {
+            net.set_bandwidth(from, to, *bytes_per_second);
+        }
     }
 }
 

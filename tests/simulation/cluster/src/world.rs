@@ -275,7 +275,7 @@ impl World {
         let net = Net::new(plan.seed, plan.delay, plan.loss, trace.clone());
         if let Some(regions) = &plan.regions {
             for from in plan.nodes() {
-                plan.nodes().for_each(|to| net.set_distance(from, to, regions.delay(from, to)));
+                plan.nodes().for_each(|to| regions.connect(&net, from, to));
             }
         }
         let plan = Arc::new(plan);

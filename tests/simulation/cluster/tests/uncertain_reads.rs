@@ -57,6 +57,19 @@ fn reads_above_the_watermark_miss_no_commit() {
     }
 }
 
+/// Checks: I2, L1
+#[test]
+fn reads_miss_no_commit_on_narrow_links_with_silent_drops() {
+    let options = options("links", 3);
+    let done = campaign(&options, |_| {});
+    if let Some(failed) = done.failed.first() {
+        panic!("{:#?}\nreplay: {}", failed.faults, options.replay_command(failed.seed));
+    }
+    for mark in ["connections forgotten", "large segments dropped"] {
+        assert!(done.marks.contains_key(mark), "never: {mark}");
+    }
+}
+
 #[test]
 fn simulator_detects_reads_that_ignore_pending_writes() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
