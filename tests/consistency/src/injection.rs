@@ -276,7 +276,13 @@ fn once(
         Nemesis::Scale => return cluster.change_size(random, controls, availability),
         Nemesis::Members => cluster.replace(random)?,
         Nemesis::Cut | Nemesis::Stall => network(kind, random, controls),
-        Nemesis::Part | Nemesis::OneWay | Nemesis::Bridge | Nemesis::Slow | Nemesis::Loss => {
+        Nemesis::Part
+        | Nemesis::OneWay
+        | Nemesis::Bridge
+        | Nemesis::Slow
+        | Nemesis::Loss
+        | Nemesis::Narrow
+        | Nemesis::Silent => {
             between_nodes(kind, random, &links.ok_or("there is one node only")?);
         }
         Nemesis::Clock => cluster.clocks(random, CLOCK_BOUND),
@@ -314,6 +320,13 @@ fn between_nodes(kind: Nemesis, random: &mut StdRng, links: &Links) {
             true => links.set(index, one, blocked),
             false => links.set(one, index, blocked),
         }),
+        Nemesis::Silent if random.random_bool(0.5) => {
+            others.for_each(|index| links.forget(one, index))
+        }
+        Nemesis::Silent => others.for_each(|index| {
+            let (from, to) = if blocks_inbound { (index, one) } else { (one, index) };
+            links.set(from, to, LinkState { drops_large: true, ..LinkState::HEALTHY });
+        }),
         Nemesis::Bridge => {
             links.set(one, other, blocked);
             links.set(other, one, blocked);
@@ -325,6 +338,11 @@ fn between_nodes(kind: Nemesis, random: &mut StdRng, links: &Links) {
                         Nemesis::Loss => LinkState {
                             lost_per_mille: random.random_range(10..200),
                             ..LinkState::default()
+                        },
+                        Nemesis::Narrow => LinkState {
+                            bytes_per_second: Some(random.random_range(125_000..2_500_000)),
+                            jitter: Duration::from_millis(random.random_range(0..40)),
+                            ..LinkState::HEALTHY
                         },
                         _ => {
                             let delay = Duration::from_millis(random.random_range(0..150));

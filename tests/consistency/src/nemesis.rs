@@ -55,6 +55,10 @@ pub enum Nemesis {
     Slow,
     /// Up to 20% of the traffic between nodes is lost and retransmitted.
     Loss,
+    /// Each link gets a bandwidth of 1 to 20 Mbit/s, and up to 40 ms of jitter.
+    Narrow,
+    /// One node's connections are silently forgotten, or its large packets are dropped.
+    Silent,
     /// Clocks jump within `--max-clock-offset`.
     Clock,
     /// fsync takes up to two seconds.
@@ -107,7 +111,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All kinds of faults, except those that are injected only by the failure [`scenarios`].
-    pub const ALL: [Nemesis; 29] = [
+    pub const ALL: [Nemesis; 31] = [
         Nemesis::None,
         Nemesis::Kill,
         Nemesis::Torn,
@@ -126,6 +130,8 @@ impl Nemesis {
         Nemesis::Bridge,
         Nemesis::Slow,
         Nemesis::Loss,
+        Nemesis::Narrow,
+        Nemesis::Silent,
         Nemesis::Clock,
         Nemesis::SlowDisk,
         Nemesis::FailingDisk,
@@ -143,14 +149,15 @@ impl Nemesis {
     /// stands for an existing cluster that this process did not start.
     pub fn missing(self, layout: Option<Layout>) -> Option<&'static str> {
         use Nemesis::{Bridge, Cancel, Cut, FullDisk, Loss, Members, OneWay, Part, Rolling};
-        use Nemesis::{Slow, Stall};
+        use Nemesis::{Narrow, Silent, Slow, Stall};
         match (self, layout) {
             // Faults on client connections also work with an existing cluster.
             (Nemesis::None | Cut | Stall | Cancel, _) => None,
             (_, None) => Some("needs nodes of our own"),
-            (Part | OneWay | Bridge | Slow | Loss | Members | Rolling, Some(Layout::One)) => {
-                Some("needs several nodes")
-            }
+            (
+                Part | OneWay | Bridge | Slow | Loss | Narrow | Silent | Members | Rolling,
+                Some(Layout::One),
+            ) => Some("needs several nodes"),
             (_, Some(Layout::One))
                 if self.is_scenario_only() || self.cuts_links() || self == Nemesis::ClockBounds =>
             {

@@ -1,4 +1,4 @@
-//! The links between nodes. Each direction of each pair can be blocked, delayed or made lossy.
+//! The links between nodes. Each direction of each pair can be blocked, delayed, narrowed or made lossy.
 //!
 //! ```text
 //!  node 1 ──▶ 127.0.1.2:P2 (proxy) ──▶ 127.0.0.1:P2  node 2
@@ -29,7 +29,7 @@ use rustix::time::{
     timerfd_settime,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::unix::pipe;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -40,6 +40,12 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// The most chunks of data that a proxied connection buffers in each direction. Beyond that the
 /// sender waits, as with a full TCP window.
 const CHUNKS_IN_FLIGHT: usize = 512;
+/// The most that a connection sends in one turn on a link with limited bandwidth.
+const TURN_BYTES: usize = 4 << 10;
+/// A connection reads no more while its data waits longer than this for bandwidth.
+const BACKLOG: Duration = Duration::from_millis(5);
+/// The most data that passes at once on a link that drops large packets.
+const SMALL_BYTES: usize = 1_200;
 const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
 /// Linux's minimum retransmission timeout.
@@ -63,13 +69,58 @@ pub struct LinkState {
     /// The packet loss rate, in thousandths. A proxy simulates a loss by delaying a chunk of data
     /// by [`RETRANSMISSION_DELAY`], and all later chunks wait behind it.
     pub lost_per_mille: u32,
+    /// The most by which each chunk's delay is longer than `delay`. Chunks keep their order.
+    pub jitter: Duration,
+    /// The bandwidth that all connections share.
+    pub bytes_per_second: Option<u32>,
+    /// Whether large packets are dropped, as on a path with a wrong MTU.
+    pub drops_large: bool,
+}
+
+impl LinkState {
+    pub const HEALTHY: LinkState = LinkState {
+        blocked: false,
+        delay: Duration::ZERO,
+        lost_per_mille: 0,
+        jitter: Duration::ZERO,
+        bytes_per_second: None,
+        drops_large: false,
+    };
+
+    fn passes(&self, bytes: usize) -> bool {
+        !self.blocked && (!self.drops_large || bytes <= SMALL_BYTES)
+    }
+
+    fn draw_delay(&self) -> Duration {
+        self.delay + self.jitter.mul_f64(rand::random())
+    }
 }
 
 struct Pair {
     link: watch::Sender<LinkState>,
     cuts: watch::Sender<u64>,
+    /// How often the open connections were forgotten.
+    forgotten: watch::Sender<u64>,
+    /// When the data that waits for bandwidth has left.
+    free_at: watch::Sender<Instant>,
     /// The latency of this direction without faults.
     base_latency_micros: AtomicU64,
+}
+
+impl Pair {
+    /// How long the data that already waits for bandwidth will take.
+    fn backlog(&self) -> Duration {
+        self.free_at.borrow().saturating_duration_since(Instant::now())
+    }
+
+    /// Queues `bytes` for the link's bandwidth, and returns when they have left.
+    fn departure(&self, bytes: usize) -> Instant {
+        let now = Instant::now();
+        let Some(rate) = self.link.borrow().bytes_per_second else { return now };
+        let time = Duration::from_secs_f64(bytes as f64 / f64::from(rate));
+        self.free_at.send_modify(|free_at| *free_at = now.max(*free_at) + time);
+        *self.free_at.borrow()
+    }
 }
 
 /// Controls the simulated network links between all nodes. It can be used from any thread.
@@ -85,6 +136,8 @@ impl Links {
         let pair = |_| Pair {
             link: watch::Sender::new(LinkState::default()),
             cuts: watch::Sender::new(0),
+            forgotten: watch::Sender::new(0),
+            free_at: watch::Sender::new(Instant::now()),
             base_latency_micros: AtomicU64::new(0),
         };
         let pairs = Arc::new((0..nodes).map(|_| (0..nodes).map(pair).collect()).collect());
@@ -123,6 +176,14 @@ impl Links {
     pub fn cut(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             self.pairs[from][to].cuts.send_modify(|cuts| *cuts += 1);
+        }
+    }
+
+    /// Silently drops all further traffic of the open connections between two nodes, as a firewall
+    /// does that has lost its state. New connections work.
+    pub fn forget(&self, one: usize, other: usize) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.pairs[from][to].forgotten.send_modify(|count| *count += 1);
         }
     }
 
@@ -256,7 +317,7 @@ async fn sender(source: SocketAddr, places: &Arc<Vec<Place>>, scan: &Scan) -> Op
     None
 }
 
-async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize, to: usize) {
+async fn pass(mut stream: TcpStream, target: SocketAddr, links: &Links, from: usize, to: usize) {
     let (there, back) = (&links.pairs[from][to], &links.pairs[to][from]);
     let mut cuts = there.cuts.subscribe();
     // A blocked link also blocks the TCP handshake.
@@ -270,7 +331,7 @@ async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize,
         server = open => server,
         _ = cuts.changed() => None,
     };
-    let Some(server) = server else { return };
+    let Some(mut server) = server else { return };
     for stream in [&stream, &server] {
         // Make the socket close with RST when it is cut. If this call fails, the socket closes with
         // FIN, which is still a fault.
@@ -278,31 +339,42 @@ async fn pass(stream: TcpStream, target: SocketAddr, links: &Links, from: usize,
         let _ = stream.set_nodelay(true);
     }
     links.opened.fetch_add(1, Ordering::Relaxed);
-    let (from_client, to_client) = stream.into_split();
-    let (from_server, to_server) = server.into_split();
+    let mut forgotten = there.forgotten.subscribe();
+    let (from_client, to_client) = stream.split();
+    let (from_server, to_server) = server.split();
     tokio::select! {
-        () = pump(from_client, to_server, there.link.subscribe()) => {}
-        () = pump(from_server, to_client, back.link.subscribe()) => {}
-        _ = cuts.changed() => {}
+        () = pump(from_client, to_server, there) => return,
+        () = pump(from_server, to_client, back) => return,
+        _ = cuts.changed() => return,
+        _ = forgotten.changed() => {}
     }
+    // Each end must find out by itself.
+    let discard =
+        async |mut end: TcpStream| tokio::io::copy(&mut end, &mut tokio::io::sink()).await;
+    let _ = tokio::join!(discard(stream), discard(server));
 }
 
-/// Relays the bytes of one direction of a connection, in order. Each chunk is held for the link's
-/// delay, and then for as long as the link is blocked.
-async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<LinkState>) {
+/// Relays the bytes of one direction of a connection, in order. Each chunk waits for bandwidth and
+/// for the link's delay, and then for as long as the link is blocked.
+async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, pair: &Pair) {
     let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_IN_FLIGHT);
-    let mut blocked = link.clone();
+    let (link, mut blocked) = (&pair.link, pair.link.subscribe());
     let read = async {
         let sender = sender;
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
-            match from.read(&mut buffer).await {
+            let is_narrow = link.borrow().bytes_per_second.is_some();
+            let most = if is_narrow { TURN_BYTES } else { BUFFER_BYTES };
+            match from.read(&mut buffer[..most]).await {
                 Ok(0) | Err(_) => return,
                 Ok(length) => {
-                    let LinkState { delay, lost_per_mille, .. } = *link.borrow();
-                    let is_lost = rand::random_ratio(lost_per_mille, 1_000);
+                    let (state, departure) = (*link.borrow(), pair.departure(length));
+                    let is_lost = rand::random_ratio(state.lost_per_mille, 1_000);
                     let again = if is_lost { RETRANSMISSION_DELAY } else { Duration::ZERO };
-                    let due = Instant::now() + delay + again;
+                    let due = departure + state.draw_delay() + again;
+                    if pair.backlog() > BACKLOG {
+                        tokio::time::sleep_until(departure - BACKLOG).await;
+                    }
                     if sender.send((due, buffer[..length].to_vec())).await.is_err() {
                         return;
                     }
@@ -314,7 +386,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Rece
         let mut timer = Timer::new().expect("the kernel has a timer left");
         while let Some((due, bytes)) = receiver.recv().await {
             timer.sleep_until(due).await.expect("a timer of our own can be set and read");
-            if blocked.wait_for(|link| !link.blocked).await.is_err()
+            if blocked.wait_for(|link| link.passes(bytes.len())).await.is_err()
                 || to.write_all(&bytes).await.is_err()
             {
                 return;
@@ -397,6 +469,16 @@ fn socket_addresses() -> HashMap<PathBuf, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_waits_for_the_bandwidth_that_earlier_data_takes() {
+        let links = Links::new(2);
+        links.set(0, 1, LinkState { bytes_per_second: Some(1_000), ..LinkState::HEALTHY });
+        let (there, back) = (&links.pairs[0][1], &links.pairs[1][0]);
+        let first = there.departure(100_000);
+        assert_eq!(there.departure(2_000) - first, Duration::from_secs(2));
+        assert!(back.departure(100_000) < first);
+    }
 
     #[test]
     fn local_address_of_a_socket_is_found_by_its_link() {

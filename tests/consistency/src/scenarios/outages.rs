@@ -14,9 +14,8 @@ use crate::network::LinkState;
 /// The only SQLSTATEs that a node without a quorum may return.
 pub(crate) const NO_QUORUM: [&str; 2] = ["57P03", "08007"];
 const DISK_FULL: [&str; 1] = ["53100"];
-pub(super) const BLOCKED: LinkState =
-    LinkState { blocked: true, delay: Duration::ZERO, lost_per_mille: 0 };
-const LOSSY: LinkState = LinkState { blocked: false, delay: Duration::ZERO, lost_per_mille: 900 };
+pub(super) const BLOCKED: LinkState = LinkState { blocked: true, ..LinkState::HEALTHY };
+const LOSSY: LinkState = LinkState { lost_per_mille: 900, ..LinkState::HEALTHY };
 
 /// Blocks all traffic from the victim, or all traffic to it.
 pub(super) fn one_way(scenario: &mut Scenario<'_>) -> Result<(), String> {

@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::namespace::Namespace;
 use tokio::net::unix::pipe;
@@ -28,6 +29,8 @@ const PACKET_BYTES: usize = 1_500;
 /// The most packets that can be queued on one delayed link. Further packets are dropped, as a
 /// router would drop them.
 const PACKETS_IN_FLIGHT: usize = 4_096;
+/// Packets that would wait longer than this for bandwidth are dropped too.
+const BACKLOG_MAX: Duration = Duration::from_millis(100);
 
 /// The first byte of an IPv4 header without options. The constants below give the field offsets in
 /// a TCP packet with such a header (RFC 791, RFC 9293).
@@ -86,6 +89,8 @@ async fn switch(from: usize, devices: Devices, links: Links) {
     // its cuts, and the map stores that count when a connection sends its SYN. If the link's count
     // is higher later, the connection is reset. The number of ports bounds the map's size.
     let mut cuts_before = HashMap::new();
+    // The same for forgotten connections.
+    let mut forgotten_before = HashMap::new();
     let mut buffer = [0; PACKET_BYTES];
     loop {
         devices[from].readable().await.expect("a device lives as long as its handle");
@@ -98,25 +103,32 @@ async fn switch(from: usize, devices: Devices, links: Links) {
         }
         let pair = &links.pairs[from][to];
         let (link, cuts) = (*pair.link.borrow(), *pair.cuts.borrow());
-        if link.blocked || rand::random_ratio(link.lost_per_mille, 1_000) {
+        let forgotten = *pair.forgotten.borrow();
+        let is_lost = rand::random_ratio(link.lost_per_mille, 1_000);
+        if !link.passes(length) || is_lost || pair.backlog() > BACKLOG_MAX {
             continue;
         }
         let connection = (to, word(packet, PORTS_AT), word(packet, PORTS_AT + 2));
         let flags = packet[FLAGS_AT];
         if flags & SYN != 0 {
             cuts_before.insert(connection, cuts);
+            forgotten_before.insert(connection, forgotten);
             links.opened.fetch_add(u64::from(flags & ACK != 0), Ordering::Relaxed);
         }
+        if forgotten_before.get(&connection).is_some_and(|before| *before != forgotten) {
+            continue;
+        }
+        let due = pair.departure(length) + link.draw_delay();
         if flags & RST == 0 && cuts_before.get(&connection) != Some(&cuts) {
             make_reset(packet);
             deliver(&devices[to], packet);
             swap_direction(packet);
             deliver(&devices[from], packet);
-        } else if link.delay.is_zero() {
+        } else if due <= Instant::now() {
             deliver(&devices[to], packet);
         } else {
             // A full queue drops the packet.
-            let _ = lines[to].try_send((Instant::now() + link.delay, packet.to_vec()));
+            let _ = lines[to].try_send((due, packet.to_vec()));
         }
     }
 }
@@ -171,7 +183,6 @@ fn swap_direction(packet: &mut [u8]) {
 mod needs_setup {
     use std::io::{ErrorKind, Read, Write};
     use std::net::{TcpListener, TcpStream};
-    use std::time::Duration;
 
     use super::*;
     use crate::network::LinkState;
@@ -207,10 +218,22 @@ mod needs_setup {
         send(&other);
         assert_eq!(receive(&one, LIMIT), Ok(()), "the reverse direction is open");
         assert!(begun.elapsed() >= MOMENT);
+        links.set(0, 1, LinkState { drops_large: true, ..free });
+        send(&one);
+        assert_eq!(receive(&other, LIMIT), Ok(()), "a small packet passes");
+        (&one).write_all(&[1; PACKET_BYTES]).expect("sends");
+        assert_eq!(receive(&other, MOMENT), Err(ErrorKind::WouldBlock));
         links.heal();
+        assert_eq!(receive(&other, LIMIT), Ok(()), "sent again");
         links.cut(0, 1);
         let reset = (&one).write_all(&[1]).map_err(|error| error.kind());
         assert_eq!(reset.and_then(|()| receive(&one, LIMIT)), Err(ErrorKind::ConnectionReset));
+        let one =
+            namespaces[0].within(|| TcpStream::connect(places[1].advertised)).expect("connects");
+        let (other, _) = listener.accept().expect("accepts");
+        links.forget(0, 1);
+        send(&one);
+        assert_eq!(receive(&other, MOMENT), Err(ErrorKind::WouldBlock), "forgotten");
     }
 
     /// The packet switch can block, drop and delay packets, and reset connections.

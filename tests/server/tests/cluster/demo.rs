@@ -152,6 +152,14 @@ fn demo_survives_a_kill_and_a_partition_and_cleans_up() {
     demo.ask("\\demo latency eu-west us-east 10ms", "10 ms between");
     let after = demo.ask("\\demo ls", "ap-south");
     assert!(first_node_line(&after).contains("2: 10 ms, 3: 4 ms"), "{after:#?}");
+    demo.ask("\\demo bandwidth 1 2 5Mbit", "5 Mbit/s between");
+    demo.ask("\\demo jitter 1 2 3ms", "3ms of jitter");
+    demo.ask("\\demo drop 1 2", "dropped the connections");
+    let after = demo.ask("\\demo ls", "ap-south");
+    assert!(
+        first_node_line(&after).contains("2: 10 ms with 3 ms jitter at 5 Mbit/s"),
+        "{after:#?}"
+    );
     let now = processes(&after);
     demo.send_line("\\q");
     let code = demo.process.wait().expect("it ends");
