@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use crate::Folder;
 use crate::nodes::{Nodes, Shape};
+use crate::relay::LinkState;
 
 const REGIONS: u32 = 3;
 const ROUND_TRIP: Duration = Duration::from_millis(30);
@@ -33,7 +34,8 @@ pub async fn check_consistency(options: &Options) -> Result<Verdict, Exit> {
     let mut signals = Signals::listen()?;
     let mut folder = Folder::create(None)?;
     let shape = Shape { regions: REGIONS, per_region: 1, standbys: 0 };
-    let mut nodes = Nodes::prepare(folder.path.clone(), shape, ROUND_TRIP).await?;
+    let link = LinkState { delay: ROUND_TRIP / 2, ..LinkState::default() };
+    let mut nodes = Nodes::prepare(folder.path.clone(), shape, link).await?;
     if !options.quiet {
         eprintln!("starting {REGIONS} regions, {} ms apart", ROUND_TRIP.as_millis());
     }
@@ -103,7 +105,9 @@ async fn disturb(
             Kind::Pause => nodes.signal(number, Signal::STOP)?,
             Kind::Cut => {
                 for other in &nodes.all {
-                    nodes.change(&region, &other.region, |link| link.is_cut = true)?;
+                    nodes.change(&region, &other.region, |link| {
+                        link.state.send_modify(|state| state.is_cut = true)
+                    })?;
                 }
             }
         }

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 
 pub use self::consistency::check_consistency;
 use self::nodes::{Nodes, Shape};
+use self::relay::{Bandwidth, Link, LinkState};
 
 /// The limit on nodes, which all share one machine.
 const NODES_MAX: u32 = 15;
@@ -41,6 +42,9 @@ In the shell, and with --execute:
   \\demo restart N           restart a node with its data
   \\demo partition A B       cut the links between two nodes or regions
   \\demo latency A B 80ms    set the round-trip time between two nodes or regions
+  \\demo jitter A B 10ms     delay each packet between them by up to this much more
+  \\demo bandwidth A B 5Mbit limit each direction of their links
+  \\demo drop A B            silently drop their open connections; new ones work
   \\demo heal                restore all links
   \\demo switchover [N]      make a standby, or that of node or region N, the primary without loss
   \\demo failover [N]        promote it at once; commits that it lacks are lost
@@ -58,6 +62,12 @@ pub struct DemoOptions {
     /// Round-trip time between regions.
     #[arg(long, default_value = "30ms", value_parser = units::parse_duration, value_name = "TIME")]
     latency: Duration,
+    /// Delay each packet between regions by up to this much more.
+    #[arg(long, default_value = "0ms", value_parser = units::time_between("0ms", "10s"), value_name = "TIME")]
+    jitter: Duration,
+    /// Bandwidth from a node to one in another region, such as 20Mbit [default: unlimited].
+    #[arg(long, value_name = "RATE")]
+    bandwidth: Option<Bandwidth>,
     /// Measure the nodes' clock offsets as between separate machines. Otherwise they share one clock.
     #[arg(long)]
     measure_clocks: bool,
@@ -126,8 +136,9 @@ pub async fn run(options: DemoOptions) -> Result<ExitCode, Exit> {
     let path = folder.path.clone();
     let (regions, per_region, standbys) =
         (options.regions, options.nodes_per_region, options.standbys);
-    let mut prepared =
-        Nodes::prepare(path, Shape { regions, per_region, standbys }, options.latency).await?;
+    let DemoOptions { latency, jitter, bandwidth, .. } = options;
+    let link = LinkState { delay: latency / 2, jitter, bandwidth, is_cut: false };
+    let mut prepared = Nodes::prepare(path, Shape { regions, per_region, standbys }, link).await?;
     prepared.measures_clocks = options.measure_clocks;
     let nodes = Arc::new(Mutex::new(prepared));
     let ended = tokio::select! {
@@ -233,7 +244,7 @@ impl shell::MoreCommands for Commands {
     }
 }
 
-const USAGE: &str = "\\demo ls | kill N | restart N | partition A B | latency A B 80ms | heal | switchover [N] | failover [N]";
+const USAGE: &str = "\\demo ls | kill N | restart N | partition A B | latency A B 80ms | jitter A B 10ms | bandwidth A B 5Mbit | drop A B | heal | switchover [N] | failover [N]";
 
 impl Commands {
     async fn demo(&self, argument: &str) -> Result<String, Exit> {
@@ -253,15 +264,37 @@ impl Commands {
                 Ok(format!("node {node} is starting\n"))
             }
             ["partition", left, right] => {
-                let pairs = nodes.change(left, right, |state| state.is_cut = true)?;
+                let pairs = nodes.change(left, right, |link| {
+                    link.state.send_modify(|state| state.is_cut = true)
+                })?;
                 Ok(format!("partitioned {left} from {right} (links: {pairs})\n"))
             }
             ["latency", left, right, time] => {
                 let time = units::parse_duration(time)
                     .map_err(|error| Exit::failure(error.to_string()))?;
-                let pairs = nodes.change(left, right, |state| state.delay = time / 2)?;
+                let pairs = nodes.change(left, right, |link| {
+                    link.state.send_modify(|state| state.delay = time / 2)
+                })?;
                 let shown = time.as_secs_f64() * 1_000.0;
                 Ok(format!("{shown} ms between {left} and {right} (links: {pairs})\n"))
+            }
+            ["jitter", left, right, time] => {
+                let jitter = units::time_between("0ms", "10s")(time).map_err(Exit::failure)?;
+                let pairs = nodes.change(left, right, |link| {
+                    link.state.send_modify(|state| state.jitter = jitter)
+                })?;
+                Ok(format!("{time} of jitter between {left} and {right} (links: {pairs})\n"))
+            }
+            ["bandwidth", left, right, rate] => {
+                let rate: Bandwidth = rate.parse().map_err(Exit::failure)?;
+                let pairs = nodes.change(left, right, |link| {
+                    link.state.send_modify(|state| state.bandwidth = Some(rate))
+                })?;
+                Ok(format!("{rate} between {left} and {right} (links: {pairs})\n"))
+            }
+            ["drop", left, right] => {
+                let pairs = nodes.change(left, right, Link::forget_connections)?;
+                Ok(format!("dropped the connections of {left} and {right} (links: {pairs})\n"))
             }
             ["heal"] => {
                 nodes.heal();

@@ -12,7 +12,6 @@ use certificates::issue::{Authority, DAY, Kind, Request};
 use exit::{Exit, from_io};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::relay::{self, Link, LinkState};
@@ -61,8 +60,8 @@ pub struct Nodes {
     pub shell_must_move: bool,
     /// Whether the nodes start with `--measure-clocks`.
     pub measures_clocks: bool,
-    links: HashMap<(u32, u32), Link>,
-    region_delay: Duration,
+    links: HashMap<(u32, u32), Arc<Link>>,
+    between_regions: LinkState,
     _reserved_ports: Vec<TcpSocket>,
 }
 
@@ -76,12 +75,11 @@ fn reserve_port() -> std::io::Result<TcpSocket> {
 }
 
 impl Nodes {
-    /// Creates the certificates and relays, but starts no node. `latency` is the round-trip time
-    /// between regions.
+    /// Creates the certificates and relays, but starts no node.
     pub async fn prepare(
         folder: PathBuf,
         Shape { regions, per_region, standbys }: Shape,
-        latency: Duration,
+        between_regions: LinkState,
     ) -> Result<Nodes, Exit> {
         let failed = |error: std::io::Error| {
             Exit::failure(format!("could not set up the demo network: {error}"))
@@ -134,7 +132,7 @@ impl Nodes {
             shell_must_move: false,
             measures_clocks: false,
             links: HashMap::new(),
-            region_delay: latency / 2,
+            between_regions,
             _reserved_ports: reserved,
         };
         nodes.connect().await.map_err(failed)?;
@@ -148,20 +146,19 @@ impl Nodes {
                     continue;
                 }
                 let key = pair(self.all[from].number, self.all[to].number);
-                let state = LinkState { delay: self.initial_delay(from, to), is_cut: false };
-                let link = self.links.entry(key);
-                let link = link.or_insert_with(|| Arc::new(watch::Sender::new(state)));
+                let state = self.initial_state(from, to);
+                let link = self.links.entry(key).or_insert_with(|| Link::new(state));
                 let advertised = self.all[to].peer;
-                let actual = relay::open(advertised, Arc::clone(link)).await?;
+                let actual = relay::open(advertised, Arc::clone(link), from < to).await?;
                 self.all[from].reach_overrides.push(format!("{advertised}={actual}"));
             }
         }
         Ok(())
     }
 
-    fn initial_delay(&self, from: usize, to: usize) -> Duration {
+    fn initial_state(&self, from: usize, to: usize) -> LinkState {
         let same = self.all[from].region == self.all[to].region;
-        if same { Duration::ZERO } else { self.region_delay }
+        if same { LinkState::default() } else { self.between_regions }
     }
 
     pub fn data_folder(&self, number: u32) -> PathBuf {
@@ -326,19 +323,14 @@ impl Nodes {
 
     /// Applies `change` to every link between `left` and `right`, each of which names a node or a
     /// region. Returns the number of links.
-    pub fn change(
-        &self,
-        left: &str,
-        right: &str,
-        change: impl Fn(&mut LinkState),
-    ) -> Result<usize, Exit> {
+    pub fn change(&self, left: &str, right: &str, change: impl Fn(&Link)) -> Result<usize, Exit> {
         let (left, right) = (self.named(left)?, self.named(right)?);
         let pairs = left.iter().flat_map(|from| right.iter().map(move |to| pair(*from, *to)));
         let mut pairs: Vec<(u32, u32)> = pairs.filter(|pair| pair.0 != pair.1).collect();
         pairs.sort_unstable();
         pairs.dedup();
         for link in pairs.iter().filter_map(|pair| self.links.get(pair)) {
-            link.send_modify(&change);
+            change(link);
         }
         Ok(pairs.len())
     }
@@ -347,10 +339,9 @@ impl Nodes {
     pub fn heal(&self) {
         for from in 0..self.all.len() {
             for to in from + 1..self.all.len() {
-                let state = LinkState { delay: self.initial_delay(from, to), is_cut: false };
                 let key = pair(self.all[from].number, self.all[to].number);
                 if let Some(link) = self.links.get(&key) {
-                    link.send_replace(state);
+                    link.state.send_replace(self.initial_state(from, to));
                 }
             }
         }
@@ -362,7 +353,7 @@ impl Nodes {
     }
 
     pub fn cut_links(&self) -> Vec<(u32, u32)> {
-        let cut = self.links.iter().filter(|(_, link)| link.borrow().is_cut);
+        let cut = self.links.iter().filter(|(_, link)| link.state.borrow().is_cut);
         cut.map(|(pair, _)| *pair).collect()
     }
 
@@ -375,12 +366,7 @@ impl Nodes {
             let mut links = Vec::new();
             for other in &self.all {
                 let Some(link) = self.links.get(&pair(number, other.number)) else { continue };
-                let state = *link.borrow();
-                let trip = state.delay.as_secs_f64() * 2_000.0;
-                links.push(match state.is_cut {
-                    true => format!("{}: cut", other.number),
-                    false => format!("{}: {trip:.0} ms", other.number),
-                });
+                links.push(format!("{}: {}", other.number, *link.state.borrow()));
             }
             let node = &mut self.all[at];
             let process = node.child.as_mut().and_then(|child| match child.try_wait() {
