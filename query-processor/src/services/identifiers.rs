@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use commit::outcome::{self, Xid, XidAllocator};
 use protocol::key::{FIRST_SPREAD_TABLE, FIRST_TEMPORARY_TABLE, renumbered};
 use protocol::{TableId, Timestamp};
-use types::{Oid, SqlResult};
+use types::{Oid, SqlResult, sqlstate};
 use uuid::Uuid;
 
 pub use self::blocks::Blocks as IdBlocks;
@@ -88,7 +88,14 @@ pub fn has_old_rows(services: &Services, table: TableId, tau: Timestamp) -> SqlR
     };
     // A READ COMMITTED snapshot can be ahead of storage. It sees no more old rows than storage has now.
     let tau = tau.min(services.storage.watermark());
-    Ok(may_have && first_table_with_rows(services, &(table.0..table.0 + 1), tau)?.is_some())
+    if !may_have {
+        return Ok(false);
+    }
+    match first_table_with_rows(services, &(table.0..table.0 + 1), tau) {
+        // No read sees rows in a lost range.
+        Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => Ok(false),
+        found => Ok(found?.is_some()),
+    }
 }
 
 /// Prepares the OID of a new sequence. An earlier sequence with that OID may have left a counter

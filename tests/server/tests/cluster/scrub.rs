@@ -254,7 +254,8 @@ async fn node_keeps_its_storage_until_each_of_its_slots_was_read_from_another_no
     fixture.stop();
     let stored = std::fs::read(largest_file(&fixture.servers[2])).expect("read");
     let id = (500..900).find(|id| memmem::find(&stored, &part_of_row(*id)).is_some());
-    flip_bit(&fixture.servers[2], id.expect("the second half has some of these rows"));
+    let id = id.expect("the second half has some of these rows");
+    flip_bit(&fixture.servers[2], id);
     fixture.start("never");
 
     let full = &fixture.servers[0];
@@ -264,6 +265,13 @@ async fn node_keeps_its_storage_until_each_of_its_slots_was_read_from_another_no
     });
     run(&full.data_directory(), &["check"]);
     let has_copied = || full.data_directory().join("damaged/storage").exists().then_some(());
+    let has_tried_both = || {
+        ["must supply more slots", "the sender aborted"].iter().all(|it| full.log().contains(it))
+    };
+    assert!(poll(LIMIT, || has_tried_both().then_some(())).is_some(), "{}", full.log());
+    assert_eq!(has_copied(), None);
+    // The block becomes readable again.
+    flip_bit(&fixture.servers[2], id);
     assert!(poll(2 * LIMIT, has_copied).is_some(), "{}", full.log());
     wait_for(full, "ready", |status| status["state"] == "ready");
     assert_eq!(rows(&connect_soon(full).await, SUMMARY).await, fixture.summary);

@@ -148,14 +148,14 @@ async fn block_that_becomes_readable_again_heals_with_the_writes_since() {
 
 #[tokio::test]
 async fn slot_names_the_way_past_a_commit_into_a_lost_range() {
-    let create = "create table note (id int, hash bytea);
+    let create = "create table other (id int primary key); insert into other select -i from ALL i;
+        create table note (id int, hash bytea);
         insert into note select i, sha256(int4send(i)) from ALL i";
     for mode in ["--concurrency=optimistic", "--concurrency=locking"] {
         let (_server, client) = damaged(Options::default().with(&[mode]), create, ROWS).await;
         rows(&client, "select pg_create_logical_replication_slot('feed', 'test_decoding')").await;
-        rows(&client, "create table other (id int primary key)").await;
         rows(&client, "insert into note values (0, '')").await;
-        rows(&client, "insert into other values (1)").await;
+        rows(&client, "insert into other values (-1000000)").await;
         let inserts = "select data from pg_logical_slot_get_changes('feed', null, null)
             where data like '%INSERT%'";
         let error = client.batch_execute(inserts).await.expect_err("the old row is unknown");
@@ -164,7 +164,7 @@ async fn slot_names_the_way_past_a_commit_into_a_lost_range() {
         let hint = error.hint().expect("a hint");
         let lsn = hint.split(' ').find(|word| word.contains('/')).expect("a position");
         rows(&client, &format!("select pg_replication_slot_advance('feed', '{lsn}')")).await;
-        assert_eq!(rows(&client, inserts).await, ["table public.other: INSERT: id[integer]:1"]);
+        assert_eq!(rows(&client, inserts).await, ["table public.other: INSERT: id[integer]:-1000000"]);
     }
 }
 
