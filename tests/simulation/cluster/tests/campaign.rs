@@ -259,7 +259,7 @@ fn assert_commit_mutants_are_detected(part: usize) {
 /// Checks: D1
 #[test]
 fn damaged_wal_loses_no_commit_and_leaves_the_replicas_equal() {
-    let seeds = if is_long() { 100 } else { 4 };
+    let seeds = if is_long() { 100 } else { 10 };
     let done =
         assert_passes(&CampaignOptions { plan: Some("damage".to_owned()), ..options(seeds) });
     let kinds = done.marks.keys().filter(|mark| mark.starts_with("damage")).count();

@@ -38,10 +38,13 @@ fn assert_bugs_are_detected(subject: &Subject) {
     assert!(!subject.bugs.is_empty());
     for bug in subject.bugs {
         let mutant = MUTANTS.iter().position(|(description, _)| *description == bug.description);
-        let options = CampaignOptions { mutant, ..options(bug.plan, bug.seed, SEEDS_PER_BUG) };
-        let failed = campaign(&options, |_| {}).failed;
-        let faults: Vec<_> = failed.iter().flat_map(|run| &run.faults).collect();
-        let is_detected = faults.iter().any(|fault| fault.starts_with(bug.fault));
+        // Another checker may notice the bug first, so the search goes on after such a seed.
+        let mut faults = Vec::new();
+        let is_detected = (bug.seed..bug.seed + SEEDS_PER_BUG).any(|seed| {
+            let options = CampaignOptions { mutant, ..options(bug.plan, seed, 1) };
+            faults.extend(campaign(&options, |_| {}).failed.into_iter().flat_map(|run| run.faults));
+            faults.iter().any(|fault| fault.starts_with(bug.fault))
+        });
         assert!(is_detected, "not detected: {}; faults: {faults:#?}", bug.description);
     }
 }
