@@ -31,6 +31,8 @@ define_shortcuts! {
     InlineCommits "inline_commits";
     /// An adjudicator decides the waiting commits together.
     BatchedCommits "batched_commits";
+    /// While other regions commit, a leader shortens its timestamp lead and reads above its watermark.
+    ShortLead "short_lead";
     /// Sessions and functions take their plans from one cache.
     SharedPlans "shared_plans";
     /// Statements that differ only in their literals share a syntax tree.

@@ -9,7 +9,9 @@ use gateway::{ClientListener, Gateway, GatewayConfig};
 use protocol::adjudication::Commit;
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::services::node::LockChanges;
-use query_processor::{CatalogDirectory, ProcessorConfig, Services, Settings, TransactionLimits};
+use query_processor::{
+    CatalogDirectory, ProcessorConfig, Services, Settings, Shortcut, TransactionLimits,
+};
 use replication::{Replication, WriteFence};
 use session::CancelRegistry;
 use supervisor::Fleet;
@@ -55,7 +57,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
             && !sessions.clients().is_empty()
     });
     // A child process cannot read above the watermark.
-    if options.qp_isolation == Isolation::Thread {
+    if options.qp_isolation == Isolation::Thread && Shortcut::ShortLead.is_on() {
         member.permit_short_lead();
     }
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();

@@ -143,7 +143,9 @@ pub fn next_sequence_value(environment: &StatementEnvironment, oid: Oid) -> SqlR
                 next_ordered_value(environment, sequence)?
             }
             false if is_ordered => allocator.next_values(services, sequence, None, 1)?.take_one(),
-            true | false => allocator.next_value(services, sequence)?,
+            true | false => {
+                allocator.next_value(services, sequence, environment.transaction.tau_start())?
+            }
         };
         // Check the definition again: a TRUNCATE … RESTART IDENTITY may have committed while a
         // block of sequence values was being reserved.
@@ -201,8 +203,8 @@ pub fn read_sequences(
         }
         private.push(state);
     }
-    let services = &environment.services;
-    let mut shared = services.shared.sequences.states(services, shared)?.into_iter();
+    let (services, snapshot) = (&environment.services, environment.transaction.tau_start());
+    let mut shared = services.shared.sequences.states(services, shared, snapshot)?.into_iter();
     Ok(private.into_iter().filter_map(|state| state.or_else(|| shared.next())).collect())
 }
 

@@ -12,6 +12,7 @@ use catalog::{
     SettingRow, SystemContext,
 };
 use commit::outcome::Xid;
+use coordination::advisory::ClusterLocks;
 use planner::bind::stored::{Context, Input};
 use protocol::TableId;
 use session::state::ServerInfo;
@@ -30,8 +31,18 @@ use crate::execution::sequences::{
 use crate::execution::statistics_views;
 use crate::execution::xact_status::{current_xid, status_of_uuid, status_of_xid};
 use crate::services::advisory::{Blockers, HeldLock, LockRequest, Mode, Quota, Waiter};
+use crate::services::interruptible;
 use crate::services::peers::{SessionFilter, Signal};
 use crate::transaction::notify;
+
+/// Lets the views of locks show every advisory lock of the statement's snapshot. If the node is cut off
+/// meanwhile, they show what it knows, as they do for row locks.
+fn wait_for_advisory_locks(environment: &StatementEnvironment) {
+    let (services, snapshot) = (&*environment.services, environment.transaction.tau_start());
+    if snapshot > services.storage.watermark() {
+        let _ = interruptible::block_on(services, ClusterLocks::wait_for_rows(services, snapshot));
+    }
+}
 
 fn advisory_request(
     environment: &StatementEnvironment,
@@ -230,12 +241,14 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_locks(&self) -> Vec<AdvisoryLock> {
+        wait_for_advisory_locks(self);
         let own = lock_of_reader(self.interrupts.process_id(), self.catalog.database);
         [self.services.shared.locks.shown(), listed_locks(&self.services, &self.catalog), vec![own]]
             .concat()
     }
 
     fn blocking_sessions(&self, process_id: i32) -> Vec<i32> {
+        wait_for_advisory_locks(self);
         [
             self.services.shared.locks.blockers(process_id, Blockers::Direct),
             lock_blockers(&self.services, process_id),

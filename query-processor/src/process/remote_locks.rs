@@ -11,7 +11,7 @@ use limits::shared::Mutex;
 use locks::advisory::Scope;
 use protocol::TransactionId;
 use protocol::journal::BoxFuture;
-use protocol::transaction::Refusal;
+use protocol::transaction::{CommitRequest, Refusal};
 use tokio::runtime::Handle;
 use types::{Oid, SqlError, SqlResult};
 
@@ -146,9 +146,9 @@ impl LockService for RemoteLocks {
         &self,
         _: &Services,
         process_id: i32,
-        id: TransactionId,
+        request: &CommitRequest,
     ) -> Result<Option<CommitTerms>, Refusal> {
-        self.undecided.lock().entry(process_id).or_default().push(id);
+        self.undecided.lock().entry(process_id).or_default().push(request.id);
         Ok(None)
     }
 

@@ -65,12 +65,18 @@ impl RemoteSequences {
     }
 }
 
+/// The node needs no snapshots, because those of a child process are never above its watermark.
 impl SequenceAllocator for RemoteSequences {
     fn local(&self) -> Option<&Blocks> {
         None
     }
 
-    fn next_value(&self, services: &Services, sequence: Sequence<'_>) -> SqlResult<i64> {
+    fn next_value(
+        &self,
+        services: &Services,
+        sequence: Sequence<'_>,
+        _: Timestamp,
+    ) -> SqlResult<i64> {
         let slot = Arc::clone(&self.runs.held().entry(sequence.oid).or_default());
         let mut held = interruptible::lock(&slot)?;
         let (generation, changed_at) =
@@ -107,6 +113,7 @@ impl SequenceAllocator for RemoteSequences {
         &self,
         services: &Arc<Services>,
         sequences: Vec<(Oid, Definition)>,
+        _: Timestamp,
     ) -> SqlResult<Vec<(i64, bool)>> {
         sequences.iter().try_for_each(|(oid, _)| self.return_unused(services, *oid))?;
         Ok(self.rpc.call::<Result<_, WireError>>(&Request::SequenceStates { sequences })??)

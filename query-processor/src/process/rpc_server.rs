@@ -229,9 +229,10 @@ fn answer_shared(
             let set = sequences.set_value(services, sequence, value, is_called);
             respond(services, &sql_to_wire(set))
         }
-        Request::SequenceStates { sequences: wanted } => {
-            respond(services, &sql_to_wire(sequences.states(services, wanted)))
-        }
+        Request::SequenceStates { sequences: wanted } => respond(
+            services,
+            &sql_to_wire(sequences.states(services, wanted, services.storage.watermark())),
+        ),
         Request::ForgetSequence { sequence } => respond(services, &sequences.forget(sequence)),
         Request::Listen { process_id, database, actions } => {
             let mailbox = notifications.mailbox(process_id, database);
@@ -380,7 +381,7 @@ async fn commit(
             if let Some(session) = session
                 && services.shared.notifications.has_pending()
             {
-                deliver_after_commit(services, session, tau_commit).await;
+                deliver_after_commit(services, session, tau_commit, tau_commit).await;
             }
             Outcome::Committed { tau_commit }
         }

@@ -119,8 +119,13 @@ pub fn start(
 
 /// See [`Notifications::deliver_after_commit`]. For a query processor process, the node does this before
 /// it acknowledges the commit.
-pub(crate) async fn deliver_after_commit(services: &Services, process_id: i32, tau: Timestamp) {
+pub(crate) async fn deliver_after_commit(
+    services: &Services,
+    process_id: i32,
+    snapshot: Timestamp,
+    tau: Timestamp,
+) {
     if let Some(notifications) = services.shared.notifications.local() {
-        notifications.deliver_after_commit(services, process_id, tau).await;
+        notifications.deliver_after_commit(services, process_id, snapshot, tau).await;
     }
 }

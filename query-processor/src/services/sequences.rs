@@ -14,6 +14,7 @@ pub use coordination::sequences::{
 };
 use coordination::sequences::{Host, ordered};
 use futures::FutureExt;
+use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::key::{PRIMARY_INDEX, prefix};
 use protocol::storage::ReadStorage;
@@ -43,10 +44,17 @@ pub trait SequenceAllocator: Send + Sync {
     /// `None` in a query processor process.
     fn local(&self) -> Option<&Blocks>;
 
-    /// One value, which a query processor process may have fetched ahead.
-    fn next_value(&self, services: &Services, sequence: Sequence<'_>) -> SqlResult<i64>;
+    /// One value, which a query processor process may have fetched ahead. It follows every `setval` of
+    /// `snapshot`.
+    fn next_value(
+        &self,
+        services: &Services,
+        sequence: Sequence<'_>,
+        snapshot: Timestamp,
+    ) -> SqlResult<i64>;
 
-    /// See [`Blocks::next_values`]. `left_over` is given back first.
+    /// [`Blocks::next_values`] for a single node or a query processor process, whose snapshots are never
+    /// above the watermark. `left_over` is given back first.
     fn next_values(
         &self,
         services: &Services,
@@ -71,12 +79,13 @@ pub trait SequenceAllocator: Send + Sync {
         is_called: bool,
     ) -> SqlResult<()>;
 
-    /// Returns `last_value` and `is_called` of each sequence. The result includes values that other
-    /// nodes have handed out.
+    /// Returns `last_value` and `is_called` of each sequence, as of `snapshot` or later. The result
+    /// includes values that other nodes have handed out.
     fn states(
         &self,
         services: &Arc<Services>,
         sequences: Vec<(Oid, Definition)>,
+        snapshot: Timestamp,
     ) -> SqlResult<Vec<(i64, bool)>>;
 
     /// Discards the node's reserved block of values of a sequence.
@@ -157,8 +166,13 @@ impl SequenceAllocator for Blocks {
         Some(self)
     }
 
-    fn next_value(&self, services: &Services, sequence: Sequence<'_>) -> SqlResult<i64> {
-        Ok(run(services, Blocks::next_values(self, services, sequence, 1))?.take_one())
+    fn next_value(
+        &self,
+        services: &Services,
+        sequence: Sequence<'_>,
+        snapshot: Timestamp,
+    ) -> SqlResult<i64> {
+        Ok(run(services, Blocks::next_values(self, services, sequence, 1, snapshot))?.take_one())
     }
 
     fn next_values(
@@ -172,7 +186,7 @@ impl SequenceAllocator for Blocks {
             if let Some(values) = left_over {
                 Blocks::give_back(self, sequence.oid, values).await;
             }
-            Blocks::next_values(self, services, sequence, wanted).await
+            Blocks::next_values(self, services, sequence, wanted, Timestamp::ZERO).await
         })
     }
 
@@ -205,8 +219,10 @@ impl SequenceAllocator for Blocks {
         &self,
         services: &Arc<Services>,
         sequences: Vec<(Oid, Definition)>,
+        snapshot: Timestamp,
     ) -> SqlResult<Vec<(i64, bool)>> {
-        let read = |oid| rows::Stored::read(&*services.storage, oid, services.storage.watermark());
+        let storage = &*services.storage;
+        let read = |oid| rows::Stored::read(storage, oid, snapshot.max(storage.watermark()));
         let mut states = Vec::with_capacity(sequences.len());
         // `remote` collects the sequences whose most recently reserved block of values may belong
         // to another node. It maps each of them to its stored state and its index in `states`.

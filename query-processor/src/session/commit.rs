@@ -93,9 +93,12 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
         false => Box::pin(commit_and_listen(session, &mut local, actions)).await,
     };
     session.admission.set_committing(was_committing);
-    if result.is_ok() && session.services.shared.notifications.has_pending() {
+    if result.is_ok()
+        && (session.services.shared.notifications.has_pending() || session.cell.mailbox().listens())
+    {
         let (process_id, tau) = (session.process_id(), session.block.last_commit());
-        Box::pin(deliver_after_commit(&session.services, process_id, tau)).await;
+        let snapshot = session.block.transaction().map_or(tau, |open| open.tau_start());
+        Box::pin(deliver_after_commit(&session.services, process_id, snapshot, tau)).await;
     }
     growth.settle(session, result.is_ok());
     match &result {

@@ -4,13 +4,28 @@
 //! commits with past timestamps are still being replicated. Another node may already have acknowledged them.
 //! The leader knows the keys of these *pending* commits, and that no other commit can get such a timestamp:
 //!
-//! 1. A snapshot waits only for the pending commits that write system rows, such as the catalog or the state of
-//!    a large transaction. The lock log does not count, because it changes no query's result.
+//! 1. A snapshot waits only for the pending commits that write the catalog, the state of a large transaction,
+//!    or another system row that is not listed below.
 //! 2. A read also waits for the pending commits that write its keys, whether or not those have rows yet.
 //! 3. It then reads at the watermark. No commit between there and the snapshot writes its keys, so the result
 //!    is that of the snapshot, whichever of the pending commits become durable.
 //!
 //! If the node does not know the pending commits, each wait is for the snapshot's own timestamp.
+//!
+//! # System rows that are awaited by key
+//!
+//! Ordinary applications write these rows all the time, so they are treated like user rows. A read at the
+//! watermark may therefore miss a commit of the reader's own snapshot. That is safe only if the read's result is
+//! committed with the watermark as its snapshot, or is repeated later. All others read at their snapshot, or
+//! first call [`Committer::wait_for_keys`].
+//!
+//! | rows | read at the snapshot | read after a wait for their keys |
+//! | --- | --- | --- |
+//! | outcome records | COMMIT, `pg_xact_status`, `pg_current_snapshot` | |
+//! | sequences | `last_value`, a copy of a database | `nextval`: the epoch, and the counter if it is ordered |
+//! | notifications | | a listener's mailbox, at the end of a transaction |
+//! | advisory locks | COMMIT: the node's lease | a request for a lock, `pg_locks`, `pg_blocking_pids` |
+//! | the lock log | validation | |
 //!
 //! # A failover, step by step
 //!
@@ -26,35 +41,53 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use protocol::key::{FIRST_USER_TABLE, OUTCOME_TABLE, SystemIndex, prefix_end};
+use protocol::key::{
+    FIRST_USER_TABLE, LOCK_TABLE, NOTIFICATION_TABLE, OUTCOME_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE,
+    SystemIndex, prefix, prefix_end,
+};
 use protocol::pushdown::{Columns, RangeReads, RangeRows};
 use protocol::storage::{
     ChangeWatch, Changed, ExpectedReads, ReadError, ReadStorage, ScanCursor, ScanRequest,
     SnapshotPin, SomeValues,
 };
+use types::SqlResult;
 
 use crate::revalidation::catch_up;
 use crate::uncertain_reads::KeyRange;
-use crate::{Mutation, Node, interruptible};
+use crate::{Committer, Mutation, Node, interruptible};
 
 /// A read of more keys than this is treated as one range.
 const KEYS_MAX: usize = 256;
 
-fn range_of_prefix(prefix: &[u8]) -> KeyRange {
+/// The keys that begin with `prefix`.
+pub fn range_of_prefix(prefix: &[u8]) -> KeyRange {
     (Bytes::copy_from_slice(prefix), prefix_end(prefix).expect("not the last key").into())
 }
 
 static LOCK_LOG: LazyLock<KeyRange> =
     LazyLock::new(|| range_of_prefix(&SystemIndex::LockLog.prefix()));
 static OUTCOMES: LazyLock<KeyRange> =
-    LazyLock::new(|| range_of_prefix(&OUTCOME_TABLE.0.to_be_bytes()));
-/// All system keys but the lock log.
-static SYSTEM_ROWS: LazyLock<[KeyRange; 2]> = LazyLock::new(|| {
-    let user_rows = Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes());
-    [(Bytes::new(), LOCK_LOG.0.clone()), (LOCK_LOG.1.clone(), user_rows)]
+    LazyLock::new(|| range_of_prefix(&prefix(OUTCOME_TABLE, PRIMARY_INDEX)));
+/// The system rows for which every snapshot waits: all but those that are awaited by key.
+static SNAPSHOT_ROWS: LazyLock<Vec<KeyRange>> = LazyLock::new(|| {
+    let mut awaited_by_key = [
+        range_of_prefix(&SystemIndex::OutcomeRecords.prefix()),
+        // The same index also has the reservations of OIDs and of temporary table ids.
+        range_of_prefix(&[&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)[..], &[1]].concat()),
+        range_of_prefix(&prefix(NOTIFICATION_TABLE, PRIMARY_INDEX)),
+        range_of_prefix(&prefix(LOCK_TABLE, PRIMARY_INDEX)),
+        LOCK_LOG.clone(),
+    ];
+    awaited_by_key.sort_unstable();
+    let (mut start, mut between) = (Bytes::new(), Vec::new());
+    for (first, end) in awaited_by_key {
+        between.push((std::mem::replace(&mut start, end), first));
+    }
+    between.push((start, Bytes::copy_from_slice(&FIRST_USER_TABLE.to_be_bytes())));
+    between
 });
 
-/// The watermark from which on the system rows and `ranges` read as they do at `tau`. It is at most `tau`.
+/// The watermark from which on [`SNAPSHOT_ROWS`] and `ranges` read as they do at `tau`. It is at most `tau`.
 pub(crate) fn needed_watermark(
     node: &dyn Node,
     storage: &dyn ReadStorage,
@@ -79,8 +112,24 @@ pub(crate) fn needed_watermark(
     if Mutation::IgnorePendingWrites.is_active() {
         ranges.clear();
     }
-    ranges.extend_from_slice(&*SYSTEM_ROWS);
+    ranges.extend_from_slice(&SNAPSHOT_ROWS);
     node.last_pending_write(&ranges, (watermark.next(), tau))
+}
+
+impl Committer {
+    /// Waits until a read of `ranges` at the watermark includes every commit of `snapshot`.
+    pub async fn wait_for_keys(
+        &self,
+        snapshot: Timestamp,
+        ranges: impl FnOnce() -> Vec<KeyRange>,
+    ) -> SqlResult<()> {
+        let needed = needed_watermark(&*self.node, &*self.storage, snapshot, ranges);
+        if needed <= self.storage.watermark() {
+            return Ok(());
+        }
+        metrics::counter!("quorate_pending_write_waits_total").increment(1);
+        Box::pin(self.wait_for_storage(needed)).await
+    }
 }
 
 fn ranges_of_keys<K: AsRef<[u8]>>(keys: &[K]) -> Vec<KeyRange> {

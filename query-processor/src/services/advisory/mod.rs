@@ -24,7 +24,7 @@ use coordination::advisory::{
 use limits::shared::Mutex;
 use locks::advisory::Scope;
 use protocol::TransactionId;
-use protocol::transaction::Refusal;
+use protocol::transaction::{CommitRequest, Refusal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -112,7 +112,7 @@ pub trait LockService: Send + Sync {
         &self,
         services: &Services,
         process_id: i32,
-        id: TransactionId,
+        request: &CommitRequest,
     ) -> Result<Option<CommitTerms>, Refusal>;
 
     fn commit_decided(&self, process_id: i32, id: TransactionId);
@@ -378,9 +378,9 @@ impl LockService for AdvisoryLocks {
         &self,
         services: &Services,
         process_id: i32,
-        id: TransactionId,
+        request: &CommitRequest,
     ) -> Result<Option<CommitTerms>, Refusal> {
-        self.cluster.commit_terms(services, process_id, id)
+        self.cluster.commit_terms(services, process_id, request)
     }
 
     fn commit_decided(&self, process_id: i32, id: TransactionId) {

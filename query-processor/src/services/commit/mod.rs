@@ -71,7 +71,7 @@ impl Services {
         if let Some(admitted) = self.reservations.try_admit() {
             return Ok(Some(admitted));
         }
-        let terms = self.shared.locks.commit_terms(self, session, request.id)?;
+        let terms = self.shared.locks.commit_terms(self, session, request)?;
         let admitted = self.reservations.admit(session, request, || Ok(())).await.ok();
         if let Some(terms) = terms {
             request.checks.extend(terms.checks);
@@ -89,7 +89,8 @@ impl Services {
         origin: Origin,
     ) -> Acknowledgement {
         let id = commit.request.id;
-        let terms = commit.session.map(|session| self.shared.locks.commit_terms(self, session, id));
+        let terms_of = |session| self.shared.locks.commit_terms(self, session, &commit.request);
+        let terms = commit.session.map(terms_of);
         let (lock_checks, releases) = match terms.transpose().map(Option::flatten) {
             Ok(Some(CommitTerms { checks, releases })) => (Some(checks), releases),
             Ok(None) => (None, Vec::new()),

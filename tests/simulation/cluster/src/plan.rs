@@ -484,7 +484,9 @@ impl Plan {
     /// Makes time for the coordination workloads, whose leases last seconds.
     fn with_subjects(self, subjects: Vec<&'static str>) -> Plan {
         let storm = if self.script.is_empty() { 15 * SECOND } else { self.storm };
-        Plan { subjects, clients: 1, storm, tick: self.tick.max(5 * MILLI), ..self }
+        // Only commits of user rows from other regions shorten the lead.
+        let clients = if self.has_short_lead() { 3 } else { 1 };
+        Plan { subjects, clients, storm, tick: self.tick.max(5 * MILLI), ..self }
     }
 
     /// Short, so that nodes also abort large transactions that are only slow.

@@ -53,10 +53,10 @@ impl StagedConflictCheck {
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
         let tables = amend::for_attempt(&mut request, &*self.storage, self.node.cluster_version());
         let tau = request.tau_start;
-        let has_system_rows = || {
+        let has_staged_state = || {
             needed_watermark(&*self.node, &*self.storage, tau, Vec::new) <= self.storage.watermark()
         };
-        if tables.is_empty() || has_system_rows() && self.storage.is_quiet(tau) {
+        if tables.is_empty() || has_staged_state() && self.storage.is_quiet(tau) {
             return self.forward(session, request);
         }
         let guard = self.clone();

@@ -86,7 +86,7 @@ impl StagedStorage {
     }
 
     /// Whether it is known that no large transaction is prepared or published at `tau`. Storage
-    /// must have all system rows of `tau`.
+    /// must have the states of large transactions as of `tau`.
     pub fn is_quiet(&self, tau: Timestamp) -> bool {
         let changed = self.tables.staged_changed_at();
         changed <= tau && self.quiet_at.load(Ordering::Relaxed) == changed.0

@@ -28,7 +28,7 @@ use std::time::Duration;
 use limits::shared::Mutex;
 use locks::advisory::{Holder, Holdings, Scope, Waiter};
 use protocol::key::LOCK_TABLE;
-use protocol::transaction::{Check, Refusal, Write};
+use protocol::transaction::{Check, CommitRequest, Refusal, Write};
 use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
@@ -40,7 +40,7 @@ use crate::advisory::sessions::{LeasedSession, LeasedSessions, Stake};
 use crate::advisory::{
     Acquisition, Blockers, Lock, LockName, LockOwner, Mutation, Requester, rows, unless_interrupted,
 };
-use crate::lock_rows::Host;
+use crate::lock_rows::{Host, range_of};
 
 /// The most locks that a commit releases. Further ones are released after it, one by one.
 const RELEASES_PER_COMMIT: usize = 256;
@@ -139,6 +139,17 @@ impl<'a> Call<'a> {
     }
 }
 
+/// Waits until storage has all acknowledged changes of a lock and of the leases, so that a lock that was
+/// released on any node is seen to be free.
+async fn wait_for_acknowledged(host: &dyn Host, name: LockName) -> SqlResult<()> {
+    let snapshot = host.committer().fresh_snapshot_above_watermark(Timestamp::ZERO).await?;
+    if Mutation::IgnorePendingRelease.is_active() {
+        return Ok(());
+    }
+    let keys = || vec![range_of(rows::lock_key(name)), range_of(lease::leases())];
+    host.committer().wait_for_keys(snapshot, keys).await
+}
+
 impl ClusterLocks {
     pub fn new(host: Weak<dyn Host>, lease_time: Duration) -> Arc<ClusterLocks> {
         let (sessions, renewing, queues, is_searching) = Default::default();
@@ -188,10 +199,8 @@ impl ClusterLocks {
     ) -> SqlResult<bool> {
         let (host, Acquisition { process_id, name, mode, scope }) = (self.host()?, wanted);
         let enter = async {
-            // Wait until local storage has all acknowledged commits, so that a lock that was released
-            // on any node is seen to be free.
             if !Mutation::TryOnStaleRows.is_active() {
-                host.committer().fresh_snapshot(Timestamp::ZERO).await?;
+                wait_for_acknowledged(&*host, name).await?;
             }
             self.enter(&*host, process_id).await
         };
@@ -322,14 +331,15 @@ impl ClusterLocks {
         self.sessions.lock().get(process_id).is_some()
     }
 
-    /// What the locks of a session add to its commit `id`; `None` if it has none. Otherwise the caller
-    /// must call [`ClusterLocks::commit_decided`] once the commit's outcome is known.
+    /// What the locks of a session add to its commit; `None` if it has none. Otherwise the caller
+    /// must call [`ClusterLocks::commit_decided`] once the commit's outcome is known. May block.
     pub fn commit_terms(
         &self,
         host: &dyn Host,
         process_id: i32,
-        id: TransactionId,
+        request: &CommitRequest,
     ) -> Result<Option<CommitTerms>, Refusal> {
+        let id = request.id;
         let refusal = |key| Refusal::Data { table: LOCK_TABLE, key, winner: None };
         let mut sessions = self.sessions.lock();
         if sessions.is_abandoned(id) && !Mutation::ResubmitAbandoned.is_active() {
@@ -345,9 +355,13 @@ impl ClusterLocks {
         let owner = LockOwner { node: host.node().number(), epoch, process_id };
         let terms = || {
             let unavailable = |error: SqlError| Refusal::unavailable(error.to_string());
-            // Reading the leases at the watermark finds any revocation up to the transaction's
-            // snapshot, which has waited for all system rows. The checks find any later one.
-            let leases = Leases::read(host, host.storage().watermark()).map_err(unavailable)?;
+            // This read finds any revocation up to the snapshot, and the checks find any later one.
+            // The snapshot itself may be older than the lease.
+            let tau = match Mutation::IgnorePendingRevocation.is_active() {
+                true => host.storage().watermark(),
+                false => host.storage().watermark().max(request.tau_start),
+            };
+            let leases = Leases::read_own(host, tau).map_err(unavailable)?;
             if has_ended || !leases.covers(owner) && !Mutation::CommitWithoutLease.is_active() {
                 return Err(refusal(lease::session_fence(owner)));
             }
@@ -375,6 +389,12 @@ impl ClusterLocks {
     /// This node's sessions that hold a lock or wait for one.
     pub fn sessions(&self) -> Vec<i32> {
         self.sessions.lock().process_ids()
+    }
+
+    /// Waits until [`ClusterLocks::list`] and [`ClusterLocks::blockers_of`] include every commit of
+    /// `snapshot`. The searches for deadlocks need not, because they are repeated.
+    pub async fn wait_for_rows(host: &dyn Host, snapshot: Timestamp) -> SqlResult<()> {
+        host.committer().wait_for_keys(snapshot, || vec![range_of(lease::key(&[]))]).await
     }
 
     /// All locks as of the watermark.

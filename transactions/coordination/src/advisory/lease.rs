@@ -56,6 +56,11 @@ pub fn key(parts: &[&[u8]]) -> Bytes {
     [&[&start[..]], parts].concat().concat().into()
 }
 
+/// The start of all leases.
+pub fn leases() -> Bytes {
+    key(&[&[LEASE_ROW]])
+}
+
 fn row_key(node: u32) -> Bytes {
     key(&[&[LEASE_ROW], &node.to_be_bytes()])
 }
@@ -117,8 +122,17 @@ pub struct Leases {
 
 impl Leases {
     pub fn read(host: &dyn Host, tau: Timestamp) -> SqlResult<Leases> {
+        Leases::read_prefix(host, leases(), tau)
+    }
+
+    /// Reads only this node's lease.
+    pub fn read_own(host: &dyn Host, tau: Timestamp) -> SqlResult<Leases> {
+        Leases::read_prefix(host, row_key(host.node().number()), tau)
+    }
+
+    fn read_prefix(host: &dyn Host, start: Bytes, tau: Timestamp) -> SqlResult<Leases> {
         let mut by_node = locks::lease::Leases::default();
-        for row in rows_with_prefix(host, key(&[&[LEASE_ROW]]), tau)? {
+        for row in rows_with_prefix(host, start, tau)? {
             let node = row.key.get(PREFIX_BYTES + 1..).and_then(|node| node.try_into().ok());
             let Lease { epoch, until } = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
             *by_node.grant(u32::from_be_bytes(node.ok_or_else(corrupt)?), until) = epoch;

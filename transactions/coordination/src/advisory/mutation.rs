@@ -11,6 +11,7 @@ pub enum Mutation {
     ResubmitAbandoned,
     // K2
     TryOnStaleRows,
+    IgnorePendingRelease,
     ForgetUnknownChange,
     // K4
     IgnoreChanges,
@@ -19,6 +20,7 @@ pub enum Mutation {
     // K5
     SkipGrantKey,
     CommitWithoutLease,
+    IgnorePendingRevocation,
 }
 
 thread_local! {

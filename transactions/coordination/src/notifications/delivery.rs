@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use commit::pending_reads::range_of_prefix;
 use limits::shared::{Mutex, RwLock};
 use protocol::Timestamp;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
@@ -23,7 +24,7 @@ const PENDING_BYTES_MAX: usize = 256 << 20;
 const CLOCK_ERROR_NANOS: u64 = 10_000_000_000;
 /// The pause after a wait for storage has failed, because the node is overloaded or stopping.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long a COMMIT waits for the clock, so that its session gets its own notifications with the reply.
+/// How long a COMMIT waits so that its session gets notifications with the reply.
 const OWN_DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The commits whose notifications are not in the mailboxes yet.
@@ -143,17 +144,31 @@ impl Notifications {
         }
     }
 
-    /// Whether [`Notifications::deliver_after_commit`] may have something to do.
+    /// Whether any commit's notifications have arrived and are not in the mailboxes yet.
     pub fn has_pending(&self) -> bool {
         self.has_pending.load(Ordering::SeqCst)
     }
 
-    /// Delivers at once what a session has committed at `tau`, so that the notifications precede the reply
-    /// as in PostgreSQL. They are delivered without this call too.
-    pub async fn deliver_after_commit(&self, host: &dyn Host, process_id: i32, tau: Timestamp) {
+    /// Delivers at once the notifications of a transaction's `snapshot`, and those that its session has
+    /// committed at `tau`, so that they precede the reply as in PostgreSQL. They are delivered without this
+    /// call too.
+    pub async fn deliver_after_commit(
+        &self,
+        host: &dyn Host,
+        process_id: i32,
+        snapshot: Timestamp,
+        tau: Timestamp,
+    ) {
         if self.is_listening(process_id) {
-            let past = host.committer().wait_until_past(tau);
-            let _ = tokio::time::timeout(OWN_DELIVERY_TIMEOUT, past).await;
+            let deliverable = async {
+                let keys = || vec![range_of_prefix(&stored::key_prefix())];
+                let applied = host.committer().wait_for_keys(snapshot, keys).await;
+                if self.has_pending() {
+                    host.committer().wait_until_past(tau).await;
+                }
+                applied
+            };
+            let _ = tokio::time::timeout(OWN_DELIVERY_TIMEOUT, deliverable).await;
         }
         self.deliver(host);
     }

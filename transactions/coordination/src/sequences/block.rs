@@ -138,10 +138,10 @@ impl Block {
         Ok(is_valid)
     }
 
-    /// Whether no node had reserved a later block by `tau`, nor by the watermark.
-    pub fn is_newest(&self, host: &dyn Host, oid: Oid, tau: Timestamp) -> SqlResult<bool> {
+    /// Whether no node had reserved a later block by the watermark.
+    pub fn is_newest(&self, host: &dyn Host, oid: Oid) -> SqlResult<bool> {
         let storage = &**host.storage();
-        Ok(self.stored == Stored::read(storage, oid, tau.max(storage.watermark()))?)
+        Ok(self.stored == Stored::read(storage, oid, storage.watermark())?)
     }
 
     pub fn next_size(&self) -> i64 {

@@ -1,5 +1,6 @@
 //! The blocks of a node, and the reservation of a new one.
 //!
+//! Rows are read at the watermark, after a wait for the writes of the caller's snapshot that matter to it.
 //! Every future here may be dropped at any wait. A reservation that it has submitted then becomes a gap.
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use types::{Oid, SqlResult};
 use super::block::{Block, BlockPosition, LARGEST_BLOCK, SMALLEST_BLOCK, ValueRange, size_for};
 use super::counter::{Counter, limit_error, reserve};
 use super::refill::Reserved;
-use super::rows::Stored;
+use super::rows::{self, Stored};
 use super::{Host, Mutation, Sequence};
 
 /// How long a report of `last_value` waits for a running refill.
@@ -38,36 +39,47 @@ impl Blocks {
         self.existing(oid).unwrap_or_else(|| self.slots.write().entry(oid).or_default().clone())
     }
 
-    /// Allocates at least one and at most `wanted` consecutive values.
+    /// Allocates at least one and at most `wanted` consecutive values, which follow every `setval` of
+    /// `snapshot`.
     pub async fn next_values(
         &self,
         host: &dyn Host,
         sequence: Sequence<'_>,
         wanted: i64,
+        snapshot: Timestamp,
     ) -> SqlResult<ValueRange> {
+        if !Mutation::IgnorePendingEpoch.is_active() {
+            let epoch = || vec![rows::range_of_epoch(sequence.oid)];
+            host.committer().wait_for_keys(snapshot, epoch).await?;
+        }
         let slot = self.slot(sequence.oid);
         let mut held = slot.lock().await;
         take(host, &mut held, sequence, wanted).await
     }
 
-    /// Like [`Blocks::next_values`], but from a block that is no older than the newest one at `tau`.
+    /// Like [`Blocks::next_values`], but from a block that is no older than the newest one of `snapshot`.
     pub(super) async fn newest_values(
         &self,
         host: &dyn Host,
         sequence: Sequence<'_>,
         wanted: i64,
-        tau: Timestamp,
+        snapshot: Timestamp,
     ) -> SqlResult<ValueRange> {
+        let keys = || match Mutation::IgnorePendingReservation.is_active() {
+            true => vec![rows::range_of_epoch(sequence.oid)],
+            false => vec![rows::range(sequence.oid)],
+        };
+        host.committer().wait_for_keys(snapshot, keys).await?;
         let slot = self.slot(sequence.oid);
         let mut held = slot.lock().await;
         if let Some(block) = &mut *held
-            && !block.is_newest(host, sequence.oid, tau)?
+            && !block.is_newest(host, sequence.oid)?
             && !Mutation::ServeOlderBlock.is_active()
         {
             // The later block may be this node's own refill.
             block.wait_for_refill().await;
             block.skip_to_refill();
-            if !block.is_newest(host, sequence.oid, tau)? {
+            if !block.is_newest(host, sequence.oid)? {
                 *held = None;
             }
         }
@@ -138,7 +150,7 @@ async fn take(
             let needs_more = block.unused_count() == 0
                 || block.unused_count() < wanted
                     && host.others_commit()
-                    && block.is_newest(host, sequence.oid, Timestamp::ZERO)?;
+                    && block.is_newest(host, sequence.oid)?;
             if !needs_more {
                 return Ok(block.take(host, sequence, wanted));
             }
@@ -173,7 +185,7 @@ async fn reserve_block(
         let (first, count, counter) = reserve(from, &definition, size.max(definition.cache))
             .ok_or_else(|| limit_error(&definition, name))?;
         let stored = stored.advanced_to(counter);
-        Ok((stored.update(oid), Reserved { stored, first, count }))
+        Ok((stored.reservation(oid), Reserved { stored, first, count }))
     };
     host.committer().run_internal_transaction(make).await
 }

@@ -92,6 +92,8 @@ pub enum Mutation {
     ServeOlderBlock,
     ServeWithoutSnapshot,
     KeepValuesAcrossLock,
+    IgnorePendingEpoch,
+    IgnorePendingReservation,
 }
 
 thread_local! {

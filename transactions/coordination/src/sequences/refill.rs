@@ -47,7 +47,7 @@ pub fn start(
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
             };
             let stored = stored.advanced_to(counter);
-            Ok((stored.update(oid), Reserved { stored, first, count }))
+            Ok((stored.reservation(oid), Reserved { stored, first, count }))
         };
         match committer.run_internal_transaction(make).await {
             // The send fails only if the block was discarded in the meantime.

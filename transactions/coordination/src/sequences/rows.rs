@@ -1,14 +1,14 @@
 //! The keys of a sequence, and which of its writers conflict.
 //!
-//! The last two columns give the conflict class with which each operation writes the key. A
+//! The last three columns give the conflict class with which each operation writes the key. A
 //! *reservation* takes a block of values for one node. The *epoch* changes with every `setval` and
 //! `RESTART`. The *fence* is a key without a row, which exists only to cause conflicts.
 //!
-//! | key | value | reservation, `setval` | `RESTART`, `DROP` |
-//! | --- | --- | --- | --- |
-//! | counter | [`Counter`] | exclusive | unchecked |
-//! | epoch | random bytes; absent until first set | unchecked; the counter's check covers it | unchecked |
-//! | fence | none | read | exclusive |
+//! | key | value | reservation | `setval` | `RESTART`, `DROP` |
+//! | --- | --- | --- | --- | --- |
+//! | counter | [`Counter`] | exclusive | exclusive | unchecked |
+//! | epoch | random bytes; absent until first set | not written | unchecked; the counter's check covers it | unchecked |
+//! | fence | none | read | read | exclusive |
 //!
 //! DDL overwrites the counter without reading it, so earlier reservations must not abort the DDL.
 //! That includes reservations made by the DDL's own transaction. The fence aborts a reservation
@@ -16,6 +16,8 @@
 
 use bytes::Bytes;
 use commit::errors;
+use commit::pending_reads::range_of_prefix;
+use commit::uncertain_reads::KeyRange;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Write};
@@ -41,6 +43,15 @@ pub fn key(sequence: Oid) -> Bytes {
 
 fn suffixed(sequence: Oid, suffix: u8) -> Bytes {
     [&key(sequence)[..], &[suffix]].concat().into()
+}
+
+/// All keys of a sequence.
+pub(super) fn range(sequence: Oid) -> KeyRange {
+    range_of_prefix(&key(sequence))
+}
+
+pub(super) fn range_of_epoch(sequence: Oid) -> KeyRange {
+    range_of_prefix(&suffixed(sequence, EPOCH))
 }
 
 /// The writes that remove the counter of an earlier sequence with this OID, and invalidate its blocks.
@@ -98,8 +109,15 @@ impl Stored {
         Ok(storage.get(&suffixed(sequence, EPOCH), tau).map_err(errors::from_read)? == self.epoch)
     }
 
-    /// The writes that store this sequence state when a block of values is reserved or `setval` is
-    /// called.
+    /// The writes of a reservation. They leave out the unchanged epoch, for whose pending writes
+    /// every `nextval` waits.
+    pub(super) fn reservation(&self, sequence: Oid) -> Vec<Write> {
+        let (mut writes, epoch) = (self.update(sequence), suffixed(sequence, EPOCH));
+        writes.retain(|write| write.key != epoch);
+        writes
+    }
+
+    /// The writes that store this sequence state outside DDL.
     pub fn update(&self, sequence: Oid) -> Vec<Write> {
         let is_checked = !Mutation::ReserveWithoutConflict.is_active();
         self.writes(sequence, is_checked.then_some(ConflictClass::Exclusive), ConflictClass::Read)

@@ -1,5 +1,5 @@
 //! Commits from a distant voter shorten the timestamp lead. The leader's reads still see them at once, and
-//! wait for no write of another row.
+//! wait for no write of another row. Sequences, outcomes, notifications and advisory locks are such rows.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tests::Options;
 use tests::regions::Regions;
 use tests::server::metric;
 use tests::wait::poll;
-use tests::wire::values;
+use tests::wire::{shape, values};
 
 const SCHEMA: &str = "create table t (id int primary key, n int); create index on t (n);
                       insert into t values (1, 0), (2, 0)";
@@ -75,4 +75,91 @@ fn distant_commits_shorten_the_lead_and_the_leader_waits_only_for_what_it_reads(
         (of_both_shards / 2.0 < ROUND_TRIP.as_secs_f64() * 0.9).then_some(())
     });
     assert!(is_short.is_some(), "the lead is still a round trip");
+}
+
+/// A distant write of a system row, and a read on the leader that must see it. `$` stands for a new number,
+/// and `?` for the result of the write.
+const SYSTEM_ROWS: [(&str, &str); 8] = [
+    (
+        "select nextval('s') from generate_series(1, 10000) offset 9999",
+        "select last_value >= ? from s",
+    ),
+    (
+        "select nextval('s') from generate_series(1, 10000) offset 9999",
+        "select last_value >= ? from pg_sequences",
+    ),
+    ("select setval('s', $ * 1000000::int8)", "select nextval('s') > ?"),
+    ("select txid_current()", "select txid_status(?) = 'committed'"),
+    (
+        "select pg_advisory_lock($)",
+        "select count(*) = 1 from pg_locks where objid = $ and locktype = 'advisory'",
+    ),
+    ("select pg_advisory_lock($)", "select not pg_try_advisory_lock($)"),
+    ("select pg_advisory_lock($), pg_advisory_unlock($)", "select pg_try_advisory_xact_lock($)"),
+    (
+        "select pg_advisory_xact_lock($); update t set n = $ where id = 2",
+        "select pg_try_advisory_xact_lock($)",
+    ),
+];
+
+fn with_system_rows(arguments: &[&str]) -> Regions {
+    let (options, schema) =
+        (Options::adjudicators(2).with(arguments), format!("{SCHEMA}; create sequence s"));
+    let regions = Regions::apart(&["east", "west", "south"], options, &schema);
+    regions.spread(ROUND_TRIP);
+    regions
+}
+
+/// Checks: K2, L1
+#[test]
+fn leader_sees_distant_sequences_outcomes_and_advisory_locks_with_either_lead() {
+    for arguments in [&[][..], &["--disable-shortcuts=short_lead"]] {
+        let regions = with_system_rows(arguments);
+        let (mut near, mut far) =
+            (regions.session(0, "optimistic"), regions.session(1, "optimistic"));
+        for (n, (write, read)) in (1..).zip(SYSTEM_ROWS.iter().cycle().take(2 * SYSTEM_ROWS.len()))
+        {
+            far.run("update t set n = n + 1 where id = 1");
+            let written = values(&far.run(&write.replace('$', &n.to_string()))).concat();
+            let read = read.replace('$', &n.to_string()).replace('?', &written);
+            assert_eq!(values(&near.run(&read)), ["t"], "{read} with {arguments:?}");
+        }
+    }
+}
+
+#[test]
+fn snapshots_pass_pending_sequences_outcomes_notifications_and_advisory_locks() {
+    let regions = with_system_rows(&[]);
+    let waits =
+        || metric(&regions.nodes[0], "quorate_pending_write_waits_total").unwrap_or_default();
+    let (mut near, mut far) = (regions.session(0, "optimistic"), regions.session(1, "optimistic"));
+    near.run("select nextval('s')");
+
+    // Each commit also writes row 1. If the read of that row waits, the commit was still pending after
+    // the statement before it, whose snapshot therefore has not waited.
+    for call in [
+        "nextval('s') from generate_series(1, 10000)",
+        "txid_current()",
+        "pg_notify('jobs', '')",
+        "pg_advisory_xact_lock(1)",
+    ] {
+        let passes = poll(LIMIT, || {
+            far.run(&format!("select {call}; update t set n = n + 1 where id = 1"));
+            let before = waits();
+            near.run("select n, nextval('s') from t where id = 2");
+            let between = waits();
+            near.run("select n from t where id = 1");
+            (between == before && waits() > between).then_some(())
+        });
+        assert!(passes.is_some(), "a snapshot waits for {call}");
+    }
+
+    near.run("listen jobs");
+    let is_delivered = poll(LIMIT, || {
+        let before = waits();
+        far.run("notify jobs; update t set n = n + 1 where id = 1");
+        let is_notified = shape(&near.run("select from t where id = 2")).contains('A');
+        (is_notified && waits() > before).then_some(())
+    });
+    assert!(is_delivered.is_some(), "a listener does not wait for a pending notification");
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
 use commit::Committer;
 use coordination::lock_rows::{Host, LockChanges, LockIndex};
@@ -46,11 +45,12 @@ impl SimulatedHost {
         })
     }
 
-    /// Stops the background tasks and the caller for `time`, as if their threads got no CPU.
-    pub fn freeze(&self, time: Duration) {
+    /// Stops the background tasks and the caller until `thaw`, as if their threads got no CPU.
+    pub fn freeze<T>(&self, thaw: impl Future<Output = T>) -> T {
         self.frozen.lock().get_or_insert_default();
-        block_on(tokio::time::sleep(time));
+        let output = block_on(thaw);
         self.frozen.lock().take().into_iter().flatten().for_each(Waker::wake);
+        output
     }
 }
 

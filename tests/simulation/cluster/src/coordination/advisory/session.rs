@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::pending_reads::range_of_prefix;
+use commit::uncertain_reads::UncertainReads;
 use commit::{CommitFailure, SessionCommit, new_commit_id, request_at};
 use coordination::advisory::{
     Acquisition, ClusterLocks, LockHorizon, LockName, Requester, is_fence,
@@ -13,6 +15,7 @@ use coordination::lock_rows::Host;
 use futures::future::LocalBoxFuture;
 use locks::advisory::{Mode, Scope};
 use parking_lot::Mutex;
+use protocol::key::{LOCK_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{CommitRequest, Refusal, Write};
 use protocol::{TableId, Timestamp};
 use simulation_core::random::Random;
@@ -30,6 +33,8 @@ use crate::node::Setup;
 const GUARDED: TableId = TableId(4_300);
 /// The number of locks that the sessions compete for. Each higher number is used once.
 const CONTENDED_LOCKS: u32 = 3;
+/// Long enough for a waiter to revoke the lease of the frozen node.
+const FREEZE: Duration = LEASE.saturating_add(Duration::from_millis(1_500));
 
 pub struct Session {
     pub setup: Setup,
@@ -165,9 +170,8 @@ impl Session {
     }
 
     fn transact(&mut self) {
-        let Ok(snapshot) = block_on(self.host.committer().fresh_snapshot(Timestamp::ZERO)) else {
-            return;
-        };
+        let fresh = self.host.committer().fresh_snapshot_above_watermark(Timestamp::ZERO);
+        let Ok(snapshot) = block_on(fresh) else { return };
         let (mut open, is_private) = (Open::default(), self.random.per_mille(300));
         let count = if !is_private && self.random.per_mille(600) { 2 } else { 1 };
         let has_all = (0..count).all(|_| {
@@ -255,12 +259,21 @@ impl Session {
         if written.is_empty() || self.random.per_mille(150) {
             return;
         }
-        let freezes = self.setup.plan.seed % 3 == 1
-            && written[0] < CONTENDED_LOCKS
-            && self.random.per_mille(200)
-            && !std::mem::replace(&mut self.record.lock().has_frozen, true);
-        if freezes {
-            self.host.freeze(LEASE + Duration::from_millis(1_500));
+        let (has_short_lead, seed) = (self.setup.plan.has_short_lead(), self.setup.plan.seed);
+        let freezes = written[0] < CONTENDED_LOCKS
+            && match has_short_lead {
+                true => seed % 3 != 2 && self.reads_above_watermark(),
+                false => {
+                    seed % 3 == 1
+                        && self.random.per_mille(200)
+                        && !std::mem::replace(&mut self.record.lock().has_frozen, true)
+                }
+            };
+        if freezes && has_short_lead {
+            let revoked = self.host.freeze(async { timeout(FREEZE, self.revocation()).await });
+            snapshot = revoked.map_or(snapshot, |later| later.max(snapshot));
+        } else if freezes {
+            self.host.freeze(sleep(FREEZE));
             // Under READ COMMITTED, the snapshot moves past the revocation.
             if self.random.per_mille(700) {
                 let fresh = block_on(self.host.committer().fresh_snapshot(snapshot));
@@ -279,6 +292,31 @@ impl Session {
             class: None,
         };
         self.commit(request_at(id, snapshot, Vec::from_iter(written.iter().map(write))));
+    }
+
+    fn reads_above_watermark(&self) -> bool {
+        let reads = UncertainReads::default();
+        let fresh = self.host.committer().fresh_snapshot_for(Timestamp::ZERO, Some(&reads));
+        block_on(fresh).is_ok_and(|snapshot| snapshot > self.watermark())
+    }
+
+    /// Returns a snapshot that includes a write of the node's lease which storage has not applied.
+    async fn revocation(&self) -> Timestamp {
+        let (node, reads) = (self.host.node(), UncertainReads::default());
+        let key = [&prefix(LOCK_TABLE, PRIMARY_INDEX)[..], &[0], &node.number().to_be_bytes()];
+        let lease = [range_of_prefix(&key.concat())];
+        // A renewal may have been under way when the node froze.
+        sleep(Duration::from_secs(1)).await;
+        loop {
+            sleep(Duration::from_millis(5)).await;
+            let fresh = self.host.committer().fresh_snapshot_for(Timestamp::ZERO, Some(&reads));
+            let Ok(snapshot) = fresh.await else { continue };
+            let pending = self.watermark().next()..snapshot;
+            if pending.contains(&node.last_pending_write(&lease, (pending.start, snapshot))) {
+                self.setup.trace.mark("advisory: a snapshot includes a pending revocation");
+                return snapshot;
+            }
+        }
     }
 
     /// The COMMIT may be interrupted. A child process then submits it again after the release.
@@ -349,7 +387,9 @@ fn submit(
     mut request: CommitRequest,
 ) -> Result<Timestamp, CommitFailure> {
     let (id, locks) = (request.id, locks.clone());
-    if let Some(terms) = locks.commit_terms(host, process_id, id).map_err(CommitFailure::Refused)? {
+    if let Some(terms) =
+        locks.commit_terms(host, process_id, &request).map_err(CommitFailure::Refused)?
+    {
         terms.releases.iter().for_each(|release| request.writes.insert(release));
         request.checks.extend(terms.checks);
     }

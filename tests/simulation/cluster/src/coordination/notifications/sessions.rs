@@ -67,14 +67,14 @@ impl Client {
             stored::encode(channel, &format!("{number} {place}{padding}"))
         };
         let encoded: Vec<_> = channels.into_iter().enumerate().map(encode).collect();
-        let snapshot = block_on(committer.fresh_snapshot(INITIAL_COMMIT)).ok()?;
+        let snapshot = block_on(committer.fresh_snapshot_above_watermark(INITIAL_COMMIT)).ok()?;
         let now = self.node.clock().now().latest;
         let sender = Sender { transaction: new_commit_id(now), process_id: 0, database: DATABASE };
         let id = (u128::from(now.0) << 64 | u128::from(number)).to_be_bytes();
         let writes = stored::writes(version, id, sender, &encoded);
         let committing = committer.commit_visibly(request_at(sender.transaction, snapshot, writes));
         let tau = block_on(timeout(COMMIT_TIMEOUT, committing)).ok()?.ok()?;
-        block_on(self.notifications.deliver_after_commit(&*self.node, 0, tau));
+        block_on(self.notifications.deliver_after_commit(&*self.node, 0, snapshot, tau));
         if version == ROW_VERSION {
             self.node.trace.mark(ROW_STORED);
         }

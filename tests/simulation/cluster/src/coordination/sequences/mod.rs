@@ -67,6 +67,12 @@ const BUGS: &[Bug] = &[
     bug("fetched sequence values outlive a lock", "sequences:calm", UNORDERED, || {
         Mutation::KeepValuesAcrossLock.inject();
     }),
+    bug("nextval does not wait for a pending setval", "sequences:distant", OUTDATED, || {
+        Mutation::IgnorePendingEpoch.inject();
+    }),
+    bug("an allocator ignores a pending reservation", "sequences:distant", UNORDERED, || {
+        Mutation::IgnorePendingReservation.inject();
+    }),
 ];
 
 const REPEATED: &str = "Sequence value repeated";
@@ -94,8 +100,8 @@ struct Record {
     drawn: Vec<Call>,
     set: Vec<Call>,
     last_era: i64,
-    /// The node that has just drawn ordered values, if its client goes on at once on another node.
-    moves_from: Option<u64>,
+    /// The node that has just used a sequence, if its client goes on with it at once on another node.
+    moves_from: Option<(u64, Oid)>,
     /// The generation of both definitions, which ALTER SEQUENCE increments.
     generation: u64,
     /// The nodes that have drawn from both sequences after the last fault.

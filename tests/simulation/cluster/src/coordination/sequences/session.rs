@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use commit::uncertain_reads::UncertainReads;
 use coordination::sequences::ordered::{self, OrderedRequest, ValuesRequest};
 use coordination::sequences::{Definition, Draw, Draws, FetchedValues, Sequence};
 use parking_lot::Mutex;
@@ -74,16 +75,17 @@ impl Session {
     }
 
     fn snapshot(&self) -> SqlResult<Timestamp> {
-        block_on(self.sequences.node.committer.fresh_snapshot(INITIAL_COMMIT))
+        let reads = self.setup.plan.has_short_lead().then(UncertainReads::default);
+        block_on(self.sequences.node.committer.fresh_snapshot_for(INITIAL_COMMIT, reads.as_ref()))
     }
 
     /// Draws some values at once and gives back the rest, as a query processor process does.
     fn draw_plain(&mut self) -> SqlResult<()> {
         let (began, millis, wanted) =
             (self.true_time(), self.any_timeout(), self.random.between(1, 12));
-        self.snapshot()?;
+        let snapshot = self.snapshot()?;
         let (host, sequence) = (self.sequences.clone(), self.sequence(PLAIN));
-        let drawing = host.blocks.next_values(&*host, sequence, wanted as i64);
+        let drawing = host.blocks.next_values(&*host, sequence, wanted as i64, snapshot);
         let mut values = within(&self.setup, millis, drawing)?;
         while !values.is_empty() && self.random.per_mille(800) {
             let call = self.call(PLAIN, values.take_one(), began);
@@ -120,7 +122,8 @@ impl Session {
             let call = self.call(ORDERED, value, began);
             self.record.lock().drawn.push(call);
         }
-        self.record.lock().moves_from = self.random.per_mille(600).then_some(self.setup.node);
+        self.record.lock().moves_from =
+            self.random.per_mille(600).then_some((self.setup.node, ORDERED));
         Ok(())
     }
 
@@ -136,28 +139,35 @@ impl Session {
         self.setup.trace.mark(SET);
         let call = self.call(oid, value, began);
         self.record.lock().set.push(call);
+        // The leader may not have applied the commit yet.
+        if self.setup.plan.has_short_lead() {
+            self.record.lock().moves_from = Some((self.setup.node, oid));
+        }
         Ok(())
     }
 
-    /// Pauses. Returns `true` early if a client comes from another node.
-    fn wait_for_client(&mut self) -> bool {
-        (0..self.random.between(1, 120)).any(|_| {
+    /// Pauses. If a client comes from another node, returns its sequence early.
+    fn wait_for_client(&mut self) -> Option<Oid> {
+        (0..self.random.between(1, 120)).find_map(|_| {
             block_on(sleep(Duration::from_millis(5)));
-            self.record.lock().moves_from.take_if(|node| *node != self.setup.node).is_some()
+            let moved = self.record.lock().moves_from.take_if(|(node, _)| *node != self.setup.node);
+            moved.map(|(_, sequence)| sequence)
         })
     }
 
     pub fn run(&mut self) {
         loop {
-            let has_client = self.wait_for_client();
+            let client = self.wait_for_client();
             match self.setup.stage() {
                 Stage::Forming => continue,
                 Stage::Running => {}
                 Stage::Ending | Stage::Auditing => return,
             }
             let _failed = match self.random.below(100) {
-                _ if has_client => self.draw_ordered(),
+                _ if client == Some(PLAIN) => self.draw_plain(),
+                _ if client == Some(ORDERED) => self.draw_ordered(),
                 0..=1 => self.set(),
+                90.. if self.setup.plan.has_short_lead() => self.set(),
                 2 => {
                     self.record.lock().generation += 1;
                     Ok(())
