@@ -25,7 +25,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
-use crate::pending_writes::PendingWrites;
 use crate::published::Published;
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::routed_commit::{InDoubtCommit, RoutedCommit};
@@ -273,14 +272,6 @@ impl Cluster {
     /// How often [`Cluster::last_pending_write`] has found a listed commit.
     pub(crate) fn pending_waits(&self) -> u64 {
         self.router.pending_waits.load(Ordering::Relaxed)
-    }
-
-    /// How many of the commits that the shards have listed wrote a system row.
-    pub(crate) fn system_commits(&self) -> u64 {
-        let count = |shard: &LocalShard| {
-            shard.published.pending.read().as_ref().map_or(0, PendingWrites::system_commits)
-        };
-        self.router.shards.iter().map(count).sum()
     }
 
     /// Handles an RPC from another node. A request for a shard that this node does not lead has no

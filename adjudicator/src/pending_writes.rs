@@ -16,7 +16,6 @@ use bytes::Bytes;
 use protocol::Timestamp;
 use protocol::adjudication::PushedClosedTimestamp;
 use protocol::journal::JournalEntry;
-use protocol::key::SystemIndex;
 use protocol::recent_writes::RecentWrites;
 
 pub(crate) struct PendingWrites {
@@ -24,8 +23,6 @@ pub(crate) struct PendingWrites {
     /// The highest commit timestamp that is listed, or the lower bound.
     last_appended: Timestamp,
     complete_up_to: Timestamp,
-    /// How many of the listed commits wrote a system row. Every snapshot waits for those.
-    system_commits: u64,
 }
 
 impl PendingWrites {
@@ -34,18 +31,14 @@ impl PendingWrites {
             writes: RecentWrites::listing_after(highest_used),
             last_appended: highest_used,
             complete_up_to: Timestamp::ZERO,
-            system_commits: 0,
         }
     }
 
     pub fn note_append(&mut self, entry: &JournalEntry) {
         let JournalEntry::Transactions(all) = entry else { return };
-        let lock_log = SystemIndex::LockLog.prefix();
         for one in all {
             self.writes.note(one);
             self.last_appended = self.last_appended.max(one.tau_commit);
-            let is_system = one.writes.system_writes().any(|write| write.key != &lock_log[..]);
-            self.system_commits += u64::from(is_system);
         }
     }
 
@@ -56,10 +49,6 @@ impl PendingWrites {
             false => pushed.closed.up_to.min(self.last_appended),
         };
         self.complete_up_to = self.complete_up_to.max(up_to);
-    }
-
-    pub fn system_commits(&self) -> u64 {
-        self.system_commits
     }
 
     /// An upper bound on the last commit in `from..=up_to` that writes a key of `ranges`, durable or not.
@@ -79,7 +68,6 @@ impl PendingWrites {
 mod tests {
     use protocol::adjudication::ClosedTimestamp;
     use protocol::journal::Position;
-    use protocol::key::{SEQUENCE_TABLE, prefix};
     use protocol::transaction::{DecidedTransaction, DecidedWrite};
     use protocol::{JournalId, TransactionId};
 
@@ -119,15 +107,5 @@ mod tests {
         pending.note_append(&entry(40, b"bbbbbb"));
         pending.note_closed(&closed(60, 40));
         assert_eq!([60, 61].map(|tau| last_write_of_a(&pending, tau)), [20, 61]);
-    }
-
-    #[test]
-    fn lock_log_does_not_count_as_a_system_row() {
-        let mut pending = PendingWrites::after(Timestamp::ZERO);
-        pending.note_append(&entry(1, &SystemIndex::LockLog.prefix()));
-        pending.note_append(&entry(2, b"aaaaaa"));
-        assert_eq!(pending.system_commits(), 0);
-        pending.note_append(&entry(3, &prefix(SEQUENCE_TABLE, 1)));
-        assert_eq!(pending.system_commits(), 1);
     }
 }

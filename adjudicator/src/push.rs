@@ -296,9 +296,7 @@ impl ClosedTimestampPusher {
             (readers.active_nodes(now_ms), readers.clone())
         };
         if let Some(condition) = self.may_shorten_lead.get() {
-            let system_commits = self.cluster.system_commits();
             let mut lead = self.short_lead.lock();
-            lead.note_system_commits(now_ms, system_commits);
             lead.note_waits(now_ms, self.cluster.pending_waits());
             let mode = lead.mode(now_ms, || readers.longest_delay().is_some() && condition(&nodes));
             readers.set_mode(mode);

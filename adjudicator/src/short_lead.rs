@@ -8,23 +8,15 @@
 //! | --- | --- |
 //! | no other node has committed user rows lately | normal: nobody would gain |
 //! | the reads of some node would always wait | normal |
-//! | commits often write system rows, for which every snapshot waits | normal |
-//! | the leader's reads wait much more often than other nodes commit | normal |
+//! | the leader's snapshots and reads wait much more often than other nodes commit | normal |
 //! | otherwise | short |
 //!
 //! Only latency depends on this choice.
-
-use std::collections::VecDeque;
 
 /// The lead stays short for this long after a commit from another node.
 const SHORT_MS: u64 = 10_000;
 /// Writes are listed for this much longer, until the commits with a short lead have been applied.
 const LISTED_MS: u64 = 2_000;
-/// Commits of system rows are frequent if this many pushes within `FREQUENT_MS` find a new one.
-const FREQUENT_COMMITS: usize = 3;
-const FREQUENT_MS: u64 = 1_000;
-/// Frequent commits of system rows keep the lead normal for this long.
-const SUSPENDED_MS: u64 = 2_000;
 /// The waits of the leader's reads are compared with the remote commits over periods of this length. A
 /// commit gains about twice as much time as a wait loses.
 const PERIOD_MS: u64 = 1_000;
@@ -32,8 +24,9 @@ const WAITS_PER_COMMIT_MAX: u64 = 2;
 /// This many waits in a period are always accepted.
 const FREE_WAITS: u64 = 8;
 /// More waits keep the lead normal for this long. They end with the short lead, so only a new trial shows
-/// whether they would return.
-const RETRY_MS: u64 = 30_000;
+/// whether they would return. The time doubles if they do, within the maximum.
+const RETRY_MS_MIN: u64 = 2_000;
+const RETRY_MS_MAX: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeadMode {
@@ -51,9 +44,8 @@ pub struct ShortLead {
     wanted_until: u64,
     listed_until: u64,
     suspended_until: u64,
-    system_commits: u64,
-    /// The last times at which `system_commits` has risen.
-    system_times: VecDeque<u64>,
+    /// The length of the last suspension.
+    retry_ms: u64,
     period_ends: u64,
     commits_in_period: u64,
     waits_before_period: u64,
@@ -71,23 +63,14 @@ impl ShortLead {
             return;
         }
         let waits = count.saturating_sub(std::mem::replace(&mut self.waits_before_period, count));
-        if waits > FREE_WAITS + WAITS_PER_COMMIT_MAX * std::mem::take(&mut self.commits_in_period) {
-            self.suspended_until = now + RETRY_MS;
+        let commits = std::mem::take(&mut self.commits_in_period);
+        if waits > FREE_WAITS + WAITS_PER_COMMIT_MAX * commits && now >= self.suspended_until {
+            let has_returned = now < self.suspended_until + RETRY_MS_MAX;
+            let doubled = if has_returned { 2 * self.retry_ms } else { 0 };
+            self.retry_ms = doubled.clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+            self.suspended_until = now + self.retry_ms;
         }
         self.period_ends = now + PERIOD_MS;
-    }
-
-    /// Takes the number of listed commits that have written system rows.
-    pub fn note_system_commits(&mut self, now: u64, count: u64) {
-        if count <= std::mem::replace(&mut self.system_commits, count) {
-            return;
-        }
-        self.system_times.push_back(now);
-        if self.system_times.len() == FREQUENT_COMMITS
-            && self.system_times.pop_front().is_some_and(|first| now < first + FREQUENT_MS)
-        {
-            self.suspended_until = self.suspended_until.max(now + SUSPENDED_MS);
-        }
     }
 
     /// `is_possible` tells whether every reading node can do with a short lead.
@@ -128,20 +111,25 @@ mod tests {
         assert_eq!(lead.mode(PERIOD_MS, || true), LeadMode::Short);
         lead.note_waits(2 * PERIOD_MS, 40);
         assert_eq!(lead.mode(2 * PERIOD_MS, || true), LeadMode::Listing);
-        lead.note_remote_commit(RETRY_MS);
-        assert_eq!(lead.mode(2 * PERIOD_MS + RETRY_MS, || true), LeadMode::Short);
+        assert_eq!(lead.mode(2 * PERIOD_MS + RETRY_MS_MIN, || true), LeadMode::Short);
     }
 
     #[test]
-    fn only_frequent_commits_of_system_rows_suspend_the_short_lead() {
-        let mut lead = ShortLead::default();
-        lead.note_remote_commit(0);
-        for (now, count) in [(0, 1), (600, 9), (700, 9), (1_200, 10), (1_300, 0)] {
-            lead.note_system_commits(now, count);
-            assert_eq!(lead.mode(now, || true), LeadMode::Short, "at {now}");
-        }
-        lead.note_system_commits(1_400, 1);
-        assert_eq!(lead.mode(1_400, || true), LeadMode::Listing);
-        assert_eq!(lead.mode(1_400 + SUSPENDED_MS, || true), LeadMode::Short);
+    fn suspension_grows_only_while_the_waits_return() {
+        let (mut lead, mut now, mut waits) = (ShortLead::default(), 0, 0);
+        let mut suspension_after = |calm_ms: u64| {
+            (now, waits) = (now + calm_ms, waits + 100);
+            lead.note_waits(now, waits);
+            let began = now;
+            loop {
+                lead.note_remote_commit(now);
+                if lead.mode(now, || true) == LeadMode::Short {
+                    return (now - began) / 1_000;
+                }
+                now += PERIOD_MS;
+            }
+        };
+        assert_eq!([PERIOD_MS; 6].map(&mut suspension_after), [2, 4, 8, 16, 30, 30]);
+        assert_eq!(suspension_after(RETRY_MS_MAX), 2);
     }
 }
