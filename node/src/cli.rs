@@ -5,6 +5,7 @@ pub mod address;
 mod compatibility_tests;
 pub mod config;
 mod endpoint;
+mod file_commands;
 mod import;
 mod manual;
 mod start_options;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use admin::cluster::{ClusterChange, NodeChange};
 use admin::local_node::LocalNode;
+use admin::node_options::NodeOptions;
 use admin::{backup, cert, check, restore, safe_to_stop, status};
 use clap::{Args, Parser, Subcommand};
 use data_directory::origin::Method;
@@ -55,6 +57,9 @@ enum Command {
     Status(StatusOptions),
     /// Verify storage files, indexes, constraints and the catalog of a running node.
     Check(check::CheckOptions),
+    /// Write one archive with every node's status, options, events, metrics and recent log. It has no
+    /// rows, constants or secrets.
+    SupportBundle(admin::support_bundle::SupportBundleOptions),
     /// Print the connection URL of the local node.
     Url(UrlOptions),
     /// Initialize a new cluster. Also works while a node started with --join is waiting on the
@@ -183,9 +188,9 @@ struct ConsistencyOptions {
 #[derive(Debug, Args)]
 struct StatusOptions {
     #[command(flatten)]
-    node: LocalNode,
-    /// HTTP address of the node; overrides --data-dir.
-    #[arg(long, value_name = "HOST:PORT")]
+    node: NodeOptions,
+    /// The earlier form of --server http://HOST:PORT. It overrides --data-dir and --server.
+    #[arg(long, hide = true, value_name = "HOST:PORT")]
     http_addr: Option<String>,
     /// Print JSON.
     #[arg(long)]
@@ -256,7 +261,7 @@ enum NodeCommand {
     /// Succeed if the cluster keeps its quorum without this node; otherwise exit with 4.
     SafeToStop(safe_to_stop::SafeToStopOptions),
     /// Free the disk space of deleted rows and expired versions on this node now.
-    Compact(admin::local_node::LocalNode),
+    Compact(NodeOptions),
     #[command(flatten)]
     Change(NodeChange),
 }
@@ -280,6 +285,9 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Bench(options) => run_bench(*options).await,
         Command::Consistency(options) => Box::pin(run_consistency(*options)).await,
         Command::Check(options) => check::run(options).await.map(|()| ExitCode::SUCCESS),
+        Command::SupportBundle(options) => {
+            admin::support_bundle::run(options).await.map(|()| ExitCode::SUCCESS)
+        }
         Command::Backup(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Restore(command) => command.run().await.map(|()| ExitCode::SUCCESS),
         Command::Clone(options) => {

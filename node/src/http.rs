@@ -5,6 +5,7 @@ pub mod audit;
 pub mod backup;
 pub mod check;
 pub mod cluster;
+pub mod commands;
 pub mod compaction;
 pub mod console;
 pub mod endpoints;
@@ -12,7 +13,10 @@ pub mod options;
 pub mod recovery;
 pub mod replication;
 mod status;
+pub mod support;
 pub mod token;
 pub mod transactions;
 
-pub use self::status::{DiskSamples, NodeStatus, Phase, install_metrics, resync_router, router};
+pub use self::status::{
+    DiskSamples, NodeStatus, Phase, install_metrics, render_metrics, resync_router, router,
+};

@@ -9,6 +9,7 @@
 //! | [`binary`] | checks other builds of the program, and watches the installed one |
 //! | [`protections`] | warns of the protections that are not in force |
 //! | [`events`] | commits the cluster's events to `sys.events` |
+//! | [`support`] | the node's part of a support bundle, without values and secrets |
 //! | `allocator` | mimalloc and its options |
 //! | [`metric_list`] | the names and meanings of all metrics |
 
@@ -24,6 +25,7 @@ mod protections;
 mod reference_tests;
 mod server;
 mod sql;
+mod support;
 
 use std::mem::ManuallyDrop;
 use std::process::ExitCode;

@@ -3,6 +3,10 @@
 use std::io::IsTerminal;
 
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+
+use crate::support::recent_log::RecentLog;
 
 /// Starts logging to standard error. `QUORATE_LOG` chooses levels, as in `info,journal=debug`.
 pub fn start(level: &str) {
@@ -24,8 +28,12 @@ pub fn start(level: &str) {
     let builder = tracing_subscriber::fmt().log_internal_errors(false);
     let builder = builder.with_env_filter(filter).with_writer(std::io::stderr);
     let started = match std::io::stderr().is_terminal() {
-        true => builder.with_ansi(std::env::var_os("NO_COLOR").is_none()).try_init(),
-        false => builder.json().try_init(),
+        true => builder
+            .with_ansi(std::env::var_os("NO_COLOR").is_none())
+            .finish()
+            .with(RecentLog)
+            .try_init(),
+        false => builder.json().finish().with(RecentLog).try_init(),
     };
     // Fails only if logging is already started, as in tests.
     drop(started);

@@ -41,8 +41,10 @@ use self::open_files::{FileBudget, LimitedListener};
 use self::serving::{Ended, SqlAddress, SqlListener, StopSignals, signals};
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
+use crate::http::commands::CommandCheck;
 use crate::http::{self, NodeStatus, Phase};
 use crate::logging;
+use crate::support::Reporter;
 
 /// A running node, with its storage, journals and other components opened.
 struct Server {
@@ -156,28 +158,25 @@ impl Server {
 
     /// Starts the HTTP routes. This happens before the node is ready, so that a node without a
     /// quorum can be inspected and recovered.
-    fn serve_http(&self, listener: LimitedListener, command_token: String) -> Result<(), Exit> {
-        let router = http::router(self.status.clone())
+    fn serve_http(&self, listener: LimitedListener) -> Result<(), Exit> {
+        let (status, command_token) = (&self.status, http::token::generate());
+        let options = self.options.redacted.clone();
+        let support = Arc::new(Reporter { status: status.clone(), options });
+        let (console, demo_route) =
+            http::console::start(support.clone(), &self.rpc, &self.options, command_token.clone());
+        let router = http::router(status.clone())
             .merge(self.checks.router())
-            .merge(http::compaction::router(self.status.clone(), command_token.clone()))
+            .merge(http::compaction::router(status.clone()))
             .merge(http::options::router(self.options.carried.clone()))
             .merge(http::transactions::router(self.sql_services.clone()))
-            .merge(http::backup::router(self.status.clone(), command_token.clone()))
-            .merge(http::replication::router(
-                self.status.replication.clone(),
-                command_token.clone(),
-            ))
-            .merge(http::recovery::router(
-                self.member.clone(),
-                self.recovery.clone(),
-                command_token.clone(),
-            ))
-            .merge(http::cluster::router(self.member.clone(), command_token.clone()));
-        let router =
-            http::audit::record_commands(router, self.audit.log.clone(), command_token.clone());
-        let router = http::endpoints::track(router);
-        let (status, token) = (self.status.clone(), command_token.clone());
-        http::console::serve(listener, router, status, &self.rpc, &self.options, token);
+            .merge(http::backup::router(status.clone()))
+            .merge(http::replication::router(status.replication.clone()))
+            .merge(http::recovery::router(self.member.clone(), self.recovery.clone()))
+            .merge(http::support::router(support))
+            .merge(http::cluster::router(self.member.clone()));
+        let (token, audit) = (command_token.clone(), self.audit.log.clone());
+        let router = CommandCheck { token, console: console.clone(), audit }.protect(router);
+        runtime::spawn(console.serve(listener, http::endpoints::track(router).merge(demo_route)));
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
         self.directory.publish(&Running {
             pid: std::process::id(),

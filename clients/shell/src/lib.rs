@@ -24,7 +24,7 @@ mod editor;
 mod input;
 mod interactive;
 mod line_source;
-mod password_command;
+pub mod password_command;
 mod render;
 mod report;
 mod response;

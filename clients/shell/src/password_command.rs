@@ -12,10 +12,10 @@ use tokio::process::Command;
 use crate::connection::ConnectError;
 
 /// Long enough for a person to approve a login in a browser.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 const MAXIMUM_BYTES: usize = 64 << 10;
 
-pub(crate) async fn run(command: &str, limit: Duration) -> Result<String, ConnectError> {
+pub async fn run(command: &str, limit: Duration) -> Result<String, ConnectError> {
     let printed = tokio::time::timeout(limit, output(command)).await;
     let printed = printed.unwrap_or_else(|_| Err(format!("it did not end within {limit:?}")));
     printed.and_then(|printed| only_line(&printed)).map_err(ConnectError::PasswordCommand)

@@ -22,6 +22,7 @@ use exit::{Code, Exit};
 
 use self::file::{ConfigFile, Setting};
 use super::CommandLine;
+use crate::support::redaction;
 
 const CONFIG: &str = "config";
 const PRINT_CONFIG: &str = "print-config";
@@ -36,7 +37,7 @@ pub fn command() -> Command {
         .action(ArgAction::SetTrue)
         .help_heading(None::<&str>)
         .help("Check the configuration, print it with the source of each value, and exit");
-    let command = CommandLine::command();
+    let command = super::file_commands::mark(CommandLine::command());
     extend(
         command.mut_subcommands(|one| if one.get_name() == START { one.arg(&print) } else { one }),
     )
@@ -96,13 +97,17 @@ pub fn parse() -> Result<Option<CommandLine>, Exit> {
     if let Some(start) = matches.subcommand_matches(START)
         && start.get_flag(PRINT_CONFIG)
     {
-        print!("{}", describe(selected(&command, &matches).0, start, &settings));
+        print!(
+            "{}",
+            describe(selected(&command, &matches).0, start, &settings, |_, text| text.to_owned())
+        );
         return Ok(None);
     }
     let mut parsed = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let super::Command::Start(options) = &mut parsed.command {
         let (start, matches) = selected(&command, &matches);
         options.carried = carried::of_matches(start, matches);
+        options.redacted = describe(start, matches, &settings, without_secrets);
     }
     Ok(Some(parsed))
 }
@@ -131,9 +136,9 @@ fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Sett
             option(command, name).and_then(|one| matches.value_source(one.get_id().as_str()));
         source.is_some_and(|source| source != ValueSource::DefaultValue)
     };
-    // `--host` takes precedence over the `data-dir` key of the configuration file, so a command
-    // ignores that key if `--host` is given.
-    let is_overridden = |name: &str| is_set(name) || name == "data-dir" && is_set("host");
+    // `--host` and `--server` take precedence over the `data-dir` key of the configuration file.
+    let names_node = is_set("host") || is_set("server");
+    let is_overridden = |name: &str| is_set(name) || name == "data-dir" && names_node;
     ConfigFile::read(path)?.settings(root, command, is_overridden)
 }
 
@@ -153,12 +158,27 @@ fn with_settings(mut arguments: Vec<OsString>, settings: &[Setting]) -> Vec<OsSt
     arguments
 }
 
+/// An option's value for a support bundle. An option that may hold a secret has `hide_env_values`.
+fn without_secrets(option: &Arg, text: &str) -> String {
+    match option.is_hide_env_values_set() {
+        true => redaction::HIDDEN.to_owned(),
+        false => redaction::without_credentials(text),
+    }
+}
+
 /// Formats the effective options as a configuration file, with the source of each value in a
 /// comment.
-fn describe(command: &Command, matches: &ArgMatches, settings: &[Setting]) -> String {
+fn describe(
+    command: &Command,
+    matches: &ArgMatches,
+    settings: &[Setting],
+    show: fn(&Arg, &str) -> String,
+) -> String {
     let line = |(name, option): (&str, &Arg)| {
         let id = option.get_id().as_str();
-        let texts = matches.get_raw(id)?.map(|text| toml::Value::from(&*text.to_string_lossy()));
+        let texts = matches
+            .get_raw(id)?
+            .map(|text| toml::Value::from(show(option, &text.to_string_lossy())));
         let mut texts: Vec<_> = texts.collect();
         let value = match option.get_action() {
             ArgAction::SetTrue => matches.get_flag(id).into(),

@@ -326,6 +326,9 @@ pub struct StartOptions {
     /// (green) one, as unparsed text.
     #[arg(skip)]
     pub carried: rollout::options::Options,
+    /// All options as a configuration file without secrets, for a support bundle.
+    #[arg(skip)]
+    pub redacted: String,
 }
 
 fn role_parser() -> impl TypedValueParser<Value = Role> {

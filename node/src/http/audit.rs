@@ -1,19 +1,14 @@
-//! Records operators' commands in the audit log. Every POST route of the node is a command.
+//! Records operators' commands in the audit log.
 //!
 //! A command is never refused for lack of its line, because it may be the one that ends an outage.
 
-use std::sync::Arc;
-
 use audit::{Actor, Class, Event, Log};
-use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{Method, StatusCode};
+use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use serde_json::Value;
-
-use super::token::authorize;
 
 /// The size limit that the routes have for a request's body.
 const MAXIMUM_BODY_BYTES: usize = 2 << 20;
@@ -21,30 +16,15 @@ const MAXIMUM_DETAIL_CHARACTERS: usize = 2_000;
 /// The fields whose names contain one of these words are not logged.
 const SECRET_WORDS: [&str; 5] = ["key", "password", "secret", "token", "command"];
 
-pub fn record_commands(router: Router, log: Arc<Log>, token: String) -> Router {
-    match log.floor().classes.has(Class::Operator) {
-        true => router.route_layer(axum::middleware::from_fn_with_state((log, token), record)),
-        false => router,
-    }
+pub fn record_refusal(log: &Log, actor: &Actor, path: &str) {
+    let event = Event::new(Class::Operator, "REFUSED");
+    log.record_refusal(&Event { actor: Some(actor), detail: Some(path), ..event });
 }
 
-async fn record(
-    State((log, token)): State<(Arc<Log>, String)>,
-    request: Request,
-    next: Next,
-) -> Response {
-    if request.method() != Method::POST {
-        return next.run(request).await;
-    }
-    let client = request.extensions().get::<ConnectInfo<web_console::Client>>();
-    let actor = Actor { address: client.map(|client| client.0.address), ..Actor::default() };
+/// Records a command and runs it. A failure gets a second line.
+pub async fn run_recorded(log: &Log, actor: &Actor, request: Request, next: Next) -> Response {
     let path = request.uri().path().to_owned();
-    let event = Event { actor: Some(&actor), ..Event::new(Class::Operator, &path) };
-    if authorize(request.headers(), &token).is_err() {
-        let detail = Some(path.as_str());
-        log.record_refusal(&Event { command: "REFUSED", detail, ..event });
-        return next.run(request).await;
-    }
+    let event = Event { actor: Some(actor), ..Event::new(Class::Operator, &path) };
     let (parts, body) = request.into_parts();
     let Ok(body) = to_bytes(body, MAXIMUM_BODY_BYTES).await else {
         return StatusCode::PAYLOAD_TOO_LARGE.into_response();

@@ -1,5 +1,4 @@
 //! Serves `POST /api/v1/backup`, which `quorate backup` and `quorate cluster set --archive` call.
-//! The route requires the node's bearer token.
 //!
 //! A command can take long, because computing a digest of the data reads the whole database. So the
 //! response headers are sent at once, and the JSON result follows when it is ready.
@@ -10,29 +9,33 @@ use std::sync::Arc;
 use admin::api::BACKUP_PATH;
 use admin::api::backup::{ClusterDigest, Operation, Request};
 use archive::service::{BackupService, IfUnavailable, blocking};
-use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::routing::post;
+use axum::{Extension, Router};
 use exit::Exit;
 use serde_json::{Value, json};
 
-use super::token::authorize;
+use super::commands::Sender;
 use super::{NodeStatus, Phase};
 
-pub fn router(status: Arc<NodeStatus>, token: String) -> Router {
-    Router::new().route(BACKUP_PATH, post(accept)).with_state((status, token))
+pub fn router(status: Arc<NodeStatus>) -> Router {
+    Router::new().route(BACKUP_PATH, post(accept)).with_state(status)
 }
 
 async fn accept(
-    State((status, token)): State<(Arc<NodeStatus>, String)>,
-    headers: HeaderMap,
+    State(status): State<Arc<NodeStatus>>,
+    Extension(sender): Extension<Sender>,
     body: String,
 ) -> Result<Body, (StatusCode, String)> {
-    authorize(&headers, &token)?;
     let request = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
+    if sender != Sender::Local && names_key_source(&request) {
+        let reason =
+            "only a command on the node's machine may ask for the source of the archive's key";
+        return Err((StatusCode::FORBIDDEN, reason.to_owned()));
+    }
     if status.phase() == Phase::Starting {
         return Err((StatusCode::SERVICE_UNAVAILABLE, "the node is starting".to_owned()));
     }
@@ -40,6 +43,14 @@ async fn accept(
         let result = answer(&status.backup, request).await.map_err(Exit::from);
         Ok::<_, Infallible>(json!(result).to_string())
     })))
+}
+
+/// Whether the response says where the node gets its key. A key command may contain a secret.
+fn names_key_source(request: &Request) -> bool {
+    match request {
+        Request::Digest | Request::KeyFile => true,
+        Request::Configure(_) | Request::Flush | Request::Run(_) => false,
+    }
 }
 
 async fn answer(service: &BackupService, request: Request) -> archive::Result<Value> {

@@ -1,6 +1,6 @@
 //! The node's side of `quorate check`: `POST /api/v1/check` streams one JSON event per line.
 //!
-//! The route requires the node's bearer token, because the events can show keys of any table.
+//! The events can show keys of any table.
 //! Closing the connection cancels the check.
 
 use std::convert::Infallible;
@@ -12,7 +12,7 @@ use admin::api::CHECK_PATH;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use membership::table::record::Role;
@@ -24,7 +24,6 @@ use storage::engine::{KeyRange, Space};
 use tokio::sync::{Semaphore, mpsc};
 use types::{SqlError, SqlResult, sqlstate};
 
-use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
 use crate::server::lost_rows::{Evidence, give_up_unused};
 use crate::server::scrub;
@@ -40,16 +39,15 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(600);
 pub struct CheckService {
     status: Arc<NodeStatus>,
     role: Role,
-    token: String,
     /// The SQL services, set once they have started. Never set on a node that serves no SQL.
     services: std::sync::OnceLock<Arc<Services>>,
     permits: Arc<Semaphore>,
 }
 
 impl CheckService {
-    pub fn new(status: Arc<NodeStatus>, role: Role, token: String) -> Arc<CheckService> {
+    pub fn new(status: Arc<NodeStatus>, role: Role) -> Arc<CheckService> {
         let permits = Arc::new(Semaphore::new(MAXIMUM_CHECKS));
-        Arc::new(CheckService { status, role, token, services: Default::default(), permits })
+        Arc::new(CheckService { status, role, services: Default::default(), permits })
     }
 
     pub fn router(self: &Arc<Self>) -> Router {
@@ -184,10 +182,8 @@ fn compare_replicas(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<(
 
 async fn start(
     State(service): State<Arc<CheckService>>,
-    headers: HeaderMap,
     body: String,
 ) -> Result<Response, (StatusCode, String)> {
-    authorize(&headers, &service.token)?;
     let request: Request = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     if service.status.phase() == Phase::Starting {

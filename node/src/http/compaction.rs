@@ -10,33 +10,27 @@ use admin::api::{COMPACTION_PATH, CompactionOutcome};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use storage::{EngineError, Storage};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::http::token::authorize;
 use crate::http::{NodeStatus, Phase};
 use crate::server::idle_collection::advance_watermark;
 
 struct Service {
     status: Arc<NodeStatus>,
-    token: String,
     /// One request runs at a time.
     permit: Arc<Semaphore>,
 }
 
-pub fn router(status: Arc<NodeStatus>, token: String) -> Router {
-    let service = Service { status, token, permit: Arc::new(Semaphore::new(1)) };
+pub fn router(status: Arc<NodeStatus>) -> Router {
+    let service = Service { status, permit: Arc::new(Semaphore::new(1)) };
     Router::new().route(COMPACTION_PATH, post(start)).with_state(Arc::new(service))
 }
 
-async fn start(
-    State(service): State<Arc<Service>>,
-    headers: HeaderMap,
-) -> Result<Response, (StatusCode, String)> {
-    authorize(&headers, &service.token)?;
+async fn start(State(service): State<Arc<Service>>) -> Result<Response, (StatusCode, String)> {
     let permit = Arc::clone(&service.permit).try_acquire_owned();
     let permit =
         permit.map_err(|_| (StatusCode::CONFLICT, "the node is already compacting".to_owned()))?;

@@ -5,6 +5,7 @@ mod survival;
 mod usage;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +15,6 @@ use admin::api::REPORT_PATH;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
-use axum::serve::Listener;
 use axum::{Json, Router};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -23,39 +23,39 @@ use parking_lot::Mutex;
 use protocol::{Feature, ServiceId};
 use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
-use web_console::{Demo, Host, Report, Security, Stream, Tls};
+use web_console::{Console, Demo, Host, Report, Security, Stream, Tls};
 
-use super::NodeStatus;
-use super::token::authorize;
+use super::{NodeStatus, token};
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
+use crate::support::Reporter;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct NodeHost {
     status: Arc<NodeStatus>,
+    support: Arc<Reporter>,
     host_names: Vec<String>,
     command_token: String,
     recorder: Mutex<Recorder>,
 }
 
-/// Starts to record the samples for the console's charts, and serves the web console together with
-/// `routes`.
-pub fn serve(
-    listener: impl Listener<Addr = SocketAddr>,
-    routes: Router,
-    status: Arc<NodeStatus>,
+/// Starts to record the samples for the console's charts. Returns the console, and the route from
+/// which `quorate demo` fetches reports.
+pub fn start(
+    support: Arc<Reporter>,
     rpc: &transport::Services,
     options: &StartOptions,
     command_token: String,
-) {
+) -> (Console, Router) {
+    let status = support.status.clone();
     let recorder = Mutex::new(Recorder::new(cluster_time(&status)));
     let host_names = host_names(options);
-    let host = Arc::new(NodeHost { status, host_names, command_token, recorder });
+    let host = Arc::new(NodeHost { status, support, host_names, command_token, recorder });
     rpc.register(ServiceId::Console, host.clone());
     runtime::spawn(host.clone().record());
     let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
-    runtime::spawn(web_console::serve(listener, routes.merge(report), host));
+    (Console::new(host), report)
 }
 
 /// The current cluster time. The console uses it to assign chart samples to time slots, so that the
@@ -168,13 +168,26 @@ impl Host for NodeHost {
 }
 
 /// Answers another node's request for the data that the web console shows about this node. The
-/// response is JSON, which lets later versions add fields.
+/// response is JSON, which lets later versions add fields. A trailing field of the request asks for the
+/// node's part of a [support bundle](super::support) instead.
 impl Service for NodeHost {
     fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let report = wire::decode(&body).map(|known_slot| self.report(known_slot));
-        let json = report.map(|report| serde_json::to_string(&report).expect("plain data"));
-        Box::pin(std::future::ready(json.map(|json| wire::encode(&json))))
+        let request = wire::decode_prefix(&body).and_then(|(known_slot, mut trailing)| {
+            Ok((known_slot, wire::take_optional::<bool>(&mut trailing)?))
+        });
+        match request {
+            Ok((known_slot, false)) => Box::pin(ready(Ok(encode_json(&self.report(known_slot))))),
+            Ok((_, true)) => {
+                let support = self.support.clone();
+                Box::pin(async move { Ok(encode_json(&support.report().await)) })
+            }
+            Err(reason) => Box::pin(ready(Err(reason))),
+        }
     }
+}
+
+fn encode_json(report: &impl serde::Serialize) -> Bytes {
+    wire::encode(&serde_json::to_string(report).expect("plain data"))
 }
 
 async fn report_to_demo(
@@ -182,6 +195,6 @@ async fn report_to_demo(
     headers: HeaderMap,
     Json(known_slot): Json<u64>,
 ) -> Result<Json<Report>, (StatusCode, String)> {
-    authorize(&headers, &host.command_token)?;
+    token::check(&headers, &host.command_token)?;
     Ok(Json(host.report(known_slot)))
 }

@@ -1,7 +1,7 @@
 //! The HTTP route of `quorate cluster recover`.
 //!
 //! ```text
-//! POST /api/v1/recovery     Authorization: Bearer TOKEN     {"lost":[1,2],"allow_data_loss":false}
+//! POST /api/v1/recovery     {"lost":[1,2],"allow_data_loss":false}
 //! ```
 //!
 //! The response is a plan for recovering from the loss of the nodes in `lost`. If the plan may lose
@@ -12,22 +12,19 @@ use std::sync::Arc;
 use admin::api::{RECOVERY_PATH, RecoveryRequest};
 use axum::Router;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::routing::post;
 use data_directory::recovery::preview::{Preview, preview};
 use data_directory::recovery::{Order, Recovery};
 use membership::Member;
 
-use super::token::authorize;
-
 struct RecoveryState {
     member: Arc<Member>,
     recovery: Arc<Recovery>,
-    token: String,
 }
 
-pub fn router(member: Arc<Member>, recovery: Arc<Recovery>, token: String) -> Router {
-    let state = Arc::new(RecoveryState { member, recovery, token });
+pub fn router(member: Arc<Member>, recovery: Arc<Recovery>) -> Router {
+    let state = Arc::new(RecoveryState { member, recovery });
     Router::new().route(RECOVERY_PATH, post(handle)).with_state(state)
 }
 
@@ -44,14 +41,7 @@ async fn execute(state: &RecoveryState, request: RecoveryRequest) -> Result<Prev
     Ok(plan)
 }
 
-async fn handle(
-    State(state): State<Arc<RecoveryState>>,
-    headers: HeaderMap,
-    body: String,
-) -> (StatusCode, String) {
-    if let Err(refusal) = authorize(&headers, &state.token) {
-        return refusal;
-    }
+async fn handle(State(state): State<Arc<RecoveryState>>, body: String) -> (StatusCode, String) {
     let request = match serde_json::from_str(&body) {
         Ok(request) => request,
         Err(error) => return (StatusCode::BAD_REQUEST, format!("invalid request: {error}")),

@@ -1,5 +1,5 @@
 //! `GET /api/v1/topology`, and the node's side of switchover and failover: `POST
-//! /api/v1/replication`, which requires the node's bearer token.
+//! /api/v1/replication`.
 //!
 //! A command is answered with JSON lines: its progress, then its report. The command continues if
 //! the client disconnects.
@@ -12,14 +12,12 @@ use admin::api::{Line, REPLICATION_PATH};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::routing::{get, post};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use replication::{Command, Replication};
 use topology::Topology;
-
-use super::token::authorize;
 
 /// How long a request for the topology counts as recent. A `quorate endpoint` proxy polls the
 /// topology several times a second, and drivers poll it every few seconds.
@@ -33,26 +31,22 @@ pub fn is_polled() -> bool {
     LAST_POLL.lock().is_some_and(|last| last.elapsed() < POLLING_PERIOD)
 }
 
-type Shared = (Arc<Replication>, String);
-
-pub fn router(replication: Arc<Replication>, token: String) -> Router {
+pub fn router(replication: Arc<Replication>) -> Router {
     Router::new()
         .route(topology::PATH, get(show))
         .route(REPLICATION_PATH, post(execute))
-        .with_state((replication, token))
+        .with_state(replication)
 }
 
-async fn show(State((replication, _)): State<Shared>) -> axum::Json<Topology> {
+async fn show(State(replication): State<Arc<Replication>>) -> axum::Json<Topology> {
     *LAST_POLL.lock() = Some(Instant::now());
     axum::Json(replication.topology())
 }
 
 async fn execute(
-    State((replication, token)): State<Shared>,
-    headers: HeaderMap,
+    State(replication): State<Arc<Replication>>,
     body: String,
 ) -> Result<Body, (StatusCode, String)> {
-    authorize(&headers, &token)?;
     let command: Command = serde_json::from_str(&body)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("invalid request: {error}")))?;
     let (sender, lines) = futures::channel::mpsc::unbounded();

@@ -509,11 +509,17 @@ async fn status_document(State(status): State<Arc<NodeStatus>>) -> Response {
 }
 
 async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
+    let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    (head, render_metrics(&status)).into_response()
+}
+
+/// Updates the gauges, and returns all metrics in the format of Prometheus.
+pub fn render_metrics(status: &NodeStatus) -> String {
     status.process.collect();
     query_processor::process::count_allocations();
     metrics::gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     let document = status.document();
-    health_metrics::update(&status, &document);
+    health_metrics::update(status, &document);
     let reachable = document.nodes.iter().filter(|node| node.state != "unreachable").count();
     let led = document.journals.iter().filter(|one| one.leader == Some(status.node_id.into()));
     let leaderless = document.journals.iter().filter(|one| one.leader.is_none());
@@ -532,6 +538,5 @@ async fn metrics_text(State(status): State<Arc<NodeStatus>>) -> Response {
     metrics::gauge!("quorate_storage_watermark_lag_seconds").set(lag as f64 / 1e9);
     status.replication.record_metrics();
     status.prometheus.run_upkeep();
-    let head = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (head, status.prometheus.render()).into_response()
+    status.prometheus.render()
 }

@@ -1,8 +1,8 @@
-//! The command token: a secret that a request must present to use the HTTP routes that change or
-//! reveal data.
+//! The command token: the secret with which a command on the node's machine uses the HTTP routes
+//! that change or reveal data.
 //!
 //! The token is generated at each start and stored in `running.json` in the data directory, so only
-//! users who can read that directory can send commands.
+//! users who can read that directory can present it.
 
 use axum::http::{HeaderMap, StatusCode, header};
 
@@ -17,13 +17,14 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Fails unless the request's `Authorization` header has the bearer token `expected`.
-pub fn authorize(headers: &HeaderMap, expected: &str) -> Result<(), (StatusCode, String)> {
+pub fn check(headers: &HeaderMap, expected: &str) -> Result<(), (StatusCode, String)> {
     let value = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
     let token = value.and_then(|value| value.strip_prefix(b"Bearer "));
     if token.is_some_and(|token| constant_time_eq(token, expected.as_bytes())) {
         return Ok(());
     }
-    let reason = "missing or wrong token; see running.json in the node's data directory";
+    let reason =
+        "a command needs a role, or the token in running.json in the node's data directory";
     Err((StatusCode::UNAUTHORIZED, reason.to_owned()))
 }
 

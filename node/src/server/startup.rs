@@ -29,7 +29,7 @@ use super::{
 use crate::binary::installed::Installed;
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
-use crate::http::{self, NodeStatus, Phase, token};
+use crate::http::{self, NodeStatus, Phase};
 use crate::protections::Protections;
 use crate::sql::slots::{SlotConfig, SlotKeeper};
 
@@ -116,9 +116,8 @@ impl Server {
             prometheus,
             process: metrics_process::Collector::default(),
         });
-        let token = token::generate();
         let server = Server {
-            checks: CheckService::new(status.clone(), role, token.clone()),
+            checks: CheckService::new(status.clone(), role),
             locks: lock_service::start(&member, &rpc, options.transactions.lock_lease),
             options,
             description,
@@ -133,7 +132,7 @@ impl Server {
             sql_services: Arc::default(),
             audit,
         };
-        server.serve_http(http_listener, token)?;
+        server.serve_http(http_listener)?;
         Ok(Some((server, listeners.sql)))
     }
 }

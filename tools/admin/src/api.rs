@@ -4,7 +4,9 @@
 
 pub mod backup;
 pub mod control;
+pub mod login;
 pub mod status;
+pub mod support;
 
 use std::collections::BTreeSet;
 
@@ -20,6 +22,7 @@ pub const RECOVERY_PATH: &str = "/api/v1/recovery";
 pub const REPLICATION_PATH: &str = "/api/v1/replication";
 pub const ENDPOINTS_PATH: &str = "/api/v1/endpoints";
 pub const OPTIONS_PATH: &str = "/api/v1/options";
+pub const SUPPORT_PATH: &str = "/api/v1/support";
 pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
 /// The HTTP route from which `quorate demo` fetches a node's status and metrics for the web
 /// console. A request must carry the node's secret command token. The request also names the newest

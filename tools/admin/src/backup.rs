@@ -4,13 +4,12 @@ pub mod key;
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use archive::service::{Health, SettingsChange, Status, blocking, check_retention, key_setting};
 use archive::{Archive, KeySource, Summary, WallTime, verify};
 use clap::{Args, Subcommand};
-use data_directory::Running;
 use exit::{Code, Exit};
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -20,9 +19,11 @@ use serde_json::json;
 use self::key::{KeyOptions, NewKey};
 use crate::api::BACKUP_PATH;
 use crate::api::backup::{ClusterDigest, Operation, Request};
+use crate::http_client::{self, Client};
 use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 use crate::restore::{ProgressDisplay, open_engine, resolve};
-use crate::{http_client, status};
+use crate::status;
 
 // The backup options of a node. This is not a doc comment, because clap would use one as the help
 // text of every command that includes these options with `#[command(flatten)]`.
@@ -58,6 +59,18 @@ pub fn parse_retention(text: &str) -> Result<Duration, String> {
 impl BackupOptions {
     pub fn key(&self) -> Result<Option<KeySource>, Exit> {
         key::source(self.archive_key_file.as_deref(), self.archive_key_command.as_deref())
+    }
+
+    /// Refuses relative paths for a node on another machine, where this working directory has no
+    /// meaning.
+    pub(crate) fn check_for_remote_node(&self) -> Result<(), Exit> {
+        let is_directory = |text: &&str| !units::is_off(text) && !text.contains("://");
+        let directory = self.archive.as_deref().filter(is_directory).map(Path::new);
+        if directory.into_iter().chain(self.archive_key_file.as_deref()).all(Path::is_absolute) {
+            return Ok(());
+        }
+        let message = "with --server, the archive's directory and key file are on the nodes; give absolute paths";
+        Err(Exit::new(Code::Usage, message))
     }
 
     /// Converts the options to a change of the backup settings. The archive URL is parsed here
@@ -100,7 +113,7 @@ pub enum BackupCommand {
         access: Access,
     },
     /// Read every object, restore into a temporary directory, and compare the rows with the running
-    /// cluster's.
+    /// cluster's. Opens the archive's files: needs --archive, or a node on this machine.
     Verify {
         /// With --archive: the point to restore [default: latest].
         #[arg(
@@ -117,7 +130,8 @@ pub enum BackupCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Begin a key rotation: let a new key open the archive too.
+    /// Begin a key rotation: let a new key open the archive too. Opens the archive's files: needs
+    /// --archive, or a node on this machine.
     AddKey {
         #[command(flatten)]
         new: NewKey,
@@ -125,7 +139,7 @@ pub enum BackupCommand {
         access: Access,
     },
     /// Finish a key rotation, once every node has the new key: the old one no longer opens the
-    /// archive.
+    /// archive. Opens the archive's files: needs --archive, or a node on this machine.
     RetireKey {
         /// Only check that this node, or the given key, has the new key.
         #[arg(long)]
@@ -139,7 +153,7 @@ pub enum BackupCommand {
 #[derive(Debug, Args)]
 pub struct Access {
     #[command(flatten)]
-    node: LocalNode,
+    node: NodeOptions,
     /// Use this archive directly, without a running node.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
@@ -157,10 +171,18 @@ impl Access {
         Ok(Some(blocking(move || Archive::connect(&url.parse()?, key.as_ref())).await?))
     }
 
+    /// The node of a command that opens the archive itself, with that node's key.
+    fn local_node(&self) -> Result<&LocalNode, Exit> {
+        self.node.local(
+            "this command opens the archive's files with their key, which --server cannot do; \
+             give --archive URL and the key, or run it on a node's machine with --data-dir",
+        )
+    }
+
     async fn run(&self, operation: Operation) -> Result<Summary, Exit> {
         match self.open_directly().await? {
             Some(archive) => Ok(blocking(move || operation.run(&archive, None)).await?),
-            None => ask(&self.node.running()?, &Request::Run(operation)).await,
+            None => ask(self.node.client()?, &Request::Run(operation)).await,
         }
     }
 
@@ -174,8 +196,12 @@ pub fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-pub async fn ask<T: DeserializeOwned>(node: &Running, request: &Request) -> Result<T, Exit> {
-    let mut reply = http_client::post(node, BACKUP_PATH, request).await?;
+pub async fn ask<T: DeserializeOwned>(
+    node: impl Into<Client>,
+    request: &Request,
+) -> Result<T, Exit> {
+    let node: Client = node.into();
+    let mut reply = http_client::post(&node, BACKUP_PATH, request).await?;
     match reply.status().as_u16() {
         200 => {}
         404 => return Err(Exit::failure("the node runs a version without backup")),
@@ -186,13 +212,12 @@ pub async fn ask<T: DeserializeOwned>(node: &Running, request: &Request) -> Resu
     while let Some(chunk) = reply.chunk().await? {
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice::<Result<T, Exit>>(&body)
-        .map_err(|error| http_client::no_answer(&node.http_addr, &error))?
+    serde_json::from_slice::<Result<T, Exit>>(&body).map_err(|error| node.no_answer(&error))?
 }
 
 /// Runs `quorate cluster set --archive`: sends the new backup settings to the node, and prints the
 /// backup status.
-pub async fn configure(node: &Running, change: SettingsChange) -> Result<(), Exit> {
+pub async fn configure(node: impl Into<Client>, change: SettingsChange) -> Result<(), Exit> {
     let status: Status = ask(node, &Request::Configure(change)).await?;
     print_line(&format!("backup is {status}"));
     Ok(())
@@ -263,7 +288,7 @@ async fn show_status(access: &Access) -> Result<(), Exit> {
         access.print(&summary, &describe(&summary, &summary.warnings()).join("\n"));
         return Ok(blocking(move || verify::check_complete(&archive)).await?);
     }
-    let status = status::fetch(&access.node.running()?.http_addr).await?.backup;
+    let status = status::fetch(access.node.client()?).await?.backup;
     let mut lines = vec![format!("backup      {status}")];
     lines.extend(status.archiver.map(|node| format!("archiver    node {node}")));
     lines.extend(status.lag_seconds.map(|lag| format!("lag         {lag:.1} s")));
@@ -296,9 +321,10 @@ async fn run_verify(
             (archive, at, None)
         }
         None => {
+            let node = access.local_node()?;
             let ClusterDigest { archive, key, at, digest } =
-                ask(&access.node.running()?, &Request::Digest).await?;
-            let key = access.key.for_node(&access.node, key)?;
+                ask(&node.running()?, &Request::Digest).await?;
+            let key = access.key.for_node(node, key)?;
             (blocking(move || Archive::connect(&archive, key.as_ref())).await?, at, Some(digest))
         }
     };

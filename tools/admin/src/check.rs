@@ -14,7 +14,7 @@ use units::parse_duration;
 use self::output::Output;
 use crate::api::CHECK_PATH;
 use crate::http_client;
-use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 
 /// Options of `quorate check`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ Exit codes: 0 no damage, 8 damage found, 1 check incomplete,
 2 no such database or table, 4 node not running or not ready.")]
 pub struct CheckOptions {
     #[command(flatten)]
-    node: LocalNode,
+    node: NodeOptions,
     /// Check only this database.
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
@@ -59,8 +59,8 @@ pub async fn run(options: CheckOptions) -> Result<(), Exit> {
 }
 
 /// Passes the node's events to the output. Fails unless the check ran to its end.
-async fn follow(node: &LocalNode, request: &Request, output: &mut Output) -> Result<(), Exit> {
-    let mut reply = http_client::post(&node.running()?, CHECK_PATH, request).await?;
+async fn follow(node: &NodeOptions, request: &Request, output: &mut Output) -> Result<(), Exit> {
+    let mut reply = http_client::post(node.client()?, CHECK_PATH, request).await?;
     match reply.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => {

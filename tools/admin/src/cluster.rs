@@ -2,12 +2,13 @@
 //! progress.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use data_directory::Running;
 use exit::{Code, Exit};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use membership::{Command, Divide, PlacementMode};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -17,11 +18,13 @@ use crate::api::status::StatusDocument;
 use crate::api::{CLUSTER_PATH, UpgradeCommand};
 use crate::backup::{self, BackupOptions};
 use crate::copies::{ConfirmMoveOptions, DetachOptions};
+use crate::http_client::{self, Client};
+use crate::node_options::NodeOptions;
 use crate::recover::RecoverOptions;
 use crate::replication::{ReplicationCommand, RpoLimit};
 use crate::reset_wal::ResetWalOptions;
 use crate::salvage::SalvageOptions;
-use crate::{http_client, status};
+use crate::status;
 
 /// How long a command is retried while the node is unavailable.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,9 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The node that receives a command, and how long to wait for the result.
 #[derive(Debug, Args)]
 pub struct Target {
-    /// Data directory of any node running on this machine.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    pub data_dir: PathBuf,
+    #[command(flatten)]
+    pub node: NodeOptions,
     /// How long to wait for completion; the operation continues after a timeout.
     #[arg(long, default_value = "5min", value_parser = parse_duration, value_name = "TIME")]
     pub wait: Duration,
@@ -90,7 +92,7 @@ impl NodeChange {
                 (Command::Decommission { nodes, force }, target)
             }
         };
-        run(&target.data_dir, &command, target.wait, &print).await
+        run(&target.node, &command, target.wait, &print).await
     }
 }
 
@@ -191,19 +193,22 @@ impl ClusterChange {
                 rpo_limit,
                 target,
             } => {
-                let change = BackupOptions {
+                let backup = BackupOptions {
                     archive,
                     archive_retention,
                     archive_key_file,
                     archive_key_command,
+                };
+                if let NodeOptions::Remote(_) = target.node {
+                    backup.check_for_remote_node()?;
                 }
-                .change()?;
+                let change = backup.change()?;
                 let has_others = change != Default::default() || rpo_limit.is_some();
                 if let Some(limit) = rpo_limit {
-                    limit.set(&target.data_dir, target.wait).await?;
+                    limit.set(&target.node, target.wait).await?;
                 }
                 if change != Default::default() {
-                    backup::configure(&running_node(&target.data_dir)?, change).await?;
+                    backup::configure(target.node.client()?, change).await?;
                 }
                 if has_others
                     && journal_replicas.is_none()
@@ -224,22 +229,12 @@ impl ClusterChange {
                 )
             }
         };
-        run(&target.data_dir, &command, target.wait, &print).await
+        run(&target.node, &command, target.wait, &print).await
     }
 }
 
-pub(super) fn running_node(data_dir: &Path) -> Result<Running, Exit> {
-    data_directory::running(data_dir).ok_or_else(|| {
-        let message = format!(
-            "no node is running on {}; pass the --data-dir of a running node",
-            data_dir.display()
-        );
-        Exit::new(Code::NotReady, data_directory::describe_starting(data_dir).unwrap_or(message))
-    })
-}
-
-async fn send(running: &Running, command: &impl Serialize) -> Result<String, Exit> {
-    let reply = http_client::post(running, CLUSTER_PATH, command).await?;
+async fn send(client: &Client, command: &impl Serialize) -> Result<String, Exit> {
+    let reply = http_client::post(client, CLUSTER_PATH, command).await?;
     let (code, answer) = (reply.status().as_u16(), reply.text().await?);
     match code {
         200 => Ok(answer),
@@ -320,25 +315,25 @@ pub(super) fn print(line: &str) {
 }
 
 async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exit> {
-    submit(&target.data_dir, &command, target.wait, &print).await.map(drop)
+    submit(&target.node, &command, target.wait, &print).await.map(drop)
 }
 
-/// Submits a command to the node of a data directory and prints the response.
+/// Submits a command to the node and prints the response.
 async fn submit(
-    data_dir: &Path,
+    node: &NodeOptions,
     command: &impl Serialize,
     wait: Duration,
     print: &(dyn Fn(&str) + Sync),
-) -> Result<Running, Exit> {
-    let running = running_node(data_dir)?;
+) -> Result<Client, Exit> {
+    let client = node.client()?;
     let begun = Instant::now();
     // Commands are idempotent, so one is retried if the node is unavailable or the response was
     // lost.
     let response = loop {
-        match send(&running, command).await {
+        match send(&client, command).await {
             Ok(response) => break response,
             // The node decommissioned itself before it could answer.
-            Err(_) if data_directory::is_decommissioned(data_dir) => {
+            Err(_) if has_left(node) => {
                 break "the node has left the cluster".to_owned();
             }
             Err(exit)
@@ -351,24 +346,78 @@ async fn submit(
         }
     };
     print(&response);
-    Ok(running)
+    Ok(client)
 }
 
 /// Submits a command and shows its progress until it is done, at most for `wait`.
 pub(super) async fn run(
-    data_dir: &Path,
+    node: &NodeOptions,
     command: &Command,
     wait: Duration,
     print: &(dyn Fn(&str) + Sync),
 ) -> Result<(), Exit> {
     let begun = Instant::now();
-    let running = submit(data_dir, command, wait, print).await?;
+    let node = &choose_receiver(node, command).await?;
+    let client = submit(node, command, wait, print).await?;
+    follow((node, &client), command, (begun, wait), print).await
+}
+
+fn has_left(node: &NodeOptions) -> bool {
+    node.data_dir().is_some_and(data_directory::is_decommissioned)
+}
+
+/// Replaces a remote node with another member if it could not see the command through: a drained node
+/// cannot check a role, and a decommissioned one cannot report that it has left.
+async fn choose_receiver(named: &NodeOptions, command: &Command) -> Result<NodeOptions, Exit> {
+    let affected = match command {
+        Command::Decommission { nodes, .. } => &nodes[..],
+        Command::Drain { node } | Command::Undrain { node } => std::slice::from_ref(node),
+        Command::Set { .. } | Command::Recover { .. } | Command::ClearLostCommits => &[],
+    };
+    let (NodeOptions::Remote(client), [_, ..]) = (named, affected) else {
+        return Ok(named.clone());
+    };
+    let document = status::fetch(client).await?;
+    let is_capable = document.state == "ready" && !matches!(command, Command::Decommission { .. });
+    if is_capable || !affected.contains(&document.node_id) {
+        return Ok(named.clone());
+    }
+    let ask = async |address: &str| {
+        let peer = client.for_peer(address);
+        let found = status::fetch(&peer).await.ok()?;
+        let is_usable = found.cluster_id == document.cluster_id
+            && !affected.contains(&found.node_id)
+            && found.state == "ready";
+        is_usable.then_some(peer)
+    };
+    let peers = document.nodes.iter().filter(|one| one.role.serves_sql());
+    let mut answers = FuturesUnordered::from_iter(peers.map(|one| ask(&one.http_addr)));
+    while let Some(answer) = answers.next().await {
+        if let Some(peer) = answer {
+            return Ok(NodeOptions::Remote(peer));
+        }
+    }
+    let message = format!(
+        "{client} is node {}, which cannot run this command for itself, and no other member is ready at \
+         its advertised address; name one with --server, or use --data-dir on the node's machine",
+        document.node_id
+    );
+    Err(Exit::new(Code::NotReady, message))
+}
+
+/// Shows the progress of a command that was submitted at `begun`, until it is done.
+pub(super) async fn follow(
+    (node, client): (&NodeOptions, &Client),
+    command: &Command,
+    (begun, wait): (Instant, Duration),
+    print: &(dyn Fn(&str) + Sync),
+) -> Result<(), Exit> {
     let mut shown = BTreeSet::new();
     loop {
-        let left = match status::fetch(&running.http_addr).await {
+        let left = match status::fetch(client).await {
             Ok(document) => pending_work_with_causes(command, &document),
             // The node has decommissioned itself.
-            Err(_) if data_directory::is_decommissioned(data_dir) => Vec::new(),
+            Err(_) if has_left(node) => Vec::new(),
             Err(exit) => vec![exit.message],
         };
         if left.is_empty() {

@@ -5,12 +5,12 @@ use hyper::StatusCode;
 
 use crate::api::{COMPACTION_PATH, CompactionOutcome};
 use crate::http_client;
-use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 
 /// Returns when the node has finished.
 #[expect(clippy::print_stdout, reason = "the sizes are this command's output")]
-pub async fn run(node: &LocalNode) -> Result<(), Exit> {
-    let mut reply = http_client::post(&node.running()?, COMPACTION_PATH, &()).await?;
+pub async fn run(node: &NodeOptions) -> Result<(), Exit> {
+    let mut reply = http_client::post(node.client()?, COMPACTION_PATH, &()).await?;
     match reply.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => {

@@ -7,11 +7,13 @@
 //! | [`backup`], [`restore`] | `quorate backup`, `restore`, `restore --table`, `clone` |
 //! | [`check`] | `quorate check` |
 //! | [`compact`] | `quorate node compact` |
+//! | [`support_bundle`] | `quorate support-bundle` |
 //! | [`cert`], [`token`] | `quorate cert`, `token` |
 //! | [`upgrade`], [`rollout`] | `quorate upgrade`, `rollout` |
 //!
-//! A command finds its node through the data directory ([`local_node`]) and sends it the requests
-//! of [`api`] through [`http_client`]. The node's side of each route is in `node/src/http`.
+//! A command finds its node by [`node_options`]: through a data directory ([`local_node`]), or by its
+//! address. Either way it sends the same requests of [`api`] through [`http_client`], with other
+//! credentials. The node's side of each route is in `node/src/http`.
 
 pub mod api;
 pub mod backup;
@@ -22,6 +24,7 @@ pub mod compact;
 mod copies;
 pub mod http_client;
 pub mod local_node;
+pub mod node_options;
 mod recover;
 pub mod replication;
 mod reset_wal;
@@ -30,5 +33,6 @@ pub mod rollout;
 pub mod safe_to_stop;
 mod salvage;
 pub mod status;
+pub mod support_bundle;
 pub mod token;
 pub mod upgrade;

@@ -121,8 +121,7 @@ impl RecoverOptions {
             allow_data_loss,
             keep_later_commits: self.keep_later_commits,
         };
-        let running = cluster::running_node(&self.target.data_dir)?;
-        let reply = http_client::post(&running, RECOVERY_PATH, &request).await?;
+        let reply = http_client::post(self.target.node.client()?, RECOVERY_PATH, &request).await?;
         let (code, answer) = (reply.status().as_u16(), reply.text().await?);
         match code {
             200 => serde_json::from_str(&answer)
@@ -134,8 +133,7 @@ impl RecoverOptions {
 
     async fn recover_without_loss(&self) -> Result<(), Exit> {
         let command = Command::Recover { lost: self.lost.clone() };
-        cluster::run(&self.target.data_dir, &command, self.target.wait, &|line| self.print(line))
-            .await
+        cluster::run(&self.target.node, &command, self.target.wait, &|line| self.print(line)).await
     }
 
     async fn recover_with_loss(&self, plan: &Preview) -> Result<(), Exit> {
@@ -145,9 +143,15 @@ impl RecoverOptions {
         {
             return Err(exit);
         }
-        let begun = Instant::now();
+        let (begun, node) = (Instant::now(), &self.target.node);
+        let Some(data_dir) = node.data_dir() else {
+            // The last step of a recovery removes the lost nodes, which the status shows.
+            let command = Command::Recover { lost: self.lost.clone() };
+            let (time, print) = ((begun, self.target.wait), |line: &str| self.print(line));
+            return cluster::follow((node, &node.client()?), &command, time, &print).await;
+        };
         loop {
-            let record = Record::read(&self.target.data_dir)?;
+            let record = Record::read(data_dir)?;
             let state = match record.filter(|record| record.order.lost == plan.lost) {
                 Some(record) if record.progress == Progress::Complete => break,
                 Some(record) if record.waiting_for.is_empty() => "the node is starting".to_owned(),

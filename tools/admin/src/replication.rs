@@ -1,17 +1,16 @@
 //! The commands of standby clusters: `quorate cluster switchover`, `failover`, `remove-standby` and
 //! `rejoin`.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use data_directory::Running;
 use exit::{Code, Exit};
 use replication::{Command, Operation, Outcome, Report};
 use units::parse_duration;
 
 use crate::api::{Line, REPLICATION_PATH};
-use crate::http_client;
+use crate::http_client::{self, Client};
+use crate::node_options::NodeOptions;
 
 /// How long this client keeps waiting for a response after a command's timeout has expired. The
 /// extra time lets the node that runs the command undo the command's changes.
@@ -19,9 +18,8 @@ const CANCEL_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub struct CommonOptions {
-    /// Data directory of a running node of the cluster.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    data_dir: PathBuf,
+    #[command(flatten)]
+    node: NodeOptions,
     /// Run the checks and report what would happen.
     #[arg(long)]
     dry_run: bool,
@@ -101,7 +99,7 @@ impl ReplicationCommand {
             timeout_ms: Some(millis(common.timeout)),
             ..command
         };
-        run(&common.data_dir, &command, common.json).await
+        run(&common.node, &command, common.json).await
     }
 }
 
@@ -114,10 +112,10 @@ impl RpoLimit {
         Ok(RpoLimit((!units::is_off(text)).then(|| parse_duration(text)).transpose()?))
     }
 
-    pub async fn set(self, data_dir: &Path, timeout: Duration) -> Result<(), Exit> {
+    pub async fn set(self, node: &NodeOptions, timeout: Duration) -> Result<(), Exit> {
         let (rpo_limit_ms, timeout_ms) = (self.0.map(millis), Some(millis(timeout)));
         run(
-            data_dir,
+            node,
             &Command { rpo_limit_ms, timeout_ms, ..Command::new(Operation::SetRpoLimit) },
             false,
         )
@@ -126,13 +124,8 @@ impl RpoLimit {
 }
 
 #[expect(clippy::print_stdout, reason = "the report is this command's output")]
-async fn run(data_dir: &Path, command: &Command, json: bool) -> Result<(), Exit> {
-    let submitted = match data_directory::running(data_dir) {
-        Some(running) => submit(&running, command).await,
-        None => {
-            Err(Exit::new(Code::NotReady, format!("no node is running on {}", data_dir.display())))
-        }
-    };
+async fn run(node: &NodeOptions, command: &Command, json: bool) -> Result<(), Exit> {
+    let submitted = async { submit(node.client()?, command).await }.await;
     let report = submitted.unwrap_or_else(|exit| {
         let outcome =
             if exit.code == Code::NotReady { Outcome::TimedOut } else { Outcome::Refused };
@@ -154,8 +147,8 @@ async fn run(data_dir: &Path, command: &Command, json: bool) -> Result<(), Exit>
 
 /// Runs a command on a node, and prints its progress to standard error.
 #[expect(clippy::print_stderr, reason = "progress must not mix with the report")]
-pub async fn submit(running: &Running, command: &Command) -> Result<Report, Exit> {
-    let mut reply = http_client::post(running, REPLICATION_PATH, command).await?;
+pub async fn submit(node: impl Into<Client>, command: &Command) -> Result<Report, Exit> {
+    let mut reply = http_client::post(node, REPLICATION_PATH, command).await?;
     match reply.status().as_u16() {
         200 => {}
         404 => {

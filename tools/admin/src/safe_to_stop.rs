@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use units::parse_duration;
 
 use crate::api::status::{Redundancy, StatusDocument};
-use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 use crate::status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Args)]
 pub struct SafeToStopOptions {
     #[command(flatten)]
-    node: LocalNode,
+    node: NodeOptions,
     /// Wait up to this long for the other voters to have a quorum without this node.
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     wait: Option<Duration>,
@@ -27,7 +27,7 @@ pub struct SafeToStopOptions {
 pub async fn run(options: SafeToStopOptions) -> Result<(), Exit> {
     let begun = Instant::now();
     loop {
-        let document = status::fetch(&options.node.running()?.http_addr).await?;
+        let document = status::fetch(options.node.client()?).await?;
         let Some(message) = objection(&document) else { return Ok(()) };
         if options.wait.is_none_or(|wait| begun.elapsed() >= wait) {
             return Err(Exit::new(Code::NotReady, message));

@@ -8,8 +8,9 @@ use membership::table::record::{NodeState, PlacementMode};
 
 use crate::api::STATUS_PATH;
 use crate::api::status::{CORRUPT, StatusDocument};
-use crate::http_client;
+use crate::http_client::{self, Client};
 use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum timeout of a request, even when `--wait` has almost elapsed.
@@ -26,7 +27,7 @@ pub enum Part {
 /// Prints the status. Fails with [`Code::NotReady`] if the node is not ready, or with
 /// [`Code::Corrupt`] if it reports corruption.
 pub async fn run(
-    node: &LocalNode,
+    node: &NodeOptions,
     http_addr: Option<&str>,
     json: bool,
     wait: Option<Duration>,
@@ -60,22 +61,27 @@ pub async fn run(
 /// Finds the node's HTTP address and fetches its status. The address is looked up on every call,
 /// because the node may start, or restart on another port, during `--wait`.
 async fn find_and_fetch(
-    node: &LocalNode,
+    node: &NodeOptions,
     http_addr: Option<&str>,
     timeout: Duration,
 ) -> Result<StatusDocument, Exit> {
-    let address = http_addr.map_or_else(|| node.http_address(), |given| Ok(given.to_owned()))?;
-    let answer = tokio::time::timeout(timeout, fetch(&address)).await;
-    answer.unwrap_or_else(|_| Err(http_client::no_answer(&address, &"timed out")))
+    let client = match (http_addr, node) {
+        (Some(address), _) => Client::from(address),
+        (None, NodeOptions::Local(node)) => Client::from(&node.http_address()?),
+        (None, NodeOptions::Remote(client)) => client.clone(),
+    };
+    let answer = tokio::time::timeout(timeout, fetch(&client)).await;
+    answer.unwrap_or_else(|_| Err(client.no_answer(&"timed out")))
 }
 
-pub async fn fetch(address: &str) -> Result<StatusDocument, Exit> {
-    let body = http_client::get(address, STATUS_PATH).await?.text().await?;
+pub async fn fetch(node: impl Into<Client>) -> Result<StatusDocument, Exit> {
+    let node: Client = node.into();
+    let body = http_client::get(&node, STATUS_PATH).await?.text().await?;
     serde_json::from_str(&body).map_err(|_| {
         let refusal: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         let message = match refusal["reason"].as_str() {
             Some(reason) => format!("the node is {reason}"),
-            None => format!("http://{address} is not a Quorate node"),
+            None => format!("{node} is not a Quorate node"),
         };
         Exit::new(Code::NotReady, message)
     })

@@ -11,7 +11,7 @@ use tokens::{KEY_SET_FILE, SigningKey, default_audience};
 use units::time_between;
 
 use crate::http_client;
-use crate::local_node::LocalNode;
+use crate::node_options::NodeOptions;
 
 /// Options of `quorate token`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub struct TokenOptions {
     /// How long the token can be used to log in; at most 7d.
     #[arg(long, default_value = "15m", value_parser = time_between("1s", "7d"), value_name = "TIME")]
     valid: Duration,
-    /// The token's audience [default: urn:quorate:GLOBAL_ID of the node on --data-dir].
+    /// The token's audience [default: urn:quorate:GLOBAL_ID of the node].
     #[arg(long, env = "QUORATE_TOKEN_AUDIENCE", value_name = "TEXT")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     audience: Option<String>,
@@ -40,7 +40,7 @@ pub struct TokenOptions {
     #[arg(long, conflicts_with = "subject")]
     forget_old_keys: bool,
     #[command(flatten)]
-    node: LocalNode,
+    node: NodeOptions,
 }
 
 fn print(line: &str) -> Result<(), Exit> {
@@ -77,11 +77,11 @@ pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     print(&key.issue(subject, &audience, options.valid))
 }
 
-async fn global_id(node: &LocalNode) -> Result<String, Exit> {
-    let running = node.running().map_err(|exit| {
+async fn global_id(node: &NodeOptions) -> Result<String, Exit> {
+    let client = node.client().map_err(|exit| {
         Exit::new(exit.code, format!("{}; or give the token's --audience", exit.message))
     })?;
-    let text = http_client::get(&running.http_addr, topology::PATH).await?.text().await?;
+    let text = http_client::get(client, topology::PATH).await?.text().await?;
     match serde_json::from_str::<topology::Topology>(&text) {
         Ok(topology) => Ok(topology.global_id),
         Err(_) => Err(Exit::new(Code::NotReady, "the node does not know its global id yet")),

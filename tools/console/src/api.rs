@@ -13,6 +13,7 @@
 //! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`.
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,9 +51,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct ApiState {
-    host: Arc<dyn Host>,
+    pub host: Arc<dyn Host>,
     sessions: Sessions,
-    logins: LoginQueue,
+    pub logins: LoginQueue,
     collector: Mutex<Collector>,
 }
 
@@ -88,6 +89,18 @@ impl ApiState {
         }
     }
 
+    pub fn credentials(
+        &self,
+        user: String,
+        password: String,
+        browser: SocketAddr,
+    ) -> Result<Credentials, ApiError> {
+        refuse_nul(&user)?;
+        refuse_nul(&password)?;
+        let password = (self.host.security() == Security::Secure).then_some(password);
+        Ok(Credentials { user, password, browser })
+    }
+
     fn target(&self, node: Option<u32>, database: String) -> Result<Target, ApiError> {
         refuse_nul(&database)?;
         let node = node.or_else(|| self.host.sql_nodes().first().copied());
@@ -106,7 +119,7 @@ impl ApiState {
 
 /// Rejects text that contains a NUL character, because strings in PostgreSQL's protocol are
 /// NUL-terminated.
-fn refuse_nul(text: &str) -> Result<(), ApiError> {
+pub fn refuse_nul(text: &str) -> Result<(), ApiError> {
     if text.contains('\0') {
         let message = "text must not contain NUL characters".to_owned();
         return Err(ApiError::Malformed(StatusCode::BAD_REQUEST, message));
@@ -155,11 +168,8 @@ async fn sign_in(
     request: Result<Json<SignInRequest>, JsonRejection>,
 ) -> Answer<Value> {
     let SignInRequest { user, password, database } = request?.0;
-    refuse_nul(&user)?;
-    refuse_nul(&password)?;
     let (security, browser) = (state.host.security(), client.address);
-    let password = (security == Security::Secure).then_some(password);
-    let mut session = Session::new(state.host.clone(), Credentials { user, password, browser });
+    let mut session = Session::new(state.host.clone(), state.credentials(user, password, browser)?);
     // With `--insecure` there is no password to check. Skip the SQL login if no node serves SQL, so
     // that the status pages still work.
     if security == Security::Secure || !state.host.sql_nodes().is_empty() {

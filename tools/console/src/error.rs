@@ -41,7 +41,7 @@ pub enum ApiError {
 const AUTHORIZATION_CLASS: &str = "28";
 
 impl ApiError {
-    fn status(&self) -> StatusCode {
+    pub fn status(&self) -> StatusCode {
         match self {
             ApiError::Malformed(status, _) => *status,
             ApiError::NoSession | ApiError::Login(_) | ApiError::SessionEnded(_) => {

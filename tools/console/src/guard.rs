@@ -56,41 +56,64 @@ pub async fn check(
     request: Request,
     next: Next,
 ) -> Response {
+    let is_api = request.uri().path().starts_with(crate::api::PREFIX);
+    let mut response = match check_request(&*host, &client, request.headers(), is_api) {
+        Ok(()) => next.run(request).await,
+        Err(Refusal::Cleartext { authority }) if !is_api => {
+            Redirect::temporary(&format!("https://{authority}/")).into_response()
+        }
+        Err(refusal) => ApiError::from(refusal).into_response(),
+    };
+    for (name, value) in RESPONSE_HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// An operator command that names a role passes the same checks as a request to the API.
+pub fn check_command(
+    host: &dyn Host,
+    client: &Client,
+    headers: &HeaderMap,
+) -> Result<(), ApiError> {
+    Ok(check_request(host, client, headers, true)?)
+}
+
+fn check_request(
+    host: &dyn Host,
+    client: &Client,
+    headers: &HeaderMap,
+    is_api: bool,
+) -> Result<(), Refusal> {
     let transport = match (client.is_encrypted(), client.address.ip().to_canonical().is_loopback())
     {
         (true, _) => Transport::Tls,
         (false, true) => Transport::Loopback,
         (false, false) => Transport::Network,
     };
-    let is_api = request.uri().path().starts_with(crate::api::PREFIX);
     let is_own_name = |name: &str| {
         host.host_names().iter().any(|own| matches_name(own, name))
             || host.tls().is_some_and(|tls| tls.names.iter().any(|own| matches_name(own, name)))
     };
-    let checked = check_host(request.headers(), is_own_name).and_then(|authority| {
-        if host.security() == Security::Secure && transport == Transport::Network {
-            return Err(Refusal::Cleartext { authority });
-        }
-        if is_api { check_origin(request.headers(), &authority, transport) } else { Ok(()) }
-    });
-    let forbidden = |reason| ApiError::Forbidden(reason).into_response();
-    let mut response = match checked {
-        Ok(()) => next.run(request).await,
-        Err(Refusal::Cleartext { authority }) if !is_api => {
-            Redirect::temporary(&format!("https://{authority}/")).into_response()
-        }
-        Err(Refusal::Cleartext { .. }) => {
-            forbidden("the console needs HTTPS, except on loopback; use https:// on the same port")
-        }
-        Err(Refusal::UnknownHost) => forbidden(
-            "unknown host name; use an IP address, --advertise-host or a name in the node's certificate",
-        ),
-        Err(Refusal::CrossOrigin) => forbidden("cross-origin requests are not allowed"),
-    };
-    for (name, value) in RESPONSE_HEADERS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    let authority = check_host(headers, is_own_name)?;
+    if host.security() == Security::Secure && transport == Transport::Network {
+        return Err(Refusal::Cleartext { authority });
     }
-    response
+    if is_api { check_origin(headers, &authority, transport) } else { Ok(()) }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> ApiError {
+        ApiError::Forbidden(match refusal {
+            Refusal::Cleartext { .. } => {
+                "the console needs HTTPS, except on loopback; use https:// on the same port"
+            }
+            Refusal::UnknownHost => {
+                "unknown host name; use an IP address, --advertise-host or a name in the node's certificate"
+            }
+            Refusal::CrossOrigin => "cross-origin requests are not allowed",
+        })
+    }
 }
 
 /// Checks that the `Host` header names this server, to prevent DNS rebinding. Any IP address is

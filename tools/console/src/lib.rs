@@ -10,7 +10,8 @@
 //! through SQL sessions of the role that signed in. Everything else is already public in
 //! `/api/v1/status` and `/metrics`.
 //!
-//! A node and `quorate demo` each implement [`Host`].
+//! A node and `quorate demo` each implement [`Host`]. A node also checks the role of an operator
+//! command with [`Console::log_in`].
 //!
 //! # Decisions
 //!
@@ -38,6 +39,7 @@ mod guard;
 pub mod history;
 mod host;
 mod listener;
+mod operator;
 mod session;
 mod sessions;
 mod sql;
@@ -52,21 +54,34 @@ pub use crate::host::{
 };
 pub use crate::listener::Client;
 use crate::listener::DualListener;
+pub use crate::operator::{AcceptedLogin, RoleLogin};
 
-/// Serves the console together with `routes`. The console's request checks do not apply to
-/// `routes`. In secure mode the listener also accepts HTTPS.
-pub async fn serve(
-    listener: impl Listener<Addr = std::net::SocketAddr>,
-    routes: Router,
-    host: Arc<dyn Host>,
-) -> std::io::Result<()> {
-    let state = Arc::new(api::ApiState::new(host.clone()));
-    let console = assets::router()
-        .merge(api::router(state.clone()))
-        .route_layer(axum::middleware::from_fn_with_state(host.clone(), guard::check));
-    let service = routes.merge(console).into_make_service_with_connect_info::<Client>();
-    tokio::select! {
-        served = axum::serve(DualListener::new(listener, host), service).into_future() => served,
-        never = state.expire_sessions() => match never {},
+/// The console of one process.
+#[derive(Clone)]
+pub struct Console {
+    state: Arc<api::ApiState>,
+}
+
+impl Console {
+    pub fn new(host: Arc<dyn Host>) -> Console {
+        Console { state: Arc::new(api::ApiState::new(host)) }
+    }
+
+    /// Serves the console together with `routes`. The console's request checks do not apply to
+    /// `routes`. In secure mode the listener also accepts HTTPS.
+    pub async fn serve(
+        self,
+        listener: impl Listener<Addr = std::net::SocketAddr>,
+        routes: Router,
+    ) -> std::io::Result<()> {
+        let (state, host) = (self.state.clone(), self.state.host.clone());
+        let console = assets::router()
+            .merge(api::router(state.clone()))
+            .route_layer(axum::middleware::from_fn_with_state(host.clone(), guard::check));
+        let service = routes.merge(console).into_make_service_with_connect_info::<Client>();
+        tokio::select! {
+            served = axum::serve(DualListener::new(listener, host), service).into_future() => served,
+            never = state.expire_sessions() => match never {},
+        }
     }
 }

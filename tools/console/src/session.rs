@@ -77,11 +77,13 @@ impl Session {
         Session { host, credentials, is_superuser: false, monitor, editor, cancel: Notify::new() }
     }
 
-    pub async fn log_in(&mut self, target: &Target) -> Result<(), ApiError> {
+    /// Returns the process id of the SQL session.
+    pub async fn log_in(&mut self, target: &Target) -> Result<u32, ApiError> {
         let open = self.connect(target, views::SETTINGS).await?;
         self.is_superuser = open.connection.is_superuser();
+        let process_id = open.connection.cancel_key().process_id;
         *self.monitor.get_mut() = Some(open);
-        Ok(())
+        Ok(process_id)
     }
 
     pub fn user(&self) -> &str {

@@ -102,11 +102,11 @@ impl Default for LoginQueue {
 }
 
 impl LoginQueue {
-    pub async fn run(
+    pub async fn run<T>(
         &self,
         address: IpAddr,
-        login: impl Future<Output = Result<(), ApiError>>,
-    ) -> Result<(), ApiError> {
+        login: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
         let own = queue_of(&mut self.by_address.lock(), address);
         let permits = async { (own.acquire_owned().await, self.running.acquire().await) };
         let permits = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, permits).await;
@@ -121,12 +121,12 @@ impl LoginQueue {
             }
             drop(own_permit);
         });
-        login.await?;
+        let accepted = login.await?;
         drop(running_permit);
         // Tell the task above that the login succeeded, so that it skips the delay that follows a
         // failed login. The send fails only while the runtime shuts down.
         let _ = succeeded.send(());
-        Ok(())
+        Ok(accepted)
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_login_delays_the_next_from_that_address() {
         let (queue, start) = (LoginQueue::default(), Instant::now());
-        assert!(queue.run(HERE, async { Err(ApiError::NoSession) }).await.is_err());
+        assert!(queue.run(HERE, async { Err::<(), _>(ApiError::NoSession) }).await.is_err());
         assert!(queue.run(HERE, async { Ok(()) }).await.is_ok());
         assert!(start.elapsed() >= FAILURE_DELAY);
     }

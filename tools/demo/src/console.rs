@@ -64,7 +64,7 @@ pub async fn start(nodes: &Arc<Mutex<Nodes>>, login: &shell::ShellOptions) -> Re
     host.state();
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
     let (address, password) = (listener.local_addr().map_err(failed)?, login.password.as_deref());
-    runtime::spawn(web_console::serve(listener, axum::Router::new(), Arc::new(host)));
+    runtime::spawn(web_console::Console::new(Arc::new(host)).serve(listener, axum::Router::new()));
     println!("console: http://{address}/ (role admin, password {})", password.unwrap_or_default());
     Ok(())
 }

@@ -21,7 +21,7 @@ fn run(contents: &[u8], arguments: &[&str]) -> Result<(CommandLine, String), Str
     let matches = root.clone().try_get_matches_from(with_settings(arguments, &settings));
     let matches = matches.map_err(|error| error.to_string())?;
     let (command, own) = selected(&root, &matches);
-    let described = shorten(describe(command, own, &settings));
+    let described = shorten(describe(command, own, &settings, |_, text| text.to_owned()));
     Ok((CommandLine::from_arg_matches(&matches).expect("derived"), described))
 }
 

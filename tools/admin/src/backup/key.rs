@@ -87,8 +87,9 @@ async fn open(access: &Access) -> Result<Archive, Exit> {
     if let Some(archive) = access.open_directly().await? {
         return Ok(archive);
     }
-    let running = access.node.running()?;
-    let key = access.key.for_node(&access.node, ask(&running, &Request::KeyFile).await?)?;
+    let node = access.local_node()?;
+    let running = node.running()?;
+    let key = access.key.for_node(node, ask(&running, &Request::KeyFile).await?)?;
     let location = status::fetch(&running.http_addr).await?.backup.archive;
     let location = location.ok_or_else(|| Exit::new(Code::Usage, "backup is off"))?;
     Ok(blocking(move || Archive::connect(&location, key.as_ref())).await?)
@@ -102,12 +103,12 @@ async fn change(
 ) -> Result<(), Exit> {
     if access.archive.is_none() {
         // The archive may not have the cluster's version yet. Any other failure is reported below.
-        let _ = ask::<Value>(&access.node.running()?, &Request::Flush).await;
+        let _ = ask::<Value>(&access.local_node()?.running()?, &Request::Flush).await;
     }
     let archive = open(access).await?;
     let summary = blocking(move || step(&archive).map(|()| Summary::of(&archive))).await?;
     if access.archive.is_none() {
-        ask::<Value>(&access.node.running()?, &Request::Flush).await.map_err(|exit| {
+        ask::<Value>(&access.local_node()?.running()?, &Request::Flush).await.map_err(|exit| {
             Exit::new(exit.code, format!("the archive's keys were changed, but {exit}"))
         })?;
     }
