@@ -19,7 +19,7 @@ pub enum Class {
     Journal,
     /// Rows for queries.
     Reads,
-    /// Large transfers that are not urgent, such as snapshots and backups.
+    /// Large transfers that must not delay the others, such as snapshots, backups and large commits.
     Bulk,
 }
 

@@ -20,6 +20,8 @@
 //!   connection is pinged.
 //! - `distance` measures a connection's round trip. If that is long, `window` enlarges the windows of
 //!   its streams, and `compression` shortens its large writes.
+//! - `progress` tells whether a long frame is still moving. Outside the control class, a request's
+//!   timeout restarts while one is.
 //! - [`config`] has all limits.
 //!
 //! A request is sent at most once. If it gets no response, the error is [`CallError::Refused`]
@@ -28,7 +30,7 @@
 //! Example: node 1 sends an append to node 2, which is killed. If the request was still waiting for
 //! a connection, the caller gets `Refused`. If it was sent, the caller gets `Unknown`: immediately
 //! if the operating system reports the broken connection, otherwise after three keep-alive periods,
-//! and never later than the deadline. Node 1 redials after 10 to 20 ms and then at doubling
+//! and no later than one timeout after the last progress. Node 1 redials after 10 to 20 ms and then at doubling
 //! intervals up to a second, or immediately when node 2 connects to it.
 //!
 //! The transport does not retry requests, discover addresses or interpret message bodies.
@@ -51,6 +53,7 @@ mod link;
 pub mod network;
 mod outbox;
 mod probing;
+mod progress;
 mod remote;
 mod revocation;
 pub mod service;

@@ -6,6 +6,7 @@
 //! connection.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -30,6 +31,7 @@ use crate::error::{CallError, Refusal};
 use crate::frame::{FailureCode, Frame, HEADER_BYTES};
 use crate::outbox::{Outbox, PushError};
 use crate::probing::Sample;
+use crate::progress::{Progress, REPORT_ID};
 use crate::service::{Caller, Services};
 use crate::stream::{Shared, Stream};
 use crate::window::Growth;
@@ -69,6 +71,7 @@ pub(crate) struct Link {
     pub window_growth: Growth,
     /// `None` if the protocol version has no use for it.
     distance: Option<Mutex<Distance>>,
+    progress: Mutex<Progress>,
     class: Class,
     is_dialer: bool,
     caller: Caller,
@@ -128,14 +131,31 @@ pub(crate) struct PendingRequest {
     link: Arc<Link>,
     id: u64,
     answer: oneshot::Receiver<CallResult>,
+    /// A request of the bulk class that waits for room in the outbox.
+    unsent: Option<Frame>,
+    timeout: Duration,
 }
 
 impl PendingRequest {
-    pub async fn answer(mut self) -> CallResult {
+    /// Waits for the response until the timeout of a call that has `begun` then, or for as long as the
+    /// connection is moving. The peer still ends the request one timeout after its arrival.
+    pub async fn answer(mut self, begun: Instant) -> CallResult {
+        let mut overdue = pin!(self.link.until_overdue(begun + self.timeout, self.timeout));
+        if let Some(frame) = self.unsent.take() {
+            let is_queued = tokio::select! {
+                biased;
+                is_queued = self.link.outbox.push_waiting(&frame, OUTBOX_BYTES_MAX) => is_queued,
+                () = &mut overdue => return Err(Refusal::Deadline.into()),
+            };
+            if !is_queued {
+                return Err(self.link.not_connected().into());
+            }
+        }
         let unknown = |reason: String| Err(CallError::Unknown { reason });
-        match (&mut self.answer).await {
-            Ok(answer) => answer,
-            Err(_) => unknown(self.link.closed_reason()),
+        tokio::select! {
+            biased;
+            answer = &mut self.answer => answer.unwrap_or_else(|_| unknown(self.link.closed_reason())),
+            () = overdue => unknown("the request timed out".to_owned()),
         }
     }
 }
@@ -158,6 +178,7 @@ impl Link {
             outbox: Outbox::default(),
             window_growth: Growth::default(),
             distance: (caller.version >= VERSION_FOR_DISTANCE).then(Mutex::default),
+            progress: Mutex::default(),
             class,
             is_dialer,
             caller,
@@ -188,6 +209,23 @@ impl Link {
         let probe = self.distance.as_ref().and_then(|one| one.lock().next_probe(Instant::now()));
         if let Some(id) = probe {
             self.send_urgent(&Frame::Ping { id });
+        }
+    }
+
+    pub fn is_moving(&self) -> bool {
+        self.progress.lock().is_moving()
+    }
+
+    /// Waits until `deadline`. Outside the control class, whose late responses are useless, it also waits
+    /// until no frame has made progress for `timeout`.
+    async fn until_overdue(&self, mut deadline: Instant, timeout: Duration) {
+        loop {
+            tokio::time::sleep_until(deadline).await;
+            let moved_at = self.progress.lock().moved_at().filter(|_| self.class != Class::Control);
+            match moved_at.map(|moved_at| moved_at + timeout) {
+                Some(later) if later > deadline => deadline = later,
+                Some(_) | None => return,
+            }
         }
     }
 
@@ -262,7 +300,7 @@ impl Link {
     /// Sends a ping. If the queue of outgoing frames is full, the ping is skipped, because the
     /// queued frames test the connection just as well.
     pub fn ping(&self) {
-        let _ = self.outbox.push(&Frame::Ping { id: 0 });
+        let _ = self.outbox.push(&Frame::Ping { id: 1 });
     }
 
     /// Queues a small control frame. Control frames may use some extra room beyond the normal limit
@@ -282,8 +320,8 @@ impl Link {
         Refusal::NotConnected { reason: self.closed_reason() }
     }
 
-    /// Queues a request without waiting. Fails with `Overloaded` if the outbox is full or too many
-    /// requests are pending.
+    /// Queues a request without waiting. Fails with `Overloaded` if too many requests are pending, or
+    /// if the outbox is full. A request of the bulk class instead waits for room.
     pub fn send_request(
         self: &Arc<Link>,
         service: u16,
@@ -291,7 +329,7 @@ impl Link {
         timeout: Duration,
     ) -> Result<PendingRequest, Refusal> {
         self.check_size(&body)?;
-        let (sender, answer) = oneshot::channel();
+        let ((sender, answer), timeout) = (oneshot::channel(), timeout.min(REQUEST_TIMEOUT_MAX));
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         {
             let mut pending = self.pending.lock();
@@ -300,10 +338,15 @@ impl Link {
             }
             pending.insert(id, sender);
         }
-        let waiting = PendingRequest { link: self.clone(), id, answer };
+        let mut waiting = PendingRequest { link: self.clone(), id, answer, unsent: None, timeout };
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        match self.outbox.push(&Frame::Request { id, service, timeout_ms, body }) {
+        let frame = Frame::Request { id, service, timeout_ms, body };
+        match self.outbox.push(&frame) {
             Ok(()) => Ok(waiting),
+            Err(PushError::Full) if self.class == Class::Bulk => {
+                waiting.unsent = Some(frame);
+                Ok(waiting)
+            }
             Err(PushError::Full) => Err(Refusal::Overloaded),
             Err(PushError::Closed) => Err(self.not_connected()),
         }
@@ -433,14 +476,16 @@ impl Link {
             }
             fit_to_frame(&mut buffer, before[0]);
             fit_to_frame(&mut expanded, before[1]);
-            if !(buffer.is_empty() && expanded.is_empty()) && silences == 0 {
+            let is_receiving = !(buffer.is_empty() && expanded.is_empty()) && silences == 0;
+            self.progress.lock().note_input(is_receiving);
+            if is_receiving {
                 // Part of a long frame has arrived, and the peer's pings and pongs are queued
                 // behind it. So count the partial frame as activity, and send a pong to show the
                 // peer that this node is receiving.
                 self.activity.fetch_add(1, Ordering::Relaxed);
                 if progress_reported.elapsed() >= self.timeouts.probe_interval {
                     progress_reported = Instant::now();
-                    let _ = self.outbox.push(&Frame::Pong { id: 0 });
+                    let _ = self.outbox.push(&Frame::Pong { id: REPORT_ID });
                 }
             }
             // The buffer grows with the bytes received, not with the length that a frame declares.
@@ -537,6 +582,7 @@ impl Link {
                 }
             }
             Frame::Ping { id } => self.send_urgent(&Frame::Pong { id }),
+            Frame::Pong { id: REPORT_ID } => self.progress.lock().note_report(),
             Frame::Pong { id } => {
                 if let Some(distance) = &self.distance {
                     distance.lock().note_pong(id, Instant::now());

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use protocol::ServiceId;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 pub use self::call_back::CallBackError;
 use self::peer::{Path, Peer};
@@ -115,12 +116,12 @@ pub async fn call_before_join_over(
     let asked = async {
         let waiting =
             link.send_request(ServiceId::Join.number(), body, timeout).map_err(CallError::from)?;
-        waiting.answer().await
+        waiting.answer(Instant::now()).await
     };
-    let answer = match tokio::time::timeout(timeout, asked).await {
-        Ok(answer) => answer.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("{address} did not answer in time")),
-    };
+    let answer = asked.await.map_err(|error| match error {
+        CallError::Unknown { reason } => format!("{address} did not answer: {reason}"),
+        CallError::Refused(_) | CallError::Failed { .. } => error.to_string(),
+    });
     link.close("the request has completed");
     answer
         .map(|answer| (node, answer))
@@ -456,28 +457,30 @@ impl Transport for Network {
         let begun = peer
             .try_send(|link, _| link.send_request(route.service.number(), body.clone(), timeout));
         Box::pin(async move {
-            let sent = std::sync::atomic::AtomicBool::new(false);
-            let all = async {
-                let waiting = match begun {
-                    Some(waiting) => waiting?,
-                    None => {
-                        peer.send(|link, _| {
-                            link.send_request(route.service.number(), body.clone(), timeout)
-                        })
-                        .await?
-                    }
-                };
-                sent.store(true, std::sync::atomic::Ordering::Relaxed);
-                waiting.answer().await
-            };
-            match tokio::time::timeout(timeout, all).await {
-                Ok(answer) => answer,
-                Err(_) if sent.load(std::sync::atomic::Ordering::Relaxed) => {
-                    Err(CallError::Unknown { reason: "the request timed out".to_owned() })
+            let called = Instant::now();
+            let waiting = match begun {
+                Some(waiting) => waiting?,
+                None => {
+                    let sending = peer.send(|link, _| {
+                        link.send_request(route.service.number(), body.clone(), timeout)
+                    });
+                    tokio::time::timeout(timeout, sending)
+                        .await
+                        .map_err(|_| Refusal::Deadline)??
                 }
-                Err(_) => Err(Refusal::Deadline.into()),
-            }
+            };
+            drop(body);
+            waiting.answer(called).await
         })
+    }
+
+    fn is_moving(&self, node: u64, class: Class) -> bool {
+        let dialed = self.inner.peers.lock().get(&(node, class)).cloned();
+        if dialed.and_then(|peer| peer.try_send(|link, _| Ok(link.is_moving()))) == Some(Ok(true)) {
+            return true;
+        }
+        let accepted = self.inner.accepted.lock();
+        accepted.get(&(node, class)).is_some_and(|links| links.iter().any(|link| link.is_moving()))
     }
 
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError> {

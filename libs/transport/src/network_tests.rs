@@ -1,6 +1,7 @@
 //! Nodes over loopback sockets: calls, streams, broken connections, hostile peers, certificates.
 
 mod distance;
+mod progress;
 mod relay;
 
 use std::path::Path;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use protocol::ServiceId;
+use tokio::time::Instant;
 
 use crate::config::{Class, TransportConfig};
 use crate::error::CallError;
@@ -63,8 +64,7 @@ impl RemoteLink {
 
     pub async fn request(&self, body: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let waiting = self.0.0.send_request(ServiceId::OtherClusters.number(), body, timeout)?;
-        let timed_out = |_| CallError::Unknown { reason: "the request timed out".to_owned() };
-        tokio::time::timeout(timeout, waiting.answer()).await.map_err(timed_out)?
+        waiting.answer(Instant::now()).await
     }
 
     pub fn open(&self, body: Bytes) -> Result<Stream, CallError> {

@@ -30,10 +30,12 @@ pub struct Route {
 }
 
 /// Carries messages to other nodes, at most once each. One caller's messages on one route arrive in
-/// call order, but requests are executed concurrently.
+/// call order, unless a request of the bulk class has had to wait for room. Requests are executed
+/// concurrently.
 pub trait Transport: Send + Sync {
-    /// Sends a request and waits at most `timeout` for the response. Dropping the future does not
-    /// cancel the request.
+    /// Sends a request and waits for the response. The peer may take `timeout` for its work. In the
+    /// control class that also limits the whole call; in the others, the call goes on until the
+    /// connection has not moved for `timeout`. Dropping the future does not cancel the request.
     fn request(
         &self,
         route: Route,
@@ -50,6 +52,13 @@ pub trait Transport: Send + Sync {
     fn until_down(&self, node: u64) -> BoxFuture<'static, ()> {
         let _ = node;
         Box::pin(std::future::pending())
+    }
+
+    /// Whether a long message to or from `node` is in transit in this class, and making progress. A
+    /// caller that would send its data again, or elsewhere, should wait instead.
+    fn is_moving(&self, node: u64, class: Class) -> bool {
+        let _ = (node, class);
+        false
     }
 
     /// Opens a stream of messages in both directions; `timeout` bounds the opening only.

@@ -52,7 +52,10 @@ impl HandoverService {
         };
         let handover = handover.ok_or("the adjudicator is not leading")?;
         let route = Route { node: to, class: Class::Journal, service: ServiceId::Handover };
-        self.membership.call(route, &(shard, &*handover), SEND_TIMEOUT).await
+        // The shard commits nothing meanwhile, so a slow link gets no more time.
+        let request = (shard, &*handover);
+        let sent = self.membership.call(route, &request, SEND_TIMEOUT);
+        tokio::time::timeout(SEND_TIMEOUT, sent).await.map_err(|_| "the link is too slow")?
     }
 }
 

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use protocol::ServiceId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::Inner;
 use super::peer::Path;
@@ -81,7 +81,8 @@ async fn probe(network: &Arc<Inner>, node: u64, body: Bytes) -> Option<()> {
     let sent = peer.send(|link, path| {
         direct(link, path)?.send_request(ServiceId::Relay.number(), body.clone(), limit)
     });
-    timeout(limit, async { sent.await.ok()?.answer().await.ok() }).await.ok()?.map(drop)
+    let begun = Instant::now();
+    timeout(limit, sent).await.ok()?.ok()?.answer(begun).await.ok().map(drop)
 }
 
 fn direct(link: &Arc<Link>, path: Path) -> Result<&Arc<Link>, Refusal> {

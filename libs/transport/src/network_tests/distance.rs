@@ -92,7 +92,7 @@ async fn distant_requests_of_any_size_and_content_arrive_intact() {
         [0, 100, 5_000, 1 << 18, 1_500_000, 7].map(|size| Bytes::from_iter((0..size).map(byte)));
     let send = |body: &Bytes| link.send_request(ECHO.number(), body.clone(), LIMIT).expect("sent");
     for (request, body) in bodies.each_ref().map(send).into_iter().zip(&bodies) {
-        assert!(request.answer().await.as_ref() == Ok(body));
+        assert!(request.answer(Instant::now()).await.as_ref() == Ok(body));
     }
 }
 
