@@ -11,9 +11,11 @@
 //! and index are equal up to that entry, so it is enough to check the id of the last one.
 //!
 //! A voter always gets whole appends, so no commit depends on a source. If a fetch fails, the learner
-//! ends its stream of appends, and the leader sends it whole ones for a while.
+//! ends its stream of appends, and the leader sends it whole ones for a while. Neither gives up
+//! while entries are moving from the leader to the source, because a second copy would share that link.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 /// A fetch may take this long, and as long as its bytes need at 4 MB/s.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 const FETCH_NANOS_PER_BYTE: u64 = 250;
+/// How long the timeouts above can be extended for a slow link.
+const TRANSIT_MAX: Duration = Duration::from_secs(120);
 /// The number of appends whose entries a learner fetches at the same time.
 pub(crate) const FETCHES_MAX: usize = 8;
 
@@ -70,28 +74,46 @@ impl Omitted {
         transport: &dyn Transport,
         journal: JournalId,
     ) -> Option<Vec<Entry>> {
-        let fetched =
-            transport.send(self.source, journal, GroupRequest::Fetch(self), self.timeout());
-        let Ok(GroupResponse::Fetched(entries)) = fetched.await else { return None };
-        metrics::counter!("quorate_journal_forwarded_bytes_total").increment(self.bytes);
-        self.are(&entries).then_some(entries)
+        let deadline = Instant::now() + TRANSIT_MAX;
+        while Instant::now() < deadline {
+            let asked_at = Instant::now();
+            let fetched =
+                transport.send(self.source, journal, GroupRequest::Fetch(self), self.timeout());
+            let Ok(GroupResponse::Fetched(entries)) = fetched.await else { return None };
+            let is_in_transit = entries.is_empty() && asked_at.elapsed() >= self.timeout() / 4;
+            if !is_in_transit {
+                metrics::counter!("quorate_journal_forwarded_bytes_total").increment(self.bytes);
+                return self.are(&entries).then_some(entries);
+            }
+        }
+        None
     }
 
-    /// Reads the entries on the source, as soon as they have arrived. They need not be synced.
+    /// Reads the entries on the source, as soon as they have arrived. They need not be synced. If they
+    /// are still in transit after half the timeout, the result is empty, and the learner asks again.
     pub(crate) async fn read(
         self,
         log: &Log,
         journal: JournalId,
         raft: &RaftGroup,
+        transport: &dyn Transport,
     ) -> Option<Vec<Entry>> {
         let mut changes = raft.metrics();
-        let arrived = async {
+        let mut arrived = pin!(async {
             while log.bounds(journal.0).1 < Some(entry_id(&self.last)) {
                 changes.changed().await.ok()?;
             }
             Some(())
+        });
+        let is_in_transit = || {
+            let leader = raft.metrics().borrow_watched().current_leader;
+            leader.is_some_and(|leader| transport.is_moving(leader))
         };
-        timeout(self.timeout(), arrived).await.ok()??;
+        match timeout(self.timeout() / 2, &mut arrived).await {
+            Ok(arrived) => arrived?,
+            Err(_) if is_in_transit() => return Some(Vec::new()),
+            Err(_) => timeout(self.timeout() / 2, arrived).await.ok()??,
+        }
         let end = self.last.index.saturating_add(1);
         let read = log.read(journal.0, self.first, end, self.bytes).ok()?;
         read.into_iter().map(|entry| from_log_entry(entry).ok()).collect()
@@ -150,13 +172,32 @@ impl Forwarding {
 /// The leader's stream of appends to one member.
 pub(crate) struct Outgoing {
     forwarding: Arc<Forwarding>,
+    transport: Arc<dyn Transport>,
     target: u64,
     has_omitted: bool,
 }
 
 impl Outgoing {
-    pub fn new(forwarding: Arc<Forwarding>, target: u64) -> Outgoing {
-        Outgoing { forwarding, target, has_omitted: false }
+    pub fn new(
+        forwarding: Arc<Forwarding>,
+        transport: Arc<dyn Transport>,
+        target: u64,
+    ) -> Outgoing {
+        Outgoing { forwarding, transport, target, has_omitted: false }
+    }
+
+    /// Waits until the entries up to `last` have been sent to `source`. Returns false if its stream has
+    /// ended or stalled.
+    async fn until_sent(&self, source: u64, last: LogId) -> bool {
+        let (mut sent, deadline) = (self.forwarding.sent.subscribe(), Instant::now() + TRANSIT_MAX);
+        loop {
+            let has_left = sent.wait_for(|sent| sent.get(&source).is_none_or(|sent| *sent >= last));
+            match timeout(SEND_TIMEOUT, has_left).await {
+                Ok(sent) => return sent.is_ok_and(|sent| sent.contains_key(&source)),
+                Err(_) if self.transport.is_moving(source) && Instant::now() < deadline => {}
+                Err(_) => return false,
+            }
+        }
     }
 
     /// Removes the entries from `append` if they have rows, and are on their way to a source.
@@ -171,16 +212,11 @@ impl Outgoing {
         let bytes = proposals.map(|one| one.encoded.len() as u64).sum();
         let (first, last) = (append.entries.first()?.log_id.index, append.entries.last()?.log_id);
         let source = self.forwarding.source_for(self.target).filter(|_| is_worthwhile)?;
-        let mut sent = self.forwarding.sent.subscribe();
         // A source that is catching up must not delay the learner.
-        if sent.borrow().get(&source).copied() < append.prev_log_id {
+        if self.forwarding.sent.borrow().get(&source).copied() < append.prev_log_id {
             return None;
         }
-        let has_left = sent.wait_for(|sent| sent.get(&source).is_none_or(|sent| *sent >= last));
-        let is_sent = timeout(SEND_TIMEOUT, has_left)
-            .await
-            .is_ok_and(|sent| sent.is_ok_and(|sent| sent.contains_key(&source)));
-        if !is_sent {
+        if !self.until_sent(source, last).await {
             self.forwarding.pause(self.target);
             return None;
         }

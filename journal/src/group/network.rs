@@ -120,6 +120,12 @@ pub trait Transport: Send + Sync {
         Box::pin(std::future::pending())
     }
 
+    /// Whether entries are in transit to or from `node`, and making progress.
+    fn is_moving(&self, node: u64) -> bool {
+        let _ = node;
+        false
+    }
+
     /// Tells another member how far this node has synced its log. A leader also names the
     /// [listeners](super::early_commit). The notice may be lost.
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
@@ -198,7 +204,7 @@ impl Receiver {
                 response.map(GroupResponse::Transfer).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Fetch(omitted) => {
-                let read = omitted.read(&self.log, journal, &raft).await;
+                let read = omitted.read(&self.log, journal, &raft, &*self.transport).await;
                 read.map(GroupResponse::Fetched).ok_or_else(|| failed("no such entries".to_owned()))
             }
             GroupRequest::Status => {
@@ -551,7 +557,9 @@ impl GroupPeer {
                     }
                 };
                 let input = CoalescedAppends::new(input, self.target, reading_nodes);
-                Ok(super::wire::pipeline(opened, input, Outgoing::new(forwarding, self.target)))
+                let outgoing =
+                    Outgoing::new(forwarding, self.network.transport.clone(), self.target);
+                Ok(super::wire::pipeline(opened, input, outgoing))
             }),
         }
     }

@@ -159,6 +159,10 @@ impl Transport for WireTransport {
         self.wire.until_down(node)
     }
 
+    fn is_moving(&self, node: u64) -> bool {
+        self.wire.is_moving(node, Class::Journal)
+    }
+
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         let body = match listeners {

@@ -151,7 +151,7 @@ impl RemoteReplicas {
                 && self.watermark_of(node) >= Some(wanted.needed_watermark(tau))
         };
         sleep(REQUEST_TIMEOUT).await;
-        while is_working() && !has_substitute() {
+        while self.membership.is_moving(node, Class::Reads) || is_working() && !has_substitute() {
             sleep(RANKING_LIFETIME).await;
         }
     }
@@ -269,6 +269,10 @@ impl hedging::Read for RemoteRead<'_> {
     fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
         let empty = self.wanted.probe();
         Box::pin(async move { self.replicas.send(node, self.tau, &empty).await.is_ok() })
+    }
+
+    fn is_moving(&self, node: u32) -> bool {
+        self.replicas.membership.is_moving(node, Class::Reads)
     }
 
     fn round_trip(&self, node: u32) -> Duration {

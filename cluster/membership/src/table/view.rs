@@ -330,6 +330,11 @@ impl Membership {
         self.network.connect(route.node, route.class);
     }
 
+    /// See [`Transport::is_moving`].
+    pub(crate) fn is_moving(&self, node: u32, class: Class) -> bool {
+        self.network.is_moving(node.into(), class)
+    }
+
     /// Sends an RPC to another node.
     pub async fn call<T: serde::de::DeserializeOwned>(
         &self,

@@ -9,6 +9,9 @@
 //! A probe is an empty read at the same timestamp. It distinguishes a replica that is frozen or has
 //! not reached the timestamp from one that is busy with a long scan, which would take as long
 //! elsewhere.
+//!
+//! No read is sent again while rows from its replica are in transit, because a second copy would share
+//! their link.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -54,6 +57,9 @@ pub trait Read: Sync {
     /// Checks whether the replica `node` is responsive, by sending it a read of no keys.
     fn probe(&self, node: u32) -> BoxFuture<'_, bool>;
 
+    /// Whether a long response from the replica `node` is arriving.
+    fn is_moving(&self, node: u32) -> bool;
+
     fn round_trip(&self, node: u32) -> Duration;
 
     fn alternative(&self, asked: &[u32]) -> Alternative;
@@ -95,6 +101,9 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
     let round_trip = read.round_trip(node);
     sleep(round_trip).await;
     loop {
+        while read.is_moving(node) {
+            sleep(PROBE_INTERVAL).await;
+        }
         let alternative = read.alternative(&asked);
         if let Alternative::Replica(next) = alternative
             && (read.is_short() && budget.spend() || begun.elapsed() >= BUSY_LIMIT)
@@ -104,7 +113,9 @@ async fn overdue(read: &impl Read, budget: &Budget, asked: Vec<u32>) -> Option<u
         if alternative == Alternative::Unavailable || begun.elapsed() >= BUSY_LIMIT {
             return std::future::pending().await;
         }
-        if timeout(PROBE_TIMEOUT + round_trip, read.probe(node)).await != Ok(true) {
+        let is_answered = timeout(PROBE_TIMEOUT + round_trip, read.probe(node)).await == Ok(true);
+        // The probe's answer waits behind the rows.
+        if !is_answered && !read.is_moving(node) {
             return if let Alternative::Replica(next) = alternative { Some(next) } else { None };
         }
         sleep(PROBE_INTERVAL).await;
@@ -162,6 +173,7 @@ mod tests {
         round_trip_ms: u64,
         is_short: bool,
         is_divisible: bool,
+        moving_until: Option<Instant>,
         sent: Mutex<Vec<u32>>,
         abandoned: Mutex<Vec<u32>>,
     }
@@ -185,6 +197,10 @@ mod tests {
         fn probe(&self, node: u32) -> BoxFuture<'_, bool> {
             let ms = if self.read_ms[node as usize] == FROZEN { FROZEN } else { 0 };
             Box::pin(sleep(Duration::from_millis(ms + self.round_trip_ms)).map(|()| true))
+        }
+
+        fn is_moving(&self, _node: u32) -> bool {
+            self.moving_until.is_some_and(|until| Instant::now() < until)
         }
 
         fn round_trip(&self, _node: u32) -> Duration {
@@ -245,6 +261,15 @@ mod tests {
         let overtaking_fails = short(&[300, FROZEN]);
         assert_eq!(outcome(&overtaking_fails).await, (Some(0), 3, 2));
         assert!(overtaking_fails.abandoned.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn remote_read_is_not_repeated_while_its_rows_are_in_transit() {
+        let moving_for = |ms| Some(Instant::now() + Duration::from_millis(ms));
+        let slow = Fake { moving_until: moving_for(3_900), ..short(&[3_900, 1]) };
+        assert_eq!(outcome(&slow).await, (Some(0), 39, 1));
+        let stopped = Fake { moving_until: moving_for(1_000), ..short(&[FROZEN, 1]) };
+        assert_eq!(outcome(&stopped).await, (Some(1), 10, 2));
     }
 
     /// The first `HEDGES_IN_A_BURST` repeated reads are allowed as a burst, on top of the limit of
