@@ -25,10 +25,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
-use crate::published::Published;
+use crate::published::{Addressed, Published};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::routed_commit::{InDoubtCommit, RoutedCommit};
 use crate::routing::{Inboxes, LocalShard, Router};
+use crate::submission::Submission;
 use crate::task::{INBOX, Peers, Request, ShardTask, sleep_until_past};
 use crate::timestamp_lead::Readers;
 
@@ -100,6 +101,7 @@ impl Cluster {
             shards,
             peers,
             map,
+            config,
             remote,
             clock,
             delivered: Mutex::new(Timestamp::ZERO),
@@ -275,19 +277,25 @@ impl Cluster {
     }
 
     /// Handles an RPC from another node. A request for a shard that this node does not lead has no
-    /// effect.
+    /// effect, except that prepares are passed on to their leaders.
     pub async fn handle_request(&self, shard: ShardId, request: ShardRequest) -> ShardResponse {
         let router = &self.router;
-        if router.leader(shard) != ShardLeader::Local {
+        let needs_leader = !matches!(request, ShardRequest::Prepare(_));
+        if needs_leader && router.leader(shard) != ShardLeader::Local {
             return ShardResponse::NotLeader;
         }
         match request {
-            ShardRequest::Decide(message) => match decided_transaction(&message) {
-                Some(id) => ShardResponse::Outcome(
-                    router.decide_local(shard, message, id, Vec::new()).await,
-                ),
-                None => ShardResponse::NotLeader,
-            },
+            ShardRequest::Decide(message) => self.decide_for_peer(shard, message, Vec::new()).await,
+            ShardRequest::PrepareAndDecide { message, prepares } => {
+                self.decide_for_peer(shard, message, prepares).await
+            }
+            ShardRequest::Prepare(mut prepares) => {
+                prepares.retain(|(_, message)| {
+                    matches!(message, ShardMessage::Prepare(one) if one.deciding_part.is_none())
+                });
+                router.prepare_here(prepares).await;
+                ShardResponse::Received
+            }
             ShardRequest::Status(query) => {
                 ShardResponse::Status(router.query_local(shard, query).await)
             }
@@ -298,6 +306,18 @@ impl Cluster {
                 Some(state) => ShardResponse::State(state),
                 None => ShardResponse::NotLeader,
             },
+        }
+    }
+
+    async fn decide_for_peer(
+        &self,
+        shard: ShardId,
+        message: ShardMessage,
+        prepares: Vec<Addressed>,
+    ) -> ShardResponse {
+        match Submission::new(shard, message, prepares) {
+            Some(submission) => ShardResponse::Outcome(self.router.decide_here(submission).await),
+            None => ShardResponse::NotLeader,
         }
     }
 
@@ -401,15 +421,6 @@ impl Cluster {
     /// Chooses the shards for a commit. Nothing is sent until [`RoutedCommit::run`].
     pub fn route(&self, request: CommitRequest) -> RoutedCommit {
         RoutedCommit::new(self.router.clone(), request)
-    }
-}
-
-/// The transaction that `message` asks the shard to decide; `None` for any other message.
-fn decided_transaction(message: &ShardMessage) -> Option<TransactionId> {
-    match message {
-        ShardMessage::Commit(request) => Some(request.id),
-        ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => Some(prepare.id),
-        _ => None,
     }
 }
 

@@ -184,4 +184,11 @@ pub enum Mutation {
     /// Injected bug: an index range is checked although the shard has forgotten some of the entries
     /// that were written since the snapshot.
     IgnoreEntryFloor,
+    /// Injected bug: the participants are asked for their votes while the write set is still on its way
+    /// to the deciding shard.
+    PrepareBesideRows,
+    /// Injected bug: some shards vote while the ceiling of another one waits behind a large entry.
+    PrepareWithoutRoom,
+    /// Injected bug: the coordinator's timeouts run while a large request is in transit.
+    ResendLargeRequest,
 }

@@ -22,6 +22,7 @@
 //! | `cluster` | a node's handle to all shards |
 //! | `routed_commit` | runs the coordinator of one commit |
 //! | `coordinator` | the state machine that divides a commit among the shards, and determines its outcome |
+//! | `submission` | brings a commit's request and prepares to their shards, so that no vote waits for rows in transit |
 //! | `routing` | sends a request to a shard's current leader |
 //! | `task` | runs one shard's state machine, and performs its outputs |
 //! | `published` | the state that a shard's task shares, and the calls that bypass its inbox |
@@ -64,6 +65,7 @@ pub mod rpc;
 mod schema_history;
 mod short_lead;
 mod sorted_keys;
+mod submission;
 mod task;
 mod timestamp_lead;
 

@@ -24,7 +24,7 @@ use protocol::{ShardId, Timestamp};
 use runtime::Clock;
 use runtime::fault_injection::{Site, fires};
 
-use crate::machine::{Adjudicator, Input, Output};
+use crate::machine::{Adjudicator, Input, Output, VoteRange};
 use crate::metrics::Metrics;
 use crate::pending_writes::PendingWrites;
 
@@ -98,6 +98,8 @@ pub(crate) struct Published {
     /// The number of decisions in the inbox. A prepare that overtook one could meet the fences of
     /// a transaction that is already acknowledged.
     pub queued_decisions: AtomicUsize,
+    /// [`Adjudicator::vote_range`], as of the task's last step.
+    pub vote_range: Mutex<Option<VoteRange>>,
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
     /// close the same or a lower timestamp is answered from this field.
     closed: Mutex<Option<ClosedTimestamp>>,
@@ -124,6 +126,7 @@ impl Published {
             metrics,
             open_votes,
             queued_decisions,
+            vote_range: Mutex::default(),
             closed,
             append_nanos,
             pending,
@@ -151,6 +154,7 @@ impl Published {
         outputs.append(&mut locked.outputs);
         locked.machine.step(self.clock.now(), input, outputs);
         self.open_votes.store(locked.machine.open_votes(), Ordering::SeqCst);
+        *self.vote_range.lock() = locked.machine.vote_range();
         if is_large || locked.has_large_transaction {
             let sizes = locked.machine.sizes();
             locked.has_large_transaction = sizes.fences + sizes.waiting > 0;

@@ -5,13 +5,22 @@
 //! node replies *not leader* without any effect, and the caller looks the leader up again. Moving a
 //! shard is therefore just a Raft leader transfer, and needs no routing table.
 
+use std::time::Duration;
+
 use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, ShardMessage, ShardStatus, StatusQuery,
 };
 use protocol::journal::BoxFuture;
+use protocol::threshold::Threshold;
 use protocol::transaction::Outcome;
 use protocol::{ShardId, Timestamp};
 use serde::{Deserialize, Serialize};
+
+/// A commit whose messages exceed this size is *large*: it can take long to cross a link.
+pub(crate) const SMALL_BYTES: Threshold = Threshold::new(64 << 10, 256..=4_096);
+/// How long a leader may take for a commit that it has received, including the time in which its
+/// followers receive the rows.
+pub(crate) const DECIDE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The leader of a shard's journal, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +42,15 @@ pub enum ShardRequest {
         at_least: Timestamp,
     },
     State,
+    /// Like `Decide`, with prepares that the receiver passes on to the other participants. Needs
+    /// `Feature::ForwardedPrepares`.
+    PrepareAndDecide {
+        message: ShardMessage,
+        prepares: Vec<(ShardId, ShardMessage)>,
+    },
+    /// The prepares of a large commit for the receiver's shards, which send their votes as usual. Needs
+    /// `Feature::ForwardedPrepares`.
+    Prepare(Vec<(ShardId, ShardMessage)>),
 }
 
 /// The response to a [`ShardRequest`]: the variant that corresponds to the request, or `NotLeader`.
@@ -45,6 +63,8 @@ pub enum ShardResponse {
     State(ShardState),
     /// The node does not lead the shard's journal. The request had no effect.
     NotLeader,
+    /// The prepares have been passed to their shards.
+    Received,
 }
 
 /// A summary of a shard's state.
@@ -69,10 +89,14 @@ pub enum RpcError {
 
 /// Finds the leader of a shard and sends messages to it.
 ///
-/// Contract: a request or message arrives at most once. One-way messages arrive in any order.
+/// Contract: a request or message arrives at most once. One-way messages arrive in any order. Every
+/// call ends, with an error if its response is lost.
 pub trait RemoteShards: Send + Sync {
     /// Whether the cluster has other nodes. A single node leads every shard.
     fn has_peers(&self) -> bool;
+
+    /// Whether the cluster has `Feature::ForwardedPrepares`.
+    fn forwards_prepares(&self) -> bool;
 
     fn leader(&self, shard: ShardId) -> ShardLeader;
 

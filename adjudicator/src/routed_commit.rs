@@ -1,20 +1,26 @@
 //! Runs the [`Coordinator`] of one commit: performs its sends and timeouts, and feeds it the
 //! replies.
+//!
+//! The coordinator gets no timeout while a large request awaits its reply. A second copy would queue behind
+//! the first, and a status query would overtake and abort it. The transport, which sees whether the rows
+//! are still moving, ends that request instead.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use protocol::adjudication::{ShardMessage, ShardStatus};
+use futures::{FutureExt, StreamExt};
+use protocol::adjudication::{ShardMessage, ShardStatus, StatusQuery};
 use protocol::journal::BoxFuture;
 use protocol::transaction::{CommitRequest, Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
 
+use crate::config::Mutation;
 use crate::coordinator::{Action, Coordinator, Event};
 use crate::published::Addressed;
 use crate::remote::ShardLeader;
 use crate::routing::Router;
+use crate::submission::Submission;
 use crate::task::sleep_until_past;
 
 /// Identifies a commit whose outcome may have to be looked up after a failure.
@@ -26,15 +32,6 @@ pub struct InDoubtCommit {
     pub deciding_shard: ShardId,
 }
 
-/// The participants' prepare messages that accompany the message for the deciding shard.
-#[derive(Default)]
-struct Prepares {
-    /// Those to resend if the deciding shard's leader changes.
-    copies: Vec<Addressed>,
-    /// Those that the deciding shard's task passes on.
-    local: Vec<Addressed>,
-}
-
 /// A commit whose shards are chosen, with the coordinator that will run it.
 pub struct RoutedCommit {
     router: Arc<Router>,
@@ -43,6 +40,8 @@ pub struct RoutedCommit {
     coordinator: Coordinator,
     answers: FuturesUnordered<BoxFuture<Event>>,
     wait: Duration,
+    /// Whether a large request awaits its reply.
+    is_in_transit: bool,
 }
 
 impl RoutedCommit {
@@ -56,6 +55,7 @@ impl RoutedCommit {
             coordinator,
             answers: FuturesUnordered::new(),
             wait: Duration::MAX,
+            is_in_transit: false,
         }
     }
 
@@ -103,10 +103,7 @@ impl RoutedCommit {
         let mut actions = Vec::new();
         self.coordinator.start(&mut actions);
         loop {
-            let mut prepares = Prepares {
-                copies: self.prepares_in(&actions),
-                local: self.take_local_prepares(&mut actions),
-            };
+            let mut messages = Vec::new();
             for action in actions.drain(..) {
                 match action {
                     Action::Done(outcome) => {
@@ -116,77 +113,47 @@ impl RoutedCommit {
                         return outcome;
                     }
                     Action::Wait { nanos } => self.wait = Duration::from_nanos(nanos),
-                    Action::Send { to, message } => self.send(to, message, &mut prepares).await,
+                    Action::Send { to, message: ShardMessage::Status(query) } => {
+                        self.query_status(to, query);
+                    }
+                    Action::Send { to, message } => messages.push((to, message)),
                 }
+            }
+            if !messages.is_empty() {
+                self.submit(messages);
             }
             let event = tokio::select! {
                 biased;
                 Some(event) = self.answers.next(), if !self.answers.is_empty() => event,
-                () = tokio::time::sleep(self.wait) => Event::Timeout,
+                () = tokio::time::sleep(self.wait), if !self.is_in_transit => Event::Timeout,
             };
+            self.is_in_transit &= !matches!(event, Event::Reply(_));
             self.coordinator.step(event, &mut actions);
         }
     }
 
-    /// Copies from `actions` the prepare messages for all participants except the deciding shard,
-    /// so that they can be resent if the deciding shard's leader changes. Returns nothing on a
-    /// single node.
-    fn prepares_in(&self, actions: &[Action]) -> Vec<Addressed> {
-        let can_move = self.router.remote.as_ref().is_some_and(|remote| remote.has_peers());
-        let prepares = actions.iter().filter_map(|action| match action {
-            Action::Send { to, message }
-                if can_move && self.coordinator.deciding_shard() != Some(*to) =>
-            {
-                Some((*to, message.clone()))
+    fn query_status(&mut self, shard: ShardId, query: StatusQuery) {
+        let router = self.router.clone();
+        self.answers.push(Box::pin(async move {
+            let status = router.query_status(shard, query).await;
+            if let ShardStatus::Committed { tau_commit } = status {
+                sleep_until_past(router.clock.as_ref(), tau_commit).await;
             }
-            Action::Send { .. } | Action::Wait { .. } | Action::Done(_) => None,
-        });
-        prepares.collect()
+            Event::Status(status)
+        }));
     }
 
-    /// If this node leads the deciding shard, removes from `actions` the prepare messages for the
-    /// other shards that it leads.
-    fn take_local_prepares(&self, actions: &mut Vec<Action>) -> Vec<Addressed> {
-        let is_local = |action: &mut Action| match action {
-            Action::Send { to, .. } => {
-                self.coordinator.deciding_shard() != Some(*to)
-                    && self.is_decided_locally()
-                    && self.router.leader(*to) == ShardLeader::Local
-            }
-            Action::Wait { .. } | Action::Done(_) => false,
-        };
-        let prepares = actions.extract_if(.., is_local).map(|action| match action {
-            Action::Send { to, message } => (to, message),
-            Action::Wait { .. } | Action::Done(_) => unreachable!("only sends are removed"),
-        });
-        prepares.collect()
-    }
-
-    async fn send(&mut self, to: ShardId, message: ShardMessage, prepares: &mut Prepares) {
+    /// Sends one copy of the request. The deciding shard's message is the first of `messages`.
+    fn submit(&mut self, mut messages: Vec<Addressed>) {
         let (id, router) = (self.id, self.router.clone());
-        if let ShardMessage::Status(query) = message {
-            let answer = async move {
-                let status = router.query_status(to, query).await;
-                if let ShardStatus::Committed { tau_commit } = status {
-                    sleep_until_past(router.clock.as_ref(), tau_commit).await;
-                }
-                Event::Status(status)
-            };
-            self.answers.push(Box::pin(answer));
-        } else if self.coordinator.deciding_shard() != Some(to) {
-            if let Some(unsent) = router.try_send_prepare(to, message).await {
-                tokio::spawn(router.send_prepare_after_election(to, unsent));
-            }
-        } else if router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
-            let Prepares { copies, local } = std::mem::take(prepares);
-            let answer =
-                async move { Event::Reply(router.decide(to, message, id, copies, local).await) };
-            self.answers.push(Box::pin(answer));
-        } else {
-            let local = std::mem::take(&mut prepares.local);
-            let answer =
-                async move { Event::Reply(router.decide_local(to, message, id, local).await) };
-            self.answers.push(Box::pin(answer));
+        let (shard, message) = messages.remove(0);
+        if !router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
+            let decided = async move { router.decide_local(shard, message, id, messages).await };
+            return self.answers.push(Box::pin(decided.map(Event::Reply)));
         }
+        let submission = Submission::new(shard, message, messages).expect("a route's messages");
+        self.is_in_transit =
+            submission.is_large && !router.config.is_mutated(Mutation::ResendLargeRequest);
+        self.answers.push(Box::pin(async move { Event::Reply(router.decide(submission).await) }));
     }
 }

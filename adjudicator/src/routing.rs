@@ -1,9 +1,5 @@
 //! Sends a request to a shard's current leader: to the shard's local task, or by RPC to another
 //! node.
-//!
-//! A request that certainly had no effect is retried until a leader takes it. This module never
-//! resends a commit that may have arrived. It reports the outcome as *unknown*, and the coordinator
-//! decides what to do next.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,19 +13,16 @@ use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::config::Config;
 use crate::published::{Addressed, Published};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::task::{Peers, Request};
 
 /// How long a request waits for its shard to have a leader. This equals the time that a new
 /// transaction may wait for its snapshot.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between leader lookups while a request waits for its shard to have a leader.
-const LEADER_POLL: Duration = Duration::from_millis(10);
-/// How many times a multi-shard commit polls a participating shard that has no leader. After the
-/// last poll, the commit gives up sending its prepare request to that shard. Together, the polls
-/// last longer than the election in a planned leader transfer.
-const ELECTION_POLLS: u32 = 50;
+pub(crate) const LEADER_POLL: Duration = Duration::from_millis(10);
 /// How often a pending RPC checks whether the shard's leader has changed.
 const LEADER_CHANGE_POLL: Duration = Duration::from_millis(50);
 
@@ -108,6 +101,7 @@ pub(crate) struct Router {
     pub shards: Vec<LocalShard>,
     pub peers: Arc<dyn Peers>,
     pub map: ShardMap,
+    pub config: Arc<Config>,
     pub remote: Option<Arc<dyn RemoteShards>>,
     pub clock: Arc<dyn Clock>,
     /// The watermark of the last delivery from the crossbar.
@@ -181,97 +175,6 @@ impl Router {
         }
         // The task stopped after it had received the commit, so the outcome is unknown.
         answer.await.unwrap_or_else(|_| Outcome::Unknown { reason: stopped() })
-    }
-
-    /// Sends a transaction to the leader of its deciding shard. Retries while that shard has no
-    /// leader, or while the node that was asked replies *not leader*. The other participating
-    /// shards may have sent their votes to that node too, so each retry also resends `prepares` to
-    /// make them vote again. `local_prepares` are those of them that have not been sent yet.
-    pub async fn decide(
-        &self,
-        shard: ShardId,
-        message: ShardMessage,
-        id: TransactionId,
-        prepares: Vec<Addressed>,
-        mut local_prepares: Vec<Addressed>,
-    ) -> Outcome {
-        let mut timeout = std::pin::pin!(tokio::time::sleep(LEADER_TIMEOUT));
-        loop {
-            let leader = self.leader(shard);
-            if leader != ShardLeader::Local {
-                for (to, prepare) in std::mem::take(&mut local_prepares) {
-                    self.try_send_prepare(to, prepare).await;
-                }
-            }
-            let outcome = match leader {
-                ShardLeader::Local => {
-                    let local_prepares = std::mem::take(&mut local_prepares);
-                    self.decide_local(shard, message.clone(), id, local_prepares).await
-                }
-                ShardLeader::Remote(node) => {
-                    let request = ShardRequest::Decide(message.clone());
-                    match self.call_node(node, shard, request).await {
-                        Ok(ShardResponse::Outcome(outcome)) => outcome,
-                        Ok(_) | Err(RpcError::NotSent { .. }) => {
-                            Outcome::Refused(Refusal::NOT_LEADER)
-                        }
-                        Err(RpcError::Unknown { reason }) => Outcome::Unknown { reason },
-                    }
-                }
-                ShardLeader::Unknown => Outcome::Refused(Refusal::NOT_LEADER),
-            };
-            if outcome != Outcome::Refused(Refusal::NOT_LEADER) {
-                return outcome;
-            }
-            tokio::select! {
-                biased;
-                () = &mut timeout => return outcome,
-                () = tokio::time::sleep(LEADER_POLL) => {}
-            }
-            if !prepares.is_empty() && self.leader(shard) != ShardLeader::Unknown {
-                for (to, prepare) in &prepares {
-                    self.try_send_prepare(*to, prepare.clone()).await;
-                }
-            }
-        }
-    }
-
-    /// Sends a prepare message to a participating shard. If the shard has no leader, returns the
-    /// unsent message.
-    pub async fn try_send_prepare(
-        &self,
-        to: ShardId,
-        message: ShardMessage,
-    ) -> Option<ShardMessage> {
-        match (self.leader(to), &self.remote) {
-            (ShardLeader::Remote(node), Some(remote)) => remote.send(node, to, message),
-            (ShardLeader::Unknown, _) => return Some(message),
-            _ => {
-                // The send fails only if the participant's task has stopped. That shard then never
-                // votes, and the deciding shard times out.
-                if let Some(shard) = self.shards.get(to.0 as usize) {
-                    let _ = shard.inbox.send(Request::Message(message)).await;
-                }
-            }
-        }
-        None
-    }
-
-    /// Waits until the participating shard `to` has a leader again, then sends it the prepare
-    /// `message`. If the message were dropped instead, the other shards would keep the
-    /// transaction's keys fenced until their votes expire.
-    pub async fn send_prepare_after_election(
-        self: Arc<Self>,
-        to: ShardId,
-        mut message: ShardMessage,
-    ) {
-        for _ in 0..ELECTION_POLLS {
-            tokio::time::sleep(LEADER_POLL).await;
-            match self.try_send_prepare(to, message).await {
-                Some(unsent) => message = unsent,
-                None => return,
-            }
-        }
     }
 
     /// Sends a status query to the shard's leader, retrying while there is none.

@@ -5,8 +5,13 @@
 //!   one-way   u8 version │ u32 shard │ postcard ShardMessage
 //! ```
 //!
-//! Small messages use the transport's connection for control traffic, so that they do not queue
-//! behind journal entries.
+//! Each traffic class has its own connection, so a message overtakes those of a larger size:
+//!
+//! | message | class |
+//! | --- | --- |
+//! | up to 64 KiB, as are votes, closed timestamps and most commits | control |
+//! | up to 256 KiB, or one-way | journal |
+//! | a longer request | bulk, where it delays no journal entry |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +21,19 @@ use protocol::adjudication::ShardMessage;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
 use protocol::transaction::Outcome;
-use protocol::{ServiceId, ShardId};
+use protocol::{ActiveVersion, Feature, ServiceId, ShardId};
 use serde::Serialize;
 use transport::{CallError, Caller, Class, Route, Service, Transport};
 
 use crate::cluster::Cluster;
 use crate::push::ClosedTimestampPusher;
-use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse};
+use crate::remote::{
+    DECIDE_TIMEOUT, RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse,
+};
 
 const WIRE_VERSION: u8 = 1;
-/// Messages up to this size are sent in the transport's traffic class for control messages. Larger
-/// ones are sent in the class for journal traffic.
-const SMALL_BYTES: usize = 64 << 10;
-/// The timeout of a commit RPC. The coordinator's first attempts time out sooner, so it can retry
-/// with a new leader while this RPC is still pending.
-const DECIDE_TIMEOUT: Duration = Duration::from_secs(15);
+const CONTROL_BYTES_MAX: usize = 64 << 10;
+const JOURNAL_BYTES_MAX: usize = 256 << 10;
 /// The timeout of a request to close a timestamp. It is short, because the crossbar retries.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +60,11 @@ fn decode<T: serde::de::DeserializeOwned>(mut bytes: Bytes) -> Result<(ShardId, 
 }
 
 fn class(bytes: &Bytes) -> Class {
-    if bytes.len() <= SMALL_BYTES { Class::Control } else { Class::Journal }
+    match bytes.len() {
+        length if length <= CONTROL_BYTES_MAX => Class::Control,
+        length if length <= JOURNAL_BYTES_MAX => Class::Journal,
+        _ => Class::Bulk,
+    }
 }
 
 /// Tells whether the cluster has other nodes, and which node leads a shard's journal.
@@ -70,11 +77,16 @@ pub trait LeaderLookup: Send + Sync {
 pub struct RpcRemoteShards {
     transport: Arc<dyn Transport>,
     leaders: Arc<dyn LeaderLookup>,
+    version: ActiveVersion,
 }
 
 impl RpcRemoteShards {
-    pub fn new(transport: Arc<dyn Transport>, leaders: Arc<dyn LeaderLookup>) -> RpcRemoteShards {
-        RpcRemoteShards { transport, leaders }
+    pub fn new(
+        transport: Arc<dyn Transport>,
+        leaders: Arc<dyn LeaderLookup>,
+        version: ActiveVersion,
+    ) -> RpcRemoteShards {
+        RpcRemoteShards { transport, leaders, version }
     }
 }
 
@@ -87,6 +99,10 @@ impl RemoteShards for RpcRemoteShards {
         self.leaders.has_peers()
     }
 
+    fn forwards_prepares(&self) -> bool {
+        self.version.has(Feature::ForwardedPrepares)
+    }
+
     fn call(
         &self,
         node: u64,
@@ -94,7 +110,9 @@ impl RemoteShards for RpcRemoteShards {
         request: ShardRequest,
     ) -> BoxFuture<Result<ShardResponse, RpcError>> {
         let timeout = match &request {
-            ShardRequest::Decide(_) => DECIDE_TIMEOUT,
+            ShardRequest::Decide(_)
+            | ShardRequest::PrepareAndDecide { .. }
+            | ShardRequest::Prepare(_) => DECIDE_TIMEOUT,
             ShardRequest::CloseTimestamp { .. } => CLOSE_TIMEOUT,
             ShardRequest::Status(_) | ShardRequest::State => STATUS_TIMEOUT,
         };
@@ -121,7 +139,9 @@ impl RemoteShards for RpcRemoteShards {
 
     fn send(&self, node: u64, shard: ShardId, message: ShardMessage) {
         let Ok(body) = encode(shard, &message) else { return };
-        let route = Route { node, class: class(&body), service: ServiceId::Shard };
+        // The bulk connection is dialed on first use, and a one-way message does not wait for that.
+        let class = class(&body).min(Class::Journal);
+        let route = Route { node, class, service: ServiceId::Shard };
         if let Err(error) = self.transport.notify(route, body) {
             // Only log the failure, because the commit protocol tolerates lost messages.
             tracing::debug!(node, %error, "could not send a shard message");
@@ -148,7 +168,8 @@ fn writes_user_rows(request: &ShardRequest) -> bool {
         ShardRequest::Decide(ShardMessage::Commit(commit)) => {
             !commit.row_deltas.is_empty() || commit.writes.iter().any(|one| is_user_row(one.key))
         }
-        ShardRequest::Decide(ShardMessage::Prepare(prepare)) => {
+        ShardRequest::Decide(ShardMessage::Prepare(prepare))
+        | ShardRequest::PrepareAndDecide { message: ShardMessage::Prepare(prepare), .. } => {
             prepare.deciding_part.as_ref().is_some_and(|part| {
                 !part.row_deltas.is_empty() || part.writes.iter().any(|one| is_user_row(one.key))
             })

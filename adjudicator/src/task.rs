@@ -91,6 +91,12 @@ pub(crate) enum Request {
     },
     /// A one-way message: a vote, a decision, or a prepare for a participant.
     Message(ShardMessage),
+    /// See [`Input::MakeVoteRoom`]. Dropping `reply` answers it, as soon as the shard can vote or has no
+    /// ceiling in flight.
+    MakeVoteRoom {
+        at_least: Timestamp,
+        reply: oneshot::Sender<()>,
+    },
     /// Only wakes the task, because a direct call has left work for it.
     Wake,
     CloseTimestamp {
@@ -153,6 +159,7 @@ pub(crate) struct ShardTask {
     status_queries: HashMap<TransactionId, Vec<oneshot::Sender<ShardStatus>>>,
     close_requests: HashMap<u64, oneshot::Sender<Result<ClosedTimestamp, CloseTimestampError>>>,
     push_requests: HashMap<u64, oneshot::Sender<Option<PushedClosedTimestamp>>>,
+    room_requests: Vec<(Timestamp, oneshot::Sender<()>)>,
     next_token: u64,
     /// The sleep until `timer_at`, the last value of [`Published::timer`].
     timer: Option<Pin<Box<Sleep>>>,
@@ -189,6 +196,7 @@ impl ShardTask {
             status_queries: HashMap::new(),
             close_requests: HashMap::new(),
             push_requests: HashMap::new(),
+            room_requests: Vec::new(),
             next_token: 0,
             timer: None,
             timer_at: None,
@@ -255,8 +263,16 @@ impl ShardTask {
                 self.handle(request);
             }
             self.step(Input::Flush);
+            self.answer_room_requests();
             let sizes = self.machine().sizes();
             self.metrics.sizes(sizes);
+        }
+    }
+
+    fn answer_room_requests(&mut self) {
+        if !self.room_requests.is_empty() {
+            let (now, machine) = (self.clock.now(), self.published.machine());
+            self.room_requests.retain(|(at_least, _)| machine.awaits_vote_room(now, *at_least));
         }
     }
 
@@ -342,6 +358,13 @@ impl ShardTask {
                 if is_decision {
                     self.published.queued_decisions.fetch_sub(1, Ordering::SeqCst);
                 }
+            }
+            Request::MakeVoteRoom { at_least, reply } => {
+                // A request that cannot wait is answered at once.
+                if self.room_requests.len() < INBOX {
+                    self.room_requests.push((at_least, reply));
+                }
+                self.step(Input::MakeVoteRoom { at_least });
             }
             Request::Wake => {}
             Request::CloseTimestamp { reply, .. } if fires(Site::CloseTimestampRejected) => {

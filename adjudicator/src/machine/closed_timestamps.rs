@@ -43,6 +43,27 @@ use super::events::{Input, Output};
 use super::{Adjudicator, PendingAppend};
 use crate::config::{CLOSING_STRIDE_NANOS, Mutation};
 
+/// The commit timestamps for which a shard can vote without a new ceiling.
+#[derive(Clone, Copy)]
+pub(crate) struct VoteRange {
+    lead_nanos: u64,
+    highest_used: Timestamp,
+    /// The ceiling, less a vote's room.
+    limit: Timestamp,
+}
+
+impl VoteRange {
+    /// The commit timestamp that the shard would choose now.
+    pub fn expected(self, now: ClockReading) -> Timestamp {
+        now.latest.plus_nanos(self.lead_nanos).max(self.highest_used.next())
+    }
+
+    /// Whether the shard could vote now, if another one needs a timestamp of `at_least`.
+    pub fn has_room(self, now: ClockReading, at_least: Timestamp) -> bool {
+        self.expected(now).max(at_least) <= self.limit
+    }
+}
+
 impl Adjudicator {
     pub(super) fn close_timestamp(
         &mut self,
@@ -208,6 +229,37 @@ impl Adjudicator {
     /// How far the ceiling must be above the expected commit timestamp for a vote.
     pub(super) fn vote_room(&self) -> u64 {
         self.config.minimum_room_nanos.max(self.slow_round_trip())
+    }
+
+    /// `None` if the shard refuses prepares anyway.
+    pub(crate) fn vote_range(&self) -> Option<VoteRange> {
+        (self.leading && !self.is_draining()).then(|| VoteRange {
+            lead_nanos: self.lead_nanos,
+            highest_used: self.highest_used,
+            limit: self.ceiling.minus_nanos(self.vote_room()),
+        })
+    }
+
+    /// Whether the shard is appending a new ceiling, and needs it to vote for `at_least`.
+    pub(crate) fn awaits_vote_room(&self, now: ClockReading, at_least: Timestamp) -> bool {
+        self.is_raising_ceiling
+            && self.vote_range().is_some_and(|range| !range.has_room(now, at_least))
+    }
+
+    /// Also renews a ceiling that still has room, because the prepare may wait for another shard's.
+    pub(super) fn make_vote_room(
+        &mut self,
+        now: ClockReading,
+        at_least: Timestamp,
+        outputs: &mut Vec<Output>,
+    ) {
+        let Some(range) = self.vote_range() else { return };
+        let needed = range.expected(now).max(at_least);
+        if !range.has_room(now, at_least) {
+            self.raise_ceiling(now, needed, outputs);
+        } else if self.is_near_ceiling(needed) {
+            self.raise_ceiling_by(self.closing_stride(), now, needed, outputs);
+        }
     }
 
     fn renewal_room(&self) -> u64 {

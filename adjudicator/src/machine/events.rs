@@ -38,6 +38,9 @@ pub enum Input {
     /// push it to other nodes. After this event, the shard chooses commit timestamps that are
     /// `lead_nanos` ahead of the clock. The reply is an [`Output::Pushed`] with the same `token`.
     PushClosedTimestamp { token: u64, lead_nanos: u64 },
+    /// A prepare is about to arrive, whose commit timestamp will be `at_least` or higher. The shard raises
+    /// its ceiling if its vote could not last long enough.
+    MakeVoteRoom { at_least: Timestamp },
     /// The crossbar has delivered the transactions of all journals with timestamps above `after`
     /// and up to `up_to`. `committed` lists them.
     Delivered { after: Timestamp, up_to: Timestamp, committed: Vec<(TransactionId, Timestamp)> },

@@ -39,6 +39,7 @@ use protocol::journal::Position;
 use protocol::transaction::{CommitRequest, DecidedTransaction, Unavailability};
 use protocol::{ClockReading, JournalId, ShardId, Timestamp, TransactionId};
 
+pub(crate) use self::closed_timestamps::VoteRange;
 pub use self::events::{Input, Output};
 use crate::config::Config;
 use crate::conflict_history::ConflictHistory;
@@ -275,6 +276,7 @@ impl Adjudicator {
             Input::Delivered { after, up_to, committed } => {
                 self.on_delivered(now, after, up_to, committed, outputs);
             }
+            Input::MakeVoteRoom { at_least } => self.make_vote_room(now, at_least, outputs),
             Input::Tick => self.expire_votes(now, outputs),
         }
         self.hand_over_if_drained(outputs);

@@ -148,6 +148,7 @@ features! {
         LogReports: "Nodes tell each other their last committed entries, and the cluster records the proof of a lost commit.",
         SlowNodes: "Nodes report how late their peers answer, and leadership leaves a slow node.",
         ReusedIds: "OIDs, storage ids and index ids are reused, and large and temporary objects have their own OIDs.",
+        ForwardedPrepares: "The prepares of a commit travel with its rows, and the deciding shard's node passes them on.",
         CommitLimits: "The membership table has the size of the largest commit that each node can apply.",
     }
 }

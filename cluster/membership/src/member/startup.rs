@@ -389,7 +389,11 @@ impl Startup {
         let logs = context.journal_ids().map(observed).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
         let leaders = Arc::new(ShardLeaders { membership: membership.clone(), journals });
-        let remote = Arc::new(RpcRemoteShards::new(transport.clone(), leaders));
+        let remote = Arc::new(RpcRemoteShards::new(
+            transport.clone(),
+            leaders,
+            membership.version().clone(),
+        ));
         let limits = config.hooks.adjudicator_config();
         let adjudicators =
             Cluster::start_with(context.shards, logs, clock.clone(), limits, Some(remote));

@@ -1,6 +1,7 @@
-//! Large transactions from a distant region, whose steps are in flight together.
+//! Large transactions from a distant region: their steps are in flight together, and may be long in transit.
 
 use tests::Options;
+use tests::network::LinkState;
 use tests::regions::Regions;
 use tests::server::metric;
 use tests::wire::values;
@@ -40,4 +41,27 @@ fn steps_of_a_distant_large_transaction_overlap_and_all_take_effect() {
         counts.push((inserts, updates));
     }
     panic!("too few steps of each insert and update have overlapped: {counts:?}");
+}
+
+/// The rows need over two seconds for each way, which outlasts a vote and the coordinator's first timeout.
+#[test]
+fn distant_commit_succeeds_on_a_link_of_limited_bandwidth() {
+    let schema =
+        "create table documents (id uuid primary key default gen_random_uuid(), body bytea)";
+    let regions = Regions::apart(&["east", "west", "south"], Options::adjudicators(2), schema);
+    let narrow = LinkState { bytes_per_second: Some(300_000), ..LinkState::HEALTHY };
+    for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1)] {
+        regions.network.links.set(from, to, narrow);
+    }
+    let noise = "select string_agg(sha256((n * 100 + part)::text::bytea), '') from generate_series(1, 32) part";
+    for mode in ["optimistic", "locking"] {
+        let mut far = regions.session(1, mode);
+        far.run("begin");
+        far.run(&format!(
+            "insert into documents (body) select ({noise}) from generate_series(1, 700) n"
+        ));
+        far.run("commit");
+    }
+    let count = regions.session(0, "optimistic").run("select count(*) from documents");
+    assert_eq!(values(&count), ["1400"]);
 }

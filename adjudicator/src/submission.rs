@@ -1,0 +1,256 @@
+//! Brings a commit's request and prepares to their shards, so that no vote waits for rows in transit.
+//!
+//! A vote expires at its shard's ceiling, about half a second ahead, but rows can need many seconds on a
+//! link. So a shard is asked for its vote only when nothing slow is left to do:
+//!
+//! | rows in transit | rule |
+//! | --- | --- |
+//! | to the deciding shard | The prepares of a *large* commit travel with its rows, and the deciding shard's node passes them on. Those of a small commit do so if that node leads their shards. |
+//! | to a participant on another node | That node votes first. The deciding shard's node prepares its own shards once all others have received their keys. |
+//! | from a leader to its followers | A new ceiling waits behind them. So a node prepares its shards only when each has a ceiling with room for a vote. |
+//!
+//! A large commit of one shard also waits for that room, because a stream of them would otherwise keep
+//! every ceiling late. Small commits that have waited with a large one go first, because a commit with a
+//! later timestamp would not be visible until the large one has crossed the link.
+//!
+//! These rules only delay and reorder the coordinator's messages, which the protocol allows any network
+//! to do. Every wait here has a limit, after which the commit goes on and may expire.
+//!
+//! A request that certainly had no effect is retried until a leader takes it. This module never resends
+//! one that may have arrived. It reports the outcome as *unknown*, and the coordinator decides what to do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use protocol::adjudication::ShardMessage;
+use protocol::transaction::{Outcome, Refusal};
+use protocol::{ShardId, TransactionId};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::config::Mutation;
+use crate::published::Addressed;
+use crate::remote::{
+    DECIDE_TIMEOUT, RpcError, SMALL_BYTES, ShardLeader, ShardRequest, ShardResponse,
+};
+use crate::routing::{LEADER_POLL, LEADER_TIMEOUT, Router};
+use crate::task::Request;
+
+/// How many times a participating shard without a leader is polled before its prepare is dropped.
+/// Together, the polls last longer than the election in a planned leader transfer.
+const ELECTION_POLLS: u32 = 50;
+/// How long a commit waits for ceilings with room. A small commit's coordinator asks for its status
+/// after 14 s, which would abort it.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(12);
+/// How often a commit asks its shards for room. A ceiling that has waited behind rows is too low when
+/// it is durable, so one round is not enough. If a journal refuses appends, all rounds fail at once.
+const ROOM_ROUNDS: usize = 8;
+
+/// The time that a large commit leaves to the small ones that have waited with it.
+const HEAD_START: Duration = Duration::from_millis(2);
+
+/// The message for a transaction's deciding shard, with the prepares for the other participants.
+#[derive(Clone)]
+pub(crate) struct Submission {
+    id: TransactionId,
+    shard: ShardId,
+    message: ShardMessage,
+    prepares: Vec<Addressed>,
+    /// Whether the messages together are too long for the connection for control traffic.
+    pub is_large: bool,
+}
+
+impl Submission {
+    /// Returns `None` unless `message` asks `shard` to decide a transaction, and `prepares` ask for votes on it.
+    pub fn new(shard: ShardId, message: ShardMessage, prepares: Vec<Addressed>) -> Option<Self> {
+        let id = match &message {
+            ShardMessage::Commit(request) => request.id,
+            ShardMessage::Prepare(prepare) if prepare.deciding_part.is_some() => prepare.id,
+            ShardMessage::Prepare(_)
+            | ShardMessage::Vote(_)
+            | ShardMessage::Decision(_)
+            | ShardMessage::Status(_) => return None,
+        };
+        let asks_for_vote = |(to, message): &Addressed| {
+            *to != shard
+                && matches!(message, ShardMessage::Prepare(one)
+                    if one.id == id && one.deciding_shard == shard && one.deciding_part.is_none())
+        };
+        let size = postcard::ser_flavors::Size::default();
+        let bytes: usize = postcard::serialize_with_flavor(&(&message, &prepares), size).ok()?;
+        let is_large = bytes > SMALL_BYTES.get();
+        let is_valid = prepares.iter().all(asks_for_vote);
+        is_valid.then_some(Submission { id, shard, message, prepares, is_large })
+    }
+}
+
+impl Router {
+    /// Sends a transaction to the leader of its deciding shard. Retries while that shard has no leader,
+    /// or while the node that was asked replies *not leader*. The participants may have sent their votes
+    /// to that node, so each retry also repeats the prepares.
+    pub async fn decide(self: &Arc<Self>, submission: Submission) -> Outcome {
+        let mut deadline = None;
+        loop {
+            let outcome = match self.leader(submission.shard) {
+                ShardLeader::Local => self.decide_here(submission.clone()).await,
+                ShardLeader::Remote(node) => self.decide_on(node, submission.clone()).await,
+                ShardLeader::Unknown => Outcome::Refused(Refusal::NOT_LEADER),
+            };
+            if outcome != Outcome::Refused(Refusal::NOT_LEADER) {
+                return outcome;
+            }
+            let now = Instant::now();
+            if now >= *deadline.get_or_insert(now + LEADER_TIMEOUT) {
+                return outcome;
+            }
+            sleep(LEADER_POLL).await;
+        }
+    }
+
+    fn forwards_prepares(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| remote.forwards_prepares())
+    }
+
+    async fn decide_on(self: &Arc<Self>, node: u64, submission: Submission) -> Outcome {
+        let Submission { shard, message, mut prepares, is_large, .. } = submission;
+        let forwards =
+            self.forwards_prepares() && !self.config.is_mutated(Mutation::PrepareBesideRows);
+        let is_direct = |(to, _): &mut Addressed| {
+            !forwards || !is_large && self.leader(*to) != ShardLeader::Remote(node)
+        };
+        let direct = prepares.extract_if(.., is_direct).collect();
+        self.send_prepares(direct).await;
+        let request = match prepares.is_empty() {
+            true => ShardRequest::Decide(message),
+            false => ShardRequest::PrepareAndDecide { message, prepares },
+        };
+        match self.call_node(node, shard, request).await {
+            Ok(ShardResponse::Outcome(outcome)) => outcome,
+            Ok(ShardResponse::NotLeader) | Err(RpcError::NotSent { .. }) => {
+                Outcome::Refused(Refusal::NOT_LEADER)
+            }
+            Ok(other) => Outcome::Unknown { reason: format!("node {node} answered: {other:?}") },
+            Err(RpcError::Unknown { reason }) => Outcome::Unknown { reason },
+        }
+    }
+
+    /// Prepares the participants and has the transaction decided, on the node that leads its deciding shard.
+    pub async fn decide_here(self: &Arc<Self>, submission: Submission) -> Outcome {
+        let Submission { id, shard, message, mut prepares, is_large } = submission;
+        let is_elsewhere = |(to, _): &mut Addressed| self.leader(*to) != ShardLeader::Local;
+        let elsewhere: Vec<Addressed> = prepares.extract_if(.., is_elsewhere).collect();
+        let shards = || prepares.iter().map(|(to, _)| *to).chain([shard]);
+        if is_large && !elsewhere.is_empty() && self.forwards_prepares() {
+            self.until_vote_room(shards()).await;
+            Box::pin(self.prepare_other_nodes(elsewhere)).await;
+        } else {
+            self.send_prepares(elsewhere).await;
+        }
+        let needs_room = is_large || matches!(message, ShardMessage::Prepare(_));
+        if needs_room && self.until_vote_room(shards()).await && is_large {
+            sleep(HEAD_START).await;
+        }
+        let decided = timeout(DECIDE_TIMEOUT, self.decide_local(shard, message, id, prepares));
+        let late = |_| Outcome::Unknown { reason: "the adjudicator did not answer".to_owned() };
+        decided.await.unwrap_or_else(late)
+    }
+
+    /// Sends each node the prepares for its shards, and waits until all have passed them on.
+    async fn prepare_other_nodes(self: &Arc<Self>, prepares: Vec<Addressed>) {
+        let (mut by_node, mut others) = (BTreeMap::<u64, Vec<Addressed>>::new(), Vec::new());
+        for prepare in prepares {
+            match self.leader(prepare.0) {
+                ShardLeader::Remote(node) => by_node.entry(node).or_default().push(prepare),
+                ShardLeader::Local | ShardLeader::Unknown => others.push(prepare),
+            }
+        }
+        let calls = by_node.into_iter().map(|(node, prepares)| {
+            self.call_node(node, prepares[0].0, ShardRequest::Prepare(prepares))
+        });
+        // If a call has failed, a vote is missing and the transaction expires.
+        join_all(calls).await;
+        self.send_prepares(others).await;
+    }
+
+    /// Handles [`ShardRequest::Prepare`].
+    pub async fn prepare_here(self: &Arc<Self>, prepares: Vec<Addressed>) {
+        let shards: Vec<ShardId> = prepares.iter().map(|(to, _)| *to).collect();
+        self.until_vote_room(shards.iter().copied()).await;
+        self.send_prepares(prepares).await;
+    }
+
+    /// Waits until all of `shards` that this node leads can vote without raising their ceilings. Returns
+    /// whether it had to wait.
+    async fn until_vote_room(&self, shards: impl Iterator<Item = ShardId> + Clone) -> bool {
+        let mut deadline = None;
+        for _ in 0..ROOM_ROUNDS {
+            let now = self.clock.now();
+            let ranges = shards.clone().filter_map(|shard| {
+                *self.shards.get(shard.0 as usize)?.published.vote_range.lock()
+            });
+            // A shard whose appends were slow has a longer lead, and the other votes must reach that far.
+            // A small difference fits into their room.
+            let highest = ranges.clone().map(|range| range.expected(now)).max().unwrap_or_default();
+            let at_least = highest.minus_nanos(self.config.minimum_room_nanos / 2);
+            if ranges.clone().all(|range| range.has_room(now, at_least))
+                || self.config.is_mutated(Mutation::PrepareWithoutRoom)
+            {
+                break;
+            }
+            let mut answers = Vec::new();
+            for shard in shards.clone() {
+                let (reply, answer) = oneshot::channel();
+                // A full inbox drops `reply`, which counts as an answer.
+                if let Some(shard) = self.shards.get(shard.0 as usize) {
+                    let _ = shard.inbox.try_send(Request::MakeVoteRoom { at_least, reply });
+                }
+                answers.push(answer);
+            }
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROOM_TIMEOUT);
+            if timeout_at(deadline, join_all(answers)).await.is_err() {
+                break;
+            }
+        }
+        deadline.is_some()
+    }
+
+    async fn send_prepares(self: &Arc<Self>, prepares: Vec<Addressed>) {
+        for (to, prepare) in prepares {
+            if let Some(unsent) = self.try_send_prepare(to, prepare).await {
+                tokio::spawn(self.clone().send_prepare_after_election(to, unsent));
+            }
+        }
+    }
+
+    /// Sends a prepare message to a participating shard. If the shard has no leader, returns the
+    /// unsent message.
+    async fn try_send_prepare(&self, to: ShardId, message: ShardMessage) -> Option<ShardMessage> {
+        match (self.leader(to), &self.remote) {
+            (ShardLeader::Remote(node), Some(remote)) => remote.send(node, to, message),
+            (ShardLeader::Unknown, _) => return Some(message),
+            _ => {
+                // The send fails only if the participant's task has stopped. That shard then never
+                // votes, and the deciding shard times out.
+                if let Some(shard) = self.shards.get(to.0 as usize) {
+                    let _ = shard.inbox.send(Request::Message(message)).await;
+                }
+            }
+        }
+        None
+    }
+
+    /// Waits until the participating shard `to` has a leader again, then sends it the prepare
+    /// `message`. If the message were dropped instead, the other shards would keep the
+    /// transaction's keys fenced until their votes expire.
+    async fn send_prepare_after_election(self: Arc<Self>, to: ShardId, mut message: ShardMessage) {
+        for _ in 0..ELECTION_POLLS {
+            sleep(LEADER_POLL).await;
+            match self.try_send_prepare(to, message).await {
+                Some(unsent) => message = unsent,
+                None => return,
+            }
+        }
+    }
+}
