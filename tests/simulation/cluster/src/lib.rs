@@ -61,6 +61,7 @@ mod sick_leader;
 mod streams;
 pub mod tenants;
 pub mod trace;
+pub mod transit;
 pub mod uncertain_reads;
 mod verdict;
 pub mod world;

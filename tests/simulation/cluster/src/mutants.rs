@@ -66,6 +66,11 @@ impl Mutant {
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
             Mutant::Adjudicator(Mutation::IgnoreIndexEntries | Mutation::IgnoreEntryFloor)
             | Mutant::Commit(Rule::IgnoreStagedEntries) => Some("indexed:calm"),
+            Mutant::Adjudicator(
+                Mutation::PrepareBesideRows
+                | Mutation::PrepareWithoutRoom
+                | Mutation::ResendLargeRequest,
+            ) => Some("transit"),
             Mutant::Commit(_) => Some("large:calm"),
             Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
             Mutant::Reads(_) => Some("clocks"),
@@ -302,6 +307,9 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         "a scan waits only for pending writes of its first key",
         Mutant::Pending(Rule::IgnorePendingWritesInRange),
     ),
+    ("prepares overtake the rows", Mutant::Adjudicator(Mutation::PrepareBesideRows)),
+    ("shards vote while a ceiling is late", Mutant::Adjudicator(Mutation::PrepareWithoutRoom)),
+    ("rows in transit are sent again", Mutant::Adjudicator(Mutation::ResendLargeRequest)),
     ("index ranges ignore unchecked entries", Mutant::Adjudicator(Mutation::IgnoreIndexEntries)),
     ("index ranges ignore forgotten entries", Mutant::Adjudicator(Mutation::IgnoreEntryFloor)),
     ("index ranges ignore staged entries", Mutant::Commit(Rule::IgnoreStagedEntries)),

@@ -30,6 +30,8 @@ const SEGMENT: usize = 64 << 10;
 const PACKET: usize = 1_400;
 /// The largest segment that passes a link which drops large ones.
 const SMALL_SEGMENT: usize = 200;
+/// A write of this size counts as bulk data.
+const BULK_WRITE: usize = 4 << 10;
 /// The limit on connections that wait for a listener to accept them.
 const BACKLOG: usize = 64;
 
@@ -67,6 +69,7 @@ struct State {
     distances: BTreeMap<(u64, u64), u64>,
     /// The links with limited bandwidth. That is no fault either.
     bottlenecks: BTreeMap<(u64, u64), Bottleneck>,
+    bulk_bytes: BTreeMap<u64, u64>,
     pipes: BTreeMap<u64, Pipe>,
     last_pipe: u64,
     listeners: BTreeMap<(u64, Port), Listener>,
@@ -261,6 +264,7 @@ impl Net {
             links: BTreeMap::new(),
             distances: BTreeMap::new(),
             bottlenecks: BTreeMap::new(),
+            bulk_bytes: BTreeMap::new(),
             pipes: BTreeMap::new(),
             last_pipe: 0,
             listeners: BTreeMap::new(),
@@ -299,6 +303,11 @@ impl Net {
     pub fn set_bandwidth(&self, from: u64, to: u64, bytes_per_second: u64) {
         let bottleneck = Bottleneck { bytes_per_second, free_at: 0, turns: VecDeque::new() };
         self.0.lock().bottlenecks.insert((from, to), bottleneck);
+    }
+
+    /// How much bulk data a machine has sent.
+    pub fn bulk_bytes(&self, from: u64) -> u64 {
+        self.0.lock().bulk_bytes.get(&from).copied().unwrap_or_default()
     }
 
     pub fn set_link(&self, from: u64, to: u64, link: Link) {
@@ -466,6 +475,9 @@ impl AsyncWrite for Socket {
         }
         let count = bytes.len().min(room).min(SEGMENT);
         pipe.held += count;
+        if bytes.len() >= BULK_WRITE {
+            *state.bulk_bytes.entry(from).or_default() += count as u64;
+        }
         if !pipe.silent && count > 0 {
             let segment = Bytes::copy_from_slice(&bytes[..count]);
             if let Some(bottleneck) = state.bottlenecks.get_mut(&(from, to)) {

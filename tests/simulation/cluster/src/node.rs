@@ -283,6 +283,9 @@ impl Node {
             if self.plan.mix.contains("clocks") || self.plan.has_short_lead() {
                 crate::uncertain_reads::start(self, setup);
             }
+            if self.plan.mix == "transit" {
+                crate::transit::start(self, setup);
+            }
             if self.plan.changes_placement {
                 crate::tenants::start(self, setup);
             }

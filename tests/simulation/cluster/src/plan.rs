@@ -55,6 +55,8 @@ const OLD_COPIES: (&str, &str) = ("old-copies", include_str!("../../plans/old-co
 const DISTANT: (&str, &str) = ("distant", include_str!("../../plans/distant.toml"));
 /// The fault mix in which distant links also have limited bandwidth, jitter and silent drops.
 const LINKS: (&str, &str) = ("links", include_str!("../../plans/links.toml"));
+/// The mix with the [workload of commits that are long in transit](crate::transit).
+const TRANSIT: (&str, &str) = ("transit", include_str!("../../plans/transit.toml"));
 /// The fault mixes in which the cluster grows and shrinks. They are not in [`MIXES`], because one
 /// simulation takes as long as several others.
 pub const SCALING: [(&str, &str); 2] = [
@@ -356,7 +358,7 @@ impl Plan {
                 match MIXES
                     .iter()
                     .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
-                    .chain([&OLD_COPIES, &LINKS])
+                    .chain([&OLD_COPIES, &LINKS, &TRANSIT])
                     .chain(&SCALING)
                     .find(|(name, _)| *name == wanted)
                 {

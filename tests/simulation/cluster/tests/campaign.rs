@@ -9,7 +9,7 @@ use simulation_cluster::campaign::{
     Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
 };
 use simulation_cluster::plan::{MIXES, MUTANTS, Mutant, SCALING, large_mixes};
-use simulation_cluster::{large, tenants};
+use simulation_cluster::{large, tenants, transit};
 
 fn is_long() -> bool {
     std::env::var_os("QUORATE_LONG_TESTS").is_some()
@@ -277,6 +277,23 @@ fn old_copy_loses_no_commit_and_each_omitted_rule_is_detected() {
     for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
         let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(60) };
         assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
+    }
+}
+
+#[test]
+fn commits_outlast_their_transit_and_each_omitted_rule_is_detected() {
+    let (plan, seeds) = (Some("transit"), if is_long() { 30 } else { 3 });
+    let done = assert_passes(&CampaignOptions { plan: plan.map(str::to_owned), ..options(seeds) });
+    for mark in transit::MARKS {
+        assert!(done.marks.contains_key(mark), "never: {mark}");
+    }
+    for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
+        let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(6) };
+        let failed = campaign(&broken, |_| {}).failed;
+        assert!(
+            failed.iter().any(|run| run.faults[0].starts_with("Transit")),
+            "{name}: {failed:#?}"
+        );
     }
 }
 
