@@ -93,6 +93,17 @@ impl Image {
         Ok(change.row()?.map(Bytes::copy_from_slice))
     }
 
+    /// The timestamp of the last change of `key` that the layers record.
+    pub(crate) fn changed_at(&self, key: &[u8]) -> Result<Timestamp> {
+        let range = KeyRange { start: key.to_vec(), end: Some([key, &[0]].concat()) };
+        let (mut merge, mut last) = (self.merge(&range, Direction::Ascending)?, Timestamp::ZERO);
+        while let Some((_, record)) = merge.peek() {
+            last = last.max(record.tau);
+            merge.advance()?;
+        }
+        Ok(last)
+    }
+
     pub fn rows(&self, range: &KeyRange, direction: Direction) -> Result<Rows> {
         let (deletions, merge) = (Arc::clone(self.deletions()?), self.merge(range, direction)?);
         Ok(Rows { merge, deletions, key: Vec::new(), change: Change::default() })

@@ -1,4 +1,4 @@
-//! When damage makes the requested time unrestorable, finds the nearest time that can be restored.
+//! When damage or a seeding makes the requested time unrestorable, finds a time that can be restored.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,32 @@ pub(crate) fn explain(archive: &Archive, at: Timestamp, error: Error) -> Error {
             error
         }
     }
+}
+
+/// The last time before `at` at which the cluster was not seeding. If the archive has none, its latest
+/// time, unless the cluster was seeding then too.
+pub(crate) fn outside_seeding(archive: &Archive, at: Timestamp) -> Result<Option<WallTime>> {
+    let (manifest, key) = (archive.manifest(), crate::seeding_key());
+    // The latest wall time up to `limit` that is in a window, and its timestamp.
+    let up_to = |limit: Timestamp| {
+        let ends = manifest.windows().into_iter().rev().filter(|(first, _)| *first <= limit);
+        ends.map(|(_, last)| manifest.wall_time(last.min(limit))).find_map(|time| {
+            let tau = manifest.resolve(&Target::Time(time)).ok()?;
+            (tau <= limit).then_some((tau, time))
+        })
+    };
+    let mut limit = at;
+    while let Some((tau, time)) = up_to(limit) {
+        let image = archive.image(tau)?;
+        if image.row(&key)?.is_none() {
+            return Ok(Some(time));
+        }
+        // A snapshot does not say when its rows were written.
+        let snapshot = manifest.layers_at(tau)?.first().map_or(tau, |layer| layer.to);
+        limit = image.changed_at(&key)?.max(snapshot).min(tau).minus_nanos(MICROSECOND);
+    }
+    let Some((tau, time)) = up_to(Timestamp::MAX) else { return Ok(None) };
+    Ok(archive.image(tau)?.row(&key)?.is_none().then_some(time))
 }
 
 fn search(archive: &Archive, at: Timestamp, damaged: Option<LayerId>) -> Result<Option<WallTime>> {

@@ -58,13 +58,20 @@ fn check_version(archive: &Archive) -> Result<()> {
     Ok(())
 }
 
-fn check_consistent(image: &Image) -> Result<()> {
-    match image.row(&crate::seeding_key())? {
-        None => Ok(()),
-        Some(_) => Err(Error::Invalid(
-            "at that time the cluster was a standby that was copying its primary's rows; choose another time".to_owned(),
-        )),
+fn check_consistent(archive: &Archive, image: &Image) -> Result<()> {
+    if image.row(&crate::seeding_key())?.is_none() {
+        return Ok(());
     }
+    let advice = match nearest::outside_seeding(archive, image.at())? {
+        Some(time) if time <= archive.manifest().wall_time(image.at()) => {
+            format!("the last restorable time before that is {time}")
+        }
+        Some(time) => format!("no earlier time is restorable, but {time} is"),
+        None => "it has no restorable time yet, so use the primary's archive".to_owned(),
+    };
+    Err(Error::Invalid(format!(
+        "at that time the cluster was a standby that was copying its primary's rows; {advice}"
+    )))
 }
 
 /// Tries to pin the restore point `at`, so that its data cannot expire during the restore, and
@@ -125,7 +132,7 @@ pub fn restore(
 ) -> Result<()> {
     with_pin(archive, name, at, |image| {
         image.check(0)?;
-        check_consistent(image)?;
+        check_consistent(archive, image)?;
         load(image, None, engine, tables, on_progress)
     })
 }
@@ -156,7 +163,7 @@ pub fn clone_as(
     let prepare = || {
         let image = archive.image(at)?;
         image.check(CLONE_CHECK_BYTES)?;
-        check_consistent(&image)?;
+        check_consistent(archive, &image)?;
         set_base_name(engine, name)?;
         load(&image, Some(BASE_START.to_vec()), engine, &|_| false, &mut |_| {})
     };

@@ -9,5 +9,6 @@ mod requests;
 mod rollback;
 mod rotation;
 mod scenarios;
+mod seeding;
 mod simulation;
 mod store;
