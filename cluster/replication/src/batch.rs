@@ -1,11 +1,12 @@
 //! Splits the primary's commit stream into batches of whole transactions, and combines batches into
 //! a single commit for the standby. No I/O.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use archive::stream::StreamPosition;
 use bytes::Bytes;
+use change_feed::applied::{is_decoded_marker, is_message, needs_own_commit};
 use encoding::deltas::add_to_columns;
 use protocol::key::{REPLICATION_TABLE, SystemIndex, deleted_range, table_of};
 use protocol::transaction::{DecidedTransaction, Delta, RowDelta, Write};
@@ -93,7 +94,23 @@ pub fn changes_of(commit: &DecidedTransaction) -> impl Iterator<Item = (Bytes, C
 pub struct Batch {
     pub changes: Vec<(Bytes, Change)>,
     pub commits: Vec<TransactionId>,
+    /// The transactions as the change feed needs them, if the [`Batcher`] keeps them. They are sent
+    /// in place of the two fields above.
+    #[serde(skip)]
+    pub transactions: Vec<DecidedTransaction>,
     pub end: Checkpoint,
+}
+
+/// The part of a commit that a standby needs to apply and to decode it; `None` if it is empty.
+fn for_feed(commit: &DecidedTransaction) -> Option<DecidedTransaction> {
+    let is_sent = |key| is_replicated(key) || is_decoded_marker(key);
+    let deltas = commit.row_deltas.iter().filter(|row_delta| is_replicated(&row_delta.key));
+    let sent = DecidedTransaction {
+        writes: commit.writes.iter().filter(|write| is_sent(write.key)).collect(),
+        row_deltas: deltas.cloned().collect(),
+        ..*commit
+    };
+    (sent.keys() > 0).then_some(sent)
 }
 
 /// Splits a primary's commit stream into batches for a standby. It stops at the end of the current
@@ -102,11 +119,15 @@ pub struct Batcher {
     end: Checkpoint,
     until: Timestamp,
     is_over: bool,
+    /// Whether to fill in [`Batch::transactions`]. A transaction that [`needs_own_commit`] then also
+    /// gets its own batch.
+    pub keeps_transactions: bool,
 }
 
 impl Batcher {
     pub fn new(from: Checkpoint, until: Option<Timestamp>) -> Batcher {
-        Batcher { end: from, until: until.unwrap_or(Timestamp::MAX), is_over: false }
+        let until = until.unwrap_or(Timestamp::MAX);
+        Batcher { end: from, until, is_over: false, keeps_transactions: false }
     }
 
     /// The position in the primary's commit stream at which the last batch ended.
@@ -130,6 +151,7 @@ impl Batcher {
     ) -> Result<Vec<Batch>> {
         let (mut batches, mut changes, mut ids, mut bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0);
+        let mut kept = Vec::new();
         // Skip the commits that were already sent. If the checkpoint is in the middle of a journal
         // entry, the stream returns that whole entry again.
         let done = self.end.position.watermark;
@@ -142,6 +164,8 @@ impl Batcher {
         let next_timeline_at = commits.iter().find_map(|(_, commit, state)| {
             (state.as_ref()?.timeline() != self.end.timeline).then_some(commit.tau_commit)
         });
+        let apart = commits.iter().filter(|one| self.keeps_transactions && needs_own_commit(one.1));
+        let apart = BTreeSet::from_iter(apart.map(|(_, commit, _)| commit.tau_commit));
         for (journal, commit, state) in commits {
             let tau = commit.tau_commit;
             if tau > self.until || Some(tau) == next_timeline_at {
@@ -150,11 +174,20 @@ impl Batcher {
                 self.is_over = true;
                 break;
             }
-            if bytes >= BATCH_BYTES && tau > self.end.position.watermark {
+            let last = self.end.position.watermark;
+            let is_apart = !kept.is_empty() && (apart.contains(&tau) || apart.contains(&last));
+            if (bytes >= BATCH_BYTES || is_apart) && tau > last {
                 let (changes, commits) = (std::mem::take(&mut changes), std::mem::take(&mut ids));
-                batches.push(Batch { changes, commits, end: self.end.clone() });
+                let transactions = std::mem::take(&mut kept);
+                batches.push(Batch { changes, commits, transactions, end: self.end.clone() });
                 bytes = 0;
             }
+            if self.keeps_transactions {
+                kept.extend(for_feed(commit));
+            }
+            let messages = commit.writes.system_writes().filter(|write| is_message(write.key));
+            let message_bytes: usize = messages.map(|write| write.key.len()).sum();
+            bytes += message_bytes;
             let before = changes.len();
             changes.extend(
                 changes_of(commit).inspect(|(key, change)| bytes += change.size_bytes(key)),
@@ -165,7 +198,7 @@ impl Batcher {
             self.end.position.last_commit = Some((commit.id, tau));
             self.end.position.heads.advance(journal, tau);
             let marker = state.map_or(self.end.marker, |new| new.marker());
-            if has_changes || marker.is_some() && marker != self.end.marker {
+            if has_changes || message_bytes > 0 || marker.is_some() && marker != self.end.marker {
                 self.end.record_write();
             }
             self.end.marker = marker;
@@ -175,7 +208,7 @@ impl Batcher {
             self.end.position.watermark = reached.watermark.min(self.until).max(done);
             self.is_over = reached.watermark >= self.until;
         }
-        batches.push(Batch { changes, commits: ids, end: self.end.clone() });
+        batches.push(Batch { changes, commits: ids, transactions: kept, end: self.end.clone() });
         Ok(batches)
     }
 }
@@ -203,6 +236,11 @@ impl Changes {
             Entry::Vacant(place) => place.insert(change),
         };
         Ok(())
+    }
+
+    pub fn extend(&mut self, writes: Vec<Write>) -> Result<()> {
+        let change = |value: Option<Bytes>| value.map_or(Change::Delete, Change::Put);
+        writes.into_iter().try_for_each(|write| self.push(write.key, change(write.value)))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -97,6 +97,9 @@ pub struct Report {
     /// An upper bound on the time in which neither cluster accepted writes.
     pub write_gap_seconds: Option<f64>,
     pub loss_window: Option<LossWindow>,
+    /// The replication slots that cannot be read on the new primary.
+    #[serde(default)]
+    pub lost_slots: Vec<String>,
 }
 
 impl Report {
@@ -111,6 +114,7 @@ impl Report {
             lag_seconds: None,
             write_gap_seconds: None,
             loss_window: None,
+            lost_slots: Vec::new(),
         }
     }
 }

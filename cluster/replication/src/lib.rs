@@ -24,6 +24,7 @@
 //!    that timeline is *fenced*: it refuses writes.
 //! 6. A cluster relies on a checkpoint of its own timeline only after finding it in its journals;
 //!    see [`archive::history`].
+//! 7. The commit that moves a checkpoint also stores the primary's replication slots; see [`change_feed`].
 //!
 //! # A worked example, with a crash
 //!
@@ -33,7 +34,7 @@
 //! at which B took over, with the marker, and streams from B. Had B crashed before its commit, it
 //! would have completed or cancelled attempt 7 after the restart.
 //!
-//! `state`, `timeline`, `directory`, `peers` and `batch` decide without I/O; `model` checks them.
+//! `state`, `timeline`, `directory`, `peers`, `batch` and `pending` decide without I/O; `model` checks them.
 //! Only [`service`] has timers.
 
 mod batch;
@@ -44,6 +45,7 @@ mod error;
 mod model;
 mod outcomes;
 mod peers;
+mod pending;
 pub mod service;
 pub mod simulated;
 mod state;

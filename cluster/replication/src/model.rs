@@ -15,11 +15,13 @@
 //! | a standby has a prefix of its source's rows, or the source refuses it | always |
 //! | each global database has one primary | once faults stop, after a removal and a failover |
 //! | a standby has its primary's rows, or reports an error | once faults stop, after any faults |
+//! | a slot's consumer has each surviving write once and in order, or is refused for a lost one | always, in `feed` |
 
 #![expect(clippy::print_stdout, reason = "the sizes of the runs are their result")]
 
 mod cluster;
 mod faults;
+mod feed;
 mod history;
 mod world;
 

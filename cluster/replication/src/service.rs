@@ -19,6 +19,7 @@ mod reports;
 mod seeding;
 mod sender;
 mod sequences;
+mod slots;
 mod status;
 
 use std::borrow::Borrow;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use archive::stream::{Holder, Positions, Retention};
 use archive::{KeySource, Location, Source};
+use change_feed::sweep::SlotLimits;
 use membership::{Identity, Member};
 use parking_lot::Mutex;
 use protocol::storage::ReadStorage;
@@ -120,6 +122,8 @@ struct Memory {
     /// kept at least back to the older sample. The fields are the older sample, the newer sample,
     /// and this node's uptime when it took the newer sample.
     recent: (Positions, Positions, Duration),
+    /// How far this node lets a replication slot fall behind.
+    slot_limits: SlotLimits,
 }
 
 /// The replication service of one node.

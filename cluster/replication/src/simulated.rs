@@ -39,6 +39,14 @@ pub enum Mutation {
     OnlyPositions,
     /// A standby does not store the fact that an operator has removed it.
     ForgetRemoval,
+    /// A new primary takes its LSNs from its own timestamps, whatever the old primary's were.
+    NoFeedOffset,
+    /// A standby combines transactions that it records for the change feed with earlier ones that it
+    /// does not record.
+    MixedBatches,
+    /// A standby applies a change of the catalog in one commit with other transactions, although the
+    /// primary has a replication slot.
+    SharedCatalogCommit,
 }
 
 thread_local! {

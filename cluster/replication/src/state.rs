@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use archive::stream::StreamPosition;
+use change_feed::lineage::{Lineage, Term, next_offset};
 use protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 use topology::ClusterRole;
@@ -168,7 +169,7 @@ impl State {
     /// The initial replication state of a primary, which is created when it gets its first standby.
     pub fn first_primary(cluster: Uuid, start: StreamPosition) -> State {
         let id = TimelineId { epoch: 1, is_forced: false, primary: cluster };
-        let history = vec![Timeline { id, fork: None, start }];
+        let history = vec![Timeline { id, fork: None, start, feed_offset: 0 }];
         State { history, role: Role::Primary, ..State::new_standby(cluster) }
     }
 
@@ -459,7 +460,12 @@ impl State {
         let kept =
             self.history.iter().position(|one| one.id == fork.timeline).map_or(0, |at| at + 1);
         let mut history = self.history[kept.saturating_sub(MAX_TIMELINES - 1)..kept].to_vec();
-        history.push(Timeline { id, fork: Some(fork.clone()), start: start.clone() });
+        history.push(Timeline {
+            id,
+            fork: Some(fork.clone()),
+            start: start.clone(),
+            feed_offset: 0,
+        });
         State {
             history,
             role: Role::Primary,
@@ -467,6 +473,36 @@ impl State {
             checkpoint: None,
             ..self.clone()
         }
+    }
+
+    /// Makes the feed times of a newly promoted cluster follow those of the primary that it replaces.
+    pub fn with_feed_offset(mut self) -> State {
+        if let [.., previous, own] = &mut self.history[..]
+            && let Some(fork) = &own.fork
+            && !is_mutated(Mutation::NoFeedOffset)
+        {
+            let (fork, start) = (fork.position.watermark, own.start.watermark);
+            own.feed_offset = next_offset(previous.feed_offset, fork, start, own.id.is_forced);
+        }
+        self
+    }
+
+    /// The timelines, as the change feed needs them.
+    pub fn lineage(&self) -> Lineage {
+        let term = |one: &Timeline| Term {
+            epoch: one.id.epoch,
+            is_own: one.id.primary == self.cluster,
+            is_forced: one.id.is_forced,
+            start: one.fork.as_ref().map_or(Timestamp::ZERO, |_| one.start.watermark),
+            end: self.successor(one.id).map_or(Timestamp::MAX, |(_, fork)| fork.position.watermark),
+            offset: one.feed_offset,
+        };
+        Lineage(self.history.iter().map(term).collect())
+    }
+
+    /// The [`Timeline::feed_offset`] of a timeline that this cluster streams.
+    pub fn feed_offset(&self, id: TimelineId) -> Option<u64> {
+        self.history.iter().find(|one| one.id == id).map(|one| one.feed_offset)
     }
 
     /// Records that this former primary has exported the commits after `since`, which it lost in a

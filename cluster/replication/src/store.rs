@@ -16,6 +16,7 @@ use std::time::Duration;
 use archive::stream::StreamPosition;
 use archive::{Source, history};
 use bytes::Bytes;
+use change_feed::lineage::read_only_key;
 use protocol::adjudication::Commit;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix};
 use protocol::storage::ReadStorage;
@@ -37,7 +38,6 @@ use crate::state::State;
 const STATE: &str = "state";
 const DIRECTORY: &str = "directory";
 const CHECKPOINT: &str = "checkpoint";
-const READ_ONLY: &str = "read-only";
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ATTEMPTS: u32 = 100;
@@ -83,10 +83,6 @@ impl Record {
 
 fn key(name: &str) -> Bytes {
     [&prefix(REPLICATION_TABLE, PRIMARY_INDEX), name.as_bytes()].concat().into()
-}
-
-pub fn read_only_key() -> Bytes {
-    key(READ_ONLY)
 }
 
 fn decode<T: DeserializeOwned>(row: &[u8]) -> Result<T> {
@@ -238,6 +234,9 @@ impl Store {
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;
                 after = decide(before.as_ref(), &start)?;
+                if self.version.has(Feature::SlotsOnStandbys) {
+                    after = after.map(|new| Record { state: new.state.with_feed_offset(), ..new });
+                }
             }
             let Some(after) = after else { return Ok(Updated { record: before, commit: None }) };
             let request = self.request(tau, changes_at(tau)?.borrow(), before.as_ref(), &after);

@@ -49,6 +49,13 @@ pub struct Timeline {
     /// for the first timeline.
     pub fork: Option<Checkpoint>,
     pub start: StreamPosition,
+    /// What is added to this timeline's timestamps to get their [feed times](change_feed).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub feed_offset: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// Identifies one attempt of a standby to become the primary by a switchover.

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use change_feed::standby::SentSlots;
 use futures::FutureExt;
+use protocol::transaction::DecidedTransaction;
 use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -131,6 +133,24 @@ pub enum Message {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,
     },
+    /// Takes the place of `Batch` while the primary has replication slots, from cluster version 6.
+    /// `slots` is their state at `end` or later.
+    Transactions {
+        slots: SentSlots,
+        transactions: Vec<DecidedTransaction>,
+        end: Checkpoint,
+    },
+}
+
+impl Message {
+    /// The message for a batch, which must have kept its transactions if there are `slots`.
+    pub fn of_batch(batch: Batch, slots: &SentSlots) -> Message {
+        if slots.slots.is_empty() {
+            return Message::Batch(batch);
+        }
+        let Batch { transactions, end, .. } = batch;
+        Message::Transactions { slots: slots.clone(), transactions, end }
+    }
 }
 
 pub fn to_json(value: &impl Serialize) -> Bytes {
@@ -229,7 +249,8 @@ mod tests {
         assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&old_fields));
         assert!(new.write_digest.is_some());
         for end in [old, new] {
-            let batch = Batch { changes: Vec::new(), commits: Vec::new(), end: end.clone() };
+            let (changes, commits, transactions) = Default::default();
+            let batch = Batch { changes, commits, transactions, end: end.clone() };
             let encoded = postcard::to_stdvec(&Message::Batch(batch)).unwrap();
             let decoded: Message = postcard::from_bytes(&encoded).unwrap();
             assert!(matches!(decoded, Message::Batch(batch) if batch.end == end));

@@ -141,6 +141,7 @@ features! {
     V6 {
         WokenWaiters: "A lock request waits at its server until it is granted or cancelled, and all nodes choose the same deadlock victim.",
         ExpiringNotifications: "A commit carries its notifications as deletions, which expire with the row versions of their time.",
+        SlotsOnStandbys: "A standby keeps its primary's replication slots and their unread transactions, and LSNs rise across a change of primary.",
         OrderedSequences: "A sequence can be ordered across nodes in optimistic mode.",
         IndexRangeReads: "SERIALIZABLE checks the ranges that a transaction has read in an index.",
         LostRanges: "A range with a bad block and no intact copy keeps its writes aside.",

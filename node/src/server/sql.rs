@@ -157,7 +157,8 @@ fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) ->
     let Server { member, client_writes, rpc, .. } = server;
     let own =
         PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
-    let fence = WriteFence::new(member.commits().clone(), Arc::new(own));
+    let fence = WriteFence::new(member.commits().clone(), Arc::new(own))
+        .covering_feed(member.membership().version().clone());
     let first_write =
         FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
     let flow_control = FlowControl::new(Arc::new(first_write), member, rpc);

@@ -9,6 +9,9 @@ use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
 use archive::service::BackupService;
 use bytes::Bytes;
+use change_feed::lineage::Lineage;
+use change_feed::record::CommitPosition;
+use change_feed::sweep::SlotLimits;
 use commit::pending_reads::last_write_above_watermark;
 use commit::uncertain_reads::KeyRange;
 use membership::health::heartbeat::Heartbeats;
@@ -21,8 +24,6 @@ use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, JournalId, ShardId, Timestamp};
 use query_processor::jobs::garbage::GarbageCollector;
 use query_processor::logical::slots::CommitBatch;
-use query_processor::logical::slots::record::CommitPosition;
-use query_processor::logical::slots::sweep::SlotLimits;
 use query_processor::services::node::{CommitLimit, LockChanges, LockIndex};
 use query_processor::{NodeView, PageSample, Start, Unreadable};
 use replication::Replication;
@@ -341,6 +342,17 @@ impl NodeView for View {
 
     fn read_commits(&self, after: &CommitPosition) -> SqlResult<CommitBatch> {
         self.slots.read(after)
+    }
+
+    fn lineage(&self) -> SqlResult<Lineage> {
+        let failed = |error: replication::Error| {
+            types::SqlError::new(types::sqlstate::IO_ERROR, error.to_string())
+        };
+        self.replication.lineage().map_err(failed)
+    }
+
+    fn replicated_up_to(&self) -> Option<Timestamp> {
+        self.replication.replicated_up_to()
     }
 
     fn slot_limits(&self) -> Option<SlotLimits> {

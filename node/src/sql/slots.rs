@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use archive::Source;
 use archive::stream::{CommitStream, Holder, Positions, Retention, StreamPosition, earliest};
+use change_feed::record::{CommitPosition, History, Slot};
+use change_feed::sweep::SlotLimits;
 use data_directory::disk_space::SpaceGuard;
 use journal::{ReadError, WalBudget};
 use membership::Member;
@@ -15,9 +17,7 @@ use parking_lot::Mutex;
 use protocol::journal::Position;
 use protocol::storage::ReadStorage;
 use protocol::transaction::DecidedTransaction;
-use query_processor::logical::slots::CommitBatch;
-use query_processor::logical::slots::record::{CommitPosition, History, Slot};
-use query_processor::logical::slots::sweep::SlotLimits;
+use query_processor::logical::slots::{CommitBatch, not_primary};
 use replication::Replication;
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
@@ -127,6 +127,7 @@ impl SlotKeeper {
         self.config.retention.set(Holder::Slots, Some(&kept));
         self.record_metrics(&slots);
         *self.slots.lock() = slots;
+        self.config.replication.set_slot_limits(self.limits().unwrap_or_default());
         Ok(applied.positions)
     }
 
@@ -211,6 +212,10 @@ impl SlotKeeper {
                     "Replication slot {name} is invalid because {}: drop it.",
                     cause.reason()
                 )),
+                None if slot.missing_after.is_some() => Some(format!(
+                    "Replication slot {name} would not survive a switchover or failover to this \
+                     cluster, which lacks its oldest unread changes: let its consumer catch up."
+                )),
                 None if age > retained => {
                     Some(format!("{behind} It holds back garbage collection."))
                 }
@@ -255,9 +260,9 @@ impl SlotKeeper {
     }
 
     pub fn read(&self, after: &CommitPosition) -> SqlResult<CommitBatch> {
-        if after.history != self.history() || self.config.replication.is_read_only() {
-            let message = "the cluster's role has changed since the replication slot was created";
-            return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        let History { cluster, epoch } = self.history();
+        if after.history.cluster != cluster || after.history.epoch < epoch {
+            return Err(not_primary());
         }
         let up_to = self.source.storage.watermark();
         let mut stream = CommitStream::new(StreamPosition {

@@ -17,7 +17,7 @@
 //! | `slot_keeper` | `jobs` | renews the leases of slots, and drops or invalidates slots |
 //! | `feed` | `execution` | logical decoding, the output plugins, and their SQL functions |
 //! | `subscription_state` | `execution` | a subscription's state, as a transaction sees it |
-//! | `slots` | `services` | the system rows of replication slots |
+//! | `slots` | `services` | creates replication slots, and lets one session at a time use each |
 //! | `subscription_rows` | `services` | the system rows of subscriptions |
 //! | `publisher` | `services` | the connection to a subscription's publisher |
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::BOOTSTRAP_DATABASE;
+use change_feed::record::Slot;
+use change_feed::sweep::Sweep;
+use protocol::Feature;
 use types::SqlResult;
 
-use crate::logical::slots::record::Slot;
-use crate::logical::slots::sweep::Sweep;
-use crate::logical::slots::update;
+use crate::logical::slots::{lineage, update};
 use crate::services::Services;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -28,6 +29,11 @@ pub fn start(services: &Arc<Services>) {
 
 async fn round(services: &Services) -> SqlResult<()> {
     let Some(limits) = services.node.slot_limits() else { return Ok(()) };
+    let is_carried = services.has(Feature::SlotsOnStandbys);
+    if is_carried && services.node.is_standby() {
+        // The slots are copies of the primary's.
+        return Ok(());
+    }
     let tau = services.storage.watermark();
     let slots = Slot::read_all(&*services.storage, tau)?;
     let sweep = Sweep {
@@ -35,6 +41,7 @@ async fn round(services: &Services) -> SqlResult<()> {
         now: services.clock.now().latest,
         lease: services.config.advisory_lock_lease,
         limits,
+        lineage: is_carried.then(|| lineage(services)).transpose()?,
         is_alive: &|process_id| services.registry.contains(process_id),
     };
     let mut updates = Vec::new();

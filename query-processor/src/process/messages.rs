@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use catalog::{AdvisoryKey, SessionActivity};
+use change_feed::record::CommitPosition;
 use protocol::pushdown::{Columns, Pushdown, RangeReads};
 use protocol::storage::Direction;
 use protocol::transaction::{
@@ -23,7 +24,6 @@ use session::{
 };
 use types::{Oid, SqlError};
 
-use crate::logical::slots::record::CommitPosition;
 use crate::process::local_reads::PageRequest;
 use crate::services::Services;
 use crate::services::advisory::{Blockers, Quota};
@@ -408,6 +408,8 @@ pub enum Request {
     RoleUsage,
     /// Writes a line of the audit log. Response: `bool`, whether its action may proceed.
     Audit { line: audit::Line },
+    /// Reads the terms of the primaries, from cluster version 6. Response: `Result<Lineage, WireError>`.
+    Lineage,
 }
 
 impl Request {
@@ -461,6 +463,7 @@ impl Request {
                 | NotificationUsage
                 | Request::CommitPosition
                 | Request::ReadCommits { .. }
+                | Request::Lineage
                 | Request::RoleUsage
         )
     }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use change_feed::lineage::Lineage;
+use change_feed::record::CommitPosition;
 use encoding::read_datum;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
@@ -11,7 +13,6 @@ use protocol::{ClusterVersion, Timestamp, TransactionId};
 use types::{Datum, SqlResult};
 
 use crate::logical::slots::CommitBatch;
-use crate::logical::slots::record::CommitPosition;
 use crate::process::messages::{AsyncRequest, Request, WireError};
 use crate::process::remote_locks::RemoteRouter;
 use crate::process::rpc::RpcClient;
@@ -186,6 +187,15 @@ impl NodeView for RemoteNodeView {
         Ok(answer?)
     }
 
+    fn lineage(&self) -> SqlResult<Lineage> {
+        let answer: Result<_, WireError> = self.rpc.call(&Request::Lineage)?;
+        Ok(answer?)
+    }
+
+    fn replicated_up_to(&self) -> Option<Timestamp> {
+        None
+    }
+
     fn rows_dropped(&self, prefixes: Vec<Vec<u8>>) {
         if let Err(error) = self.rpc.call::<()>(&Request::RowsDropped { prefixes }) {
             // Only log the error. The node removes any leftover rows at its next start.
@@ -201,7 +211,7 @@ impl NodeView for RemoteNodeView {
         unreachable!("only the node allocates ids and sequence values, and collects garbage")
     }
 
-    fn slot_limits(&self) -> Option<crate::logical::slots::sweep::SlotLimits> {
+    fn slot_limits(&self) -> Option<change_feed::sweep::SlotLimits> {
         None
     }
 }

@@ -165,6 +165,7 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         }
         Request::RoleUsage => respond(services, &services.shared.monitor.role_usage(services)),
         Request::CommitPosition => respond(services, &sql_to_wire(services.node.commit_position())),
+        Request::Lineage => respond(services, &sql_to_wire(services.node.lineage())),
         Request::ReadCommits { after } => {
             respond(services, &sql_to_wire(services.node.read_commits(&after)))
         }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use change_feed::lineage::Lineage;
+use change_feed::record::CommitPosition;
+use change_feed::sweep::SlotLimits;
 pub use coordination::lock_rows::{LockChanges, LockIndex};
 use protocol::Timestamp;
 use protocol::journal::BoxFuture;
@@ -12,8 +15,6 @@ use serde::{Deserialize, Serialize};
 use types::SqlResult;
 
 use crate::logical::slots::CommitBatch;
-use crate::logical::slots::record::CommitPosition;
-use crate::logical::slots::sweep::SlotLimits;
 use crate::statistics::sample::PageSample;
 
 /// The operator's configuration of a query processor.
@@ -160,6 +161,13 @@ pub trait NodeView: commit::Node {
 
     /// Reads a limited number of the commits after `after` from the journals. Blocks on the disk.
     fn read_commits(&self, after: &CommitPosition) -> SqlResult<CommitBatch>;
+
+    /// The terms of the primaries, as of the watermark of local storage.
+    fn lineage(&self) -> SqlResult<Lineage>;
+
+    /// The timestamp up to which all standbys have this primary's commits. `None` without standbys,
+    /// and in a query processor process.
+    fn replicated_up_to(&self) -> Option<Timestamp>;
 
     /// How far this node lets a replication slot fall behind. `None` if it knows no slots, and in a
     /// query processor process.

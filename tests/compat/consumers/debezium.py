@@ -47,7 +47,7 @@ class Sink:
 
     def __init__(self) -> None:
         self.tables: Tables = {table: {} for table in TABLES}
-        self.events = 0
+        self.events = self.snapshot_rows = 0
         # The highest version of each row, and its LSN.
         self._newest: dict[tuple[str, int], tuple[float, int]] = {}
         self._misordered: list[str] = []
@@ -57,6 +57,7 @@ class Sink:
     def apply(self, event: dict[str, Any]) -> None:
         self.events += 1
         table, lsn, operation = event["source"]["table"], event["source"]["lsn"], event["op"]
+        self.snapshot_rows += operation == "r"
         if operation == "t":
             self.tables[table].clear()
         elif operation == "d":

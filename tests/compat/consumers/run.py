@@ -66,6 +66,7 @@ class Scenario:
     def run(self) -> None:
         self.copy_under_load()
         self.inject_faults()
+        self.switch_over()
         self.quiet_period()
         self.fail_over()
         print(f"{self.restarts} restarts of Debezium and {self.kills} kills of nodes")
@@ -148,6 +149,22 @@ class Scenario:
         node.restart()
         self.kills += 1
 
+    def switch_over(self) -> None:
+        """There and back under load. Debezium is connected the first time, and lags the second."""
+        snapshot_rows = self.debezium.sink.snapshot_rows
+        self.database.switch_over()
+        self.await_debezium()
+        self.debezium.stop()
+        self.workload.request_bulk()
+        self.workload.add_entry()
+        self.database.switch_over()
+        self.debezium.start()
+        self.restarts += 1
+        self.await_debezium()
+        self.rivet.catch_up()
+        assert self.debezium.sink.snapshot_rows == snapshot_rows, "Debezium has copied again"
+        self.report("two switchovers")
+
     def quiet_period(self) -> None:
         """Kills Debezium's node during a clone, and restarts it with a short limit on slots' age.
 
@@ -179,17 +196,29 @@ class Scenario:
         self.report("pgcopydb has resumed")
 
     def fail_over(self) -> None:
-        """The new primary has no slots. Consumers must notice that, and can then copy again."""
+        """Debezium has received a lost commit, and must copy again. Rivet has not, and goes on."""
+        standby = self.database.standby[0]
+        entry = f"SELECT count(*) FROM entries WHERE id = {self.workload.add_entry()}"
+        wait_for(lambda: query(standby, entry), "the standby")
+        standby.kill()
         self.workload.start()
+        self.await_debezium()
+        self.debezium.stop()
         for node in self.database.primary:
             node.kill()
+        standby.restart()
         self.database.fail_over()
         self.workload.add_entry()
-        self.debezium.wait_for_exit(1)
-        assert "no longer available on the server" in self.debezium.log.read_text()
-        assert not self.rivet.run(), "Rivet has continued without its slot"
+        self.debezium.start()
+        wait_for(
+            lambda: "were lost in a failover" in self.debezium.log.read_text(),
+            "Debezium's error",
+            PATIENCE_SECONDS,
+        )
+        self.debezium.close()
+        query(standby, f"SELECT pg_drop_replication_slot('{SLOT}')")
         self.debezium.start_again_with_a_snapshot()
-        self.rivet.reset()
+        self.rivet.configure(is_bounded=True)
         self.copy_under_load()
         with self.pgcopydb.snapshot(self.database.primary[0]) as snapshot:
             self.pgcopydb.finish(snapshot, "--restart", "--drop-if-exists")

@@ -7,6 +7,7 @@ use admin::http_client;
 use admin::rollout::{body, progress};
 use data_directory::Running;
 use exit::Exit;
+use protocol::{ClusterVersion, Feature};
 use replication::{Command, Operation, Outcome};
 
 use crate::guardrails::Direction;
@@ -78,11 +79,21 @@ pub async fn run(
         ..Command::new(Operation::Switchover)
     };
     let result = admin::replication::submit(&target, &command).await?;
-    let message = match result.outcome {
+    let mut message = match result.outcome {
         Outcome::Done | Outcome::Unchanged => format!("{color} is the primary"),
         Outcome::DryRun => format!("dry run: {color} can become the primary"),
         Outcome::Refused | Outcome::TimedOut => result.message,
     };
+    if !result.lost_slots.is_empty() {
+        let slots = result.lost_slots.join(", ");
+        message += &format!("; these replication slots cannot be read on {color}: {slots}");
+    }
+    let lacks_slots = |(active, _)| !ClusterVersion(active).has(Feature::SlotsOnStandbys);
+    if matches!(result.outcome, Outcome::Done | Outcome::DryRun)
+        && survey.blue.versions().is_some_and(lacks_slots)
+    {
+        message += "; below cluster version 6, no replication slot moves to a new primary";
+    }
     let report = Report {
         write_gap_seconds: result.write_gap_seconds,
         ..Report::new(result.outcome, message)

@@ -1,6 +1,6 @@
-//! Converts between commit timestamps and the log sequence numbers (LSNs) that consumers see.
+//! Converts between [feed time](crate) and the log sequence numbers (LSNs) that consumers see.
 //!
-//! A transaction that committed at τ has the commit LSN 2τ + 1 and ends at 2τ + 2. So its LSNs are
+//! A transaction at the time τ has the commit LSN 2τ + 1 and ends at 2τ + 2. So its LSNs are
 //! the same on every node and in every slot, which subscribers rely on when they compare the slot
 //! of an initial copy with their main slot.
 //!

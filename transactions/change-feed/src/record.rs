@@ -2,14 +2,16 @@
 //!
 //! ```text
 //!  table ‖ 1 ‖ name    the timestamp that storage must keep readable (8), a format byte, the slot,
-//!                      its progress
+//!                      its progress, its feed times
 //! ```
 //!
-//! Releases before cluster version 4 ignore the progress, and drop it when they write the row.
+//! Releases before cluster version 4 ignore the progress, and drop it when they write the row. The
+//! feed times are left out unless a change of primary has made them differ from the timestamp.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use commit::errors;
 use protocol::journal::Position;
 use protocol::key::{PRIMARY_INDEX, SLOT_TABLE, prefix};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
@@ -19,8 +21,7 @@ use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
-use super::lsn::MAXIMUM_LEAD;
-use crate::errors;
+use crate::lsn::MAXIMUM_LEAD;
 
 const FORMAT: u8 = 1;
 /// Releases that store no [`Progress`] dated a change as far back as its transaction's start.
@@ -42,6 +43,14 @@ pub struct CommitPosition {
     pub watermark: Timestamp,
     /// For each journal, an entry up to which all commits are at or before `watermark`.
     pub journals: BTreeMap<JournalId, Position>,
+}
+
+/// A place in the feed. All transactions after the feed time `time` are in this cluster's commits
+/// after `local`. Some earlier ones may be there too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeedPosition {
+    pub local: CommitPosition,
+    pub time: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +108,8 @@ pub enum Invalidation {
     Size,
     Age,
     OtherHistory,
+    MissingTransactions,
+    LostTransactions,
 }
 
 impl Invalidation {
@@ -113,11 +124,17 @@ impl Invalidation {
             Invalidation::OtherHistory => {
                 "the cluster was copied, or another cluster has been the primary"
             }
+            Invalidation::MissingTransactions => {
+                "this cluster lacked its unread changes when it became the primary: it was seeded after them, or could not retain them"
+            }
+            Invalidation::LostTransactions => {
+                "its consumer has received changes that were lost in a failover"
+            }
         }
     }
 }
 
-/// How far the consumer of a slot has come.
+/// How far the consumer of a slot has come, in feed time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The consumer has confirmed the commits up to this timestamp: `confirmed_flush_lsn`.
@@ -125,7 +142,8 @@ pub struct Progress {
     /// No unconfirmed change is dated before this timestamp: `restart_lsn`.
     pub restart: Timestamp,
     /// When a peek last found nothing, or a stream had confirmed all transactions but the last one.
-    /// Some consumers confirm a transaction only when the next one arrives.
+    /// Some consumers confirm a transaction only when the next one arrives. In a stored slot, this
+    /// is a timestamp of its cluster.
     pub caught_up: Timestamp,
 }
 
@@ -149,13 +167,21 @@ pub struct Slot {
     pub plugin: Plugin,
     pub database: Oid,
     pub is_temporary: bool,
-    /// The commits before this position are confirmed, or have nothing for the consumer.
+    /// The commits before this position are confirmed, or have nothing for the consumer. Its epoch is the
+    /// last in which the slot was read.
     pub position: CommitPosition,
     pub owner: Option<Owner>,
     pub invalidation: Option<Invalidation>,
     /// Stored after the other fields.
     #[serde(skip)]
     pub progress: Progress,
+    /// The feed time of `position`; see [`FeedPosition`].
+    #[serde(skip)]
+    pub time: Timestamp,
+    /// Set on a standby that lacks the transactions from this feed time to `time`, which the consumer
+    /// has yet to read.
+    #[serde(skip)]
+    pub missing_after: Option<Timestamp>,
 }
 
 fn key(name: &str) -> Bytes {
@@ -168,11 +194,15 @@ fn decode(row: &[u8]) -> SqlResult<Slot> {
         let (slot, rest): (Slot, _) = postcard::take_from_bytes(body).ok()?;
         let confirmed = slot.position.watermark;
         let restart = confirmed.minus_nanos(EARLIER_RELEASES_LEAD);
-        let progress = match rest.is_empty() {
-            true => Progress { restart, ..Progress::at(confirmed) },
+        let (progress, rest) = match rest.is_empty() {
+            true => (Progress { restart, ..Progress::at(confirmed) }, rest),
+            false => postcard::take_from_bytes(rest).ok()?,
+        };
+        let (time, missing_after) = match rest.is_empty() {
+            true => (confirmed, None),
             false => postcard::from_bytes(rest).ok()?,
         };
-        Some(Slot { progress, ..slot })
+        Some(Slot { progress, time, missing_after, ..slot })
     };
     body.and_then(read).ok_or_else(|| {
         SqlError::new(sqlstate::DATA_CORRUPTED, "could not decode a replication slot")
@@ -195,17 +225,31 @@ impl Slot {
     }
 
     /// The write that stores `slot` under `name`, or deletes the row.
-    pub(super) fn write(name: &str, slot: Option<&Slot>) -> Write {
+    pub fn write(name: &str, slot: Option<&Slot>) -> Write {
         let value = slot.map(|slot| {
             let kept = slot.invalidation.map_or(slot.position.watermark, |_| Timestamp::MAX);
             let head = [&kept.0.to_be_bytes()[..], &[FORMAT]].concat();
-            postcard::to_extend(&(slot, slot.progress), head).expect("plain data").into()
+            let row = postcard::to_extend(&(slot, slot.progress), head).expect("plain data");
+            let times = (slot.time, slot.missing_after);
+            match times == (slot.position.watermark, None) {
+                true => row.into(),
+                false => postcard::to_extend(&times, row).expect("plain data").into(),
+            }
         });
         Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }
     }
 
+    pub fn feed_position(&self) -> FeedPosition {
+        FeedPosition { local: self.position.clone(), time: self.time }
+    }
+
+    /// Why the slot cannot be read, or could not if this standby were promoted.
+    pub fn defect(&self) -> Option<Invalidation> {
+        self.invalidation.or(self.missing_after.map(|_| Invalidation::MissingTransactions))
+    }
+
     pub fn check_valid(&self) -> SqlResult<()> {
-        let Some(invalidation) = self.invalidation else { return Ok(()) };
+        let Some(invalidation) = self.defect() else { return Ok(()) };
         let message = format!("can no longer get changes from replication slot \"{}\"", self.name);
         Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .detail(format!("This slot has been invalidated because {}.", invalidation.reason()))

@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use commit::micros_of;
 use protocol::journal::Position;
 use protocol::{JournalId, Timestamp};
 
-use super::record::{History, Invalidation, Slot};
-use crate::services::micros_of;
+use crate::lineage::Lineage;
+use crate::record::{CommitPosition, History, Invalidation, Slot};
 
 /// How far behind a node lets a slot fall.
 #[derive(Clone, Debug, Default)]
@@ -22,11 +23,26 @@ pub struct SlotLimits {
     pub is_space_low: bool,
 }
 
+impl SlotLimits {
+    pub fn is_trimmed(&self, position: &CommitPosition) -> bool {
+        let is_before = |(journal, at)| self.oldest.get(journal).is_some_and(|oldest| oldest > at);
+        position.journals.iter().any(is_before)
+    }
+
+    /// A standby leaves the age of a slot to its primary, unless its own space is low.
+    pub fn lets_standby_keep(&self, position: &CommitPosition, now: Timestamp) -> bool {
+        let age = Duration::from_nanos(now.nanos_since(position.watermark));
+        !(self.is_trimmed(position) || self.is_space_low && age > self.max_age)
+    }
+}
+
 pub struct Sweep<'a> {
     pub node: u32,
     pub now: Timestamp,
     pub lease: Duration,
     pub limits: SlotLimits,
+    /// `None` at a cluster version at which slots do not survive a change of primary.
+    pub lineage: Option<Lineage>,
     /// Whether this node has a session with the given process id.
     pub is_alive: &'a (dyn Fn(i32) -> bool + Sync),
 }
@@ -38,7 +54,7 @@ pub fn lease_end(now: Timestamp, lease: Duration) -> i64 {
 impl Sweep<'_> {
     /// The slot as it should be; `None` if it is to be dropped.
     pub fn apply(&self, mut slot: Slot) -> Option<Slot> {
-        slot.invalidation = slot.invalidation.or_else(|| self.invalidation(&slot));
+        slot.invalidation = slot.defect().or_else(|| self.invalidation(&slot));
         slot.owner.take_if(|owner| match owner.node == self.node {
             true => !(self.is_alive)(owner.process_id),
             false => owner.lease_until < micros_of(self.now),
@@ -52,13 +68,16 @@ impl Sweep<'_> {
     }
 
     fn invalidation(&self, slot: &Slot) -> Option<Invalidation> {
-        let (position, SlotLimits { history, oldest, max_age, is_space_low }) =
+        let (position, SlotLimits { history, max_age, is_space_low, .. }) =
             (&slot.position, &self.limits);
-        let is_trimmed = |(journal, at)| oldest.get(journal).is_some_and(|oldest| oldest > at);
+        let (confirmed, epoch) = (slot.progress.confirmed, position.history.epoch);
         // A node that has just started may not know the newest epoch yet.
-        if position.history.cluster != history.cluster || position.history.epoch < history.epoch {
+        let is_outdated = self.lineage.is_none() && epoch < history.epoch;
+        if position.history.cluster != history.cluster || is_outdated {
             Some(Invalidation::OtherHistory)
-        } else if position.journals.iter().any(is_trimmed) {
+        } else if self.lineage.iter().any(|terms| terms.lost_after(confirmed, epoch).is_some()) {
+            Some(Invalidation::LostTransactions)
+        } else if self.limits.is_trimmed(position) {
             Some(Invalidation::Size)
         } else {
             let caught_up = if *is_space_low { Timestamp::ZERO } else { slot.progress.caught_up };
@@ -71,7 +90,7 @@ impl Sweep<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logical::slots::record::{CommitPosition, Owner, Plugin, Progress};
+    use crate::record::{Owner, Plugin, Progress};
 
     const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
     const LEASE: Duration = Duration::from_secs(10);
@@ -90,12 +109,15 @@ mod tests {
             }),
             invalidation: None,
             progress: Progress::at(NOW),
+            time: NOW,
+            missing_after: None,
         }
     }
 
     fn sweep() -> Sweep<'static> {
         let limits = SlotLimits { max_age: Duration::from_secs(60), ..SlotLimits::default() };
-        Sweep { node: 1, now: NOW, lease: LEASE, limits, is_alive: &|process_id| process_id == 7 }
+        let is_alive = &|process_id| process_id == 7;
+        Sweep { node: 1, now: NOW, lease: LEASE, limits, lineage: None, is_alive }
     }
 
     #[test]

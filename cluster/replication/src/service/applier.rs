@@ -8,13 +8,14 @@ use protocol::Timestamp;
 use tokio::time::Instant;
 
 use super::{Progress, Replication, TICK, export, link};
-use crate::batch::{Batch, Changes};
+use crate::batch::Changes;
 use crate::error::{Error, Result};
 use crate::outcomes;
+use crate::pending::Pending;
 use crate::state::Step;
 use crate::store::Record;
 use crate::timeline::Checkpoint;
-use crate::wire::{self, Message, Subscription};
+use crate::wire::Subscription;
 
 /// How long a standby waits for the next message from the primary. The primary sends many
 /// heartbeats within this time.
@@ -128,26 +129,35 @@ impl Replication {
         let mut stream =
             link::subscribe(config, &addresses, round, &subscription, RECEIVE_TIMEOUT).await?;
         let (mut stored_at, mut expired_at) = (Instant::now(), Instant::now());
+        let (mut stored_slots, mut next) = (Vec::new(), None);
         loop {
             let current = self.record().filter(|_| self.is_coordinator());
             let Some(record) = current.filter(|record| record.state.checkpoint() == Some(&stored))
             else {
                 return Ok(());
             };
-            let first = stream.inbox.next().await?;
+            let first = match next.take() {
+                Some(message) => message,
+                None => stream.inbox.next().await?,
+            };
             let mut pending = Pending::new(stored.clone());
             pending.push(first)?;
-            while !pending.is_last
-                && !pending.changes.is_full()
-                && let Some(next) = stream.inbox.ready()
+            while next.is_none()
+                && !pending.is_complete()
+                && let Some(message) = stream.inbox.ready()
             {
-                pending.push(next?)?;
+                next = pending.push(message?)?;
             }
-            let Pending { mut changes, commits, end, .. } = pending;
-            let is_due =
-                stored_at.elapsed() >= IDLE_CHECKPOINT || until.is_some() || pending.is_last;
-            if !changes.is_empty() || end.marker != stored.marker || is_due {
-                let (run, bytes) = (record.state.seeded().run, changes.size_bytes());
+            let is_due = stored_at.elapsed() >= IDLE_CHECKPOINT
+                || until.is_some()
+                || pending.is_last
+                || pending.slots.slots != stored_slots
+                || !pending.transactions.is_empty();
+            let end = pending.end.clone();
+            if !pending.changes.is_empty() || end.marker != stored.marker || is_due {
+                let (run, bytes) = (record.state.seeded().run, pending.changes.size_bytes());
+                self.add_slots(&mut pending, &record.state, &stored)?;
+                let Pending { mut changes, commits, slots, .. } = pending;
                 outcomes::record(run, &commits, &mut changes)?;
                 if expired_at.elapsed() >= EXPIRY_INTERVAL {
                     outcomes::expire(
@@ -165,6 +175,9 @@ impl Replication {
                     .increment(commits.len() as u64);
                 metrics::counter!("quorate_replication_applied_bytes_total")
                     .increment(bytes as u64);
+                if end != stored {
+                    stored_slots = slots.slots;
+                }
                 (stored, stored_at) = (end.clone(), Instant::now());
                 self.take_over_if_marked().await?;
             }
@@ -218,32 +231,5 @@ impl Replication {
             self.uptime(),
         );
         (memory.error, memory.has_peer_updates) = (None, true);
-    }
-}
-
-/// Consecutive batches from the primary that the standby applies in one commit.
-struct Pending {
-    changes: Changes,
-    commits: Vec<protocol::TransactionId>,
-    end: Checkpoint,
-    is_last: bool,
-}
-
-impl Pending {
-    fn new(end: Checkpoint) -> Pending {
-        Pending { changes: Changes::default(), commits: Vec::new(), end, is_last: false }
-    }
-
-    fn push(&mut self, message: Message) -> Result<()> {
-        match message {
-            Message::Batch(Batch { changes, commits, end }) => {
-                changes.into_iter().try_for_each(|(key, change)| self.changes.push(key, change))?;
-                self.commits.extend(commits);
-                self.end = end;
-            }
-            Message::End => self.is_last = true,
-            _ => return Err(wire::unexpected()),
-        }
-        Ok(())
     }
 }

@@ -190,10 +190,10 @@ impl Run<'_> {
         let catch_up_until = Instant::now() + CATCH_UP_LIMIT.min(self.command.timeout() / 4);
         let checked = self.retry(|| self.check_switchover(catch_up_until)).await;
         let Some((primary, lag)) = checked? else { return Ok(self.already_primary()) };
-        let finish = |report| Report {
-            lag_seconds: Some(lag),
-            previous_primary: Some(primary.to_string()),
-            ..report
+        let lineage = service.lineage()?;
+        let finish = |mut report: Report| {
+            service.name_lost_slots(&mut report, &lineage);
+            Report { lag_seconds: Some(lag), previous_primary: Some(primary.to_string()), ..report }
         };
         if self.command.dry_run {
             let message =
@@ -270,12 +270,12 @@ impl Run<'_> {
         };
         let planned = before
             .state
-            .fail_over(&Default::default())
+            .fail_over(&service.store.source.position())
             .ok_or_else(|| not_a_standby(before.state.role()))?;
         let is_removed = before.is_removed()
             || replies.iter().any(|(_, reply)| matches!(reply, Err(Error::Removed)));
         let notes = failover_notes(&before, &replies, is_removed);
-        let mut complete = service.complete(&before.state);
+        let (mut complete, mut lineage) = (service.complete(&before.state), planned.lineage());
         let (mut outcome, mut epoch) = (Outcome::DryRun, planned.timeline().epoch);
         if !self.command.dry_run {
             let detached = crate::directory::Directory::new(Uuid::new_v4());
@@ -293,7 +293,7 @@ impl Run<'_> {
             let timeline = after.state.history().last().filter(|_| after.state.is_writable());
             let timeline = timeline.ok_or_else(|| not_a_standby(after.state.role()))?;
             complete = complete.max(timeline.fork.as_ref().map(|fork| fork.position.watermark));
-            (outcome, epoch) = (Outcome::Done, timeline.id.epoch);
+            (outcome, epoch, lineage) = (Outcome::Done, timeline.id.epoch, after.state.lineage());
             (self.progress)(format!("took epoch {epoch}; fencing the old primary"));
             tokio::join!(
                 service.until_nodes_see_role(CONTACT_LIMIT),
@@ -314,12 +314,9 @@ impl Run<'_> {
         );
         let previous_primary = Some(before.state.timeline().primary.to_string());
         let lag_seconds = Some(window.seconds);
-        Ok(Report {
-            previous_primary,
-            lag_seconds,
-            loss_window: Some(window),
-            ..self.report(outcome, message)
-        })
+        let mut report = self.report(outcome, message);
+        service.name_lost_slots(&mut report, &lineage);
+        Ok(Report { previous_primary, lag_seconds, loss_window: Some(window), ..report })
     }
 
     /// Applies `change` to the primary's list of member clusters. Stores nothing if this is a dry

@@ -122,13 +122,19 @@ impl Replication {
         let touched = self.store.update(Changes::NONE, |record, _| Ok(record.cloned())).await?;
         let mut position = self.store.source.position();
         position.last_commit = touched.commit;
-        let tau = position.watermark;
-        let _pin = self.store.source.rows.pin_snapshot(tau);
-        let position = self.store.with_heads(position).await?;
-        let record = store::read(&*self.store.source.storage, tau)?
+        let present_pin = self.store.source.rows.pin_snapshot(position.watermark);
+        let record = store::read(&*self.store.source.storage, position.watermark)?
             .filter(|record| record.state.is_writable());
         let record =
             record.ok_or_else(|| Error::unavailable("the cluster is not the primary now"))?;
+        let (position, _pin) = match self.seed_position_for_slots(&record.state, &position).await {
+            Some(earlier) => {
+                drop(present_pin);
+                earlier
+            }
+            None => (self.store.with_heads(position).await?, present_pin),
+        };
+        let tau = position.watermark;
         wire::send(
             sender,
             &Message::Snapshot(Checkpoint::of_snapshot(record.state.timeline(), position)),
@@ -192,7 +198,7 @@ impl Replication {
             let record = record.filter(|record| record.state.next_step() == *reason);
             Ok(record.and_then(|record| Some(record.with_state(record.state.begin_seeding()?))))
         };
-        let updated = self.store.update(Changes::NONE, begin).await?;
+        let updated = self.store.update_with(|tau| self.slot_deletions(tau), begin).await?;
         self.refresh()?;
         let record = updated.commit.and(updated.record).ok_or_else(superseded)?;
         self.set_error(None);

@@ -162,17 +162,24 @@ impl Replication {
             }
             let source = self.store.source.clone();
             let watermark = source.storage.watermark();
-            let (batches, has_commits);
-            (cursor, batches, has_commits) = blocking(move || {
+            let (commits, batches);
+            (cursor, commits) = blocking(move || {
+                let commits = cursor.0.pull(&*source.journals, watermark, BATCH_BYTES)?;
+                Ok((cursor, commits))
+            })
+            .await?;
+            let has_commits = !commits.is_empty();
+            let slots = self.slots_to_send(cursor.0.position().watermark).await?;
+            cursor.1.keeps_transactions = !slots.slots.is_empty();
+            (cursor, batches) = blocking(move || {
                 let (stream, batcher) = &mut cursor;
-                let commits = stream.pull(&*source.journals, watermark, BATCH_BYTES)?;
                 let by_journal = commits.iter().map(|commit| (commit.journal, &**commit));
                 let batches = batcher.cut(by_journal, stream.position())?;
-                Ok((cursor, batches, !commits.is_empty()))
+                Ok((cursor, batches))
             })
             .await?;
             for batch in batches {
-                wire::send(sender, &Message::Batch(batch)).await?;
+                wire::send(sender, &Message::of_batch(batch, &slots)).await?;
             }
             if cursor.1.is_over() {
                 return Ok(());

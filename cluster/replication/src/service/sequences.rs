@@ -8,7 +8,7 @@
 use protocol::Timestamp;
 use protocol::transaction::Write;
 
-use crate::batch::{Change, Changes};
+use crate::batch::Changes;
 use crate::error::{Error, Result};
 
 /// A function that returns the writes that advance every sequence by the given number of values,
@@ -28,8 +28,6 @@ pub(super) fn skips(
         return Ok(changes);
     }
     let skipper = skipper.ok_or_else(|| Error::unavailable("the node is starting"))?;
-    for Write { key, value, .. } in skipper(tau, count).map_err(Error::Unavailable)? {
-        changes.push(key, value.map_or(Change::Delete, Change::Put))?;
-    }
+    changes.extend(skipper(tau, count).map_err(Error::Unavailable)?)?;
     Ok(changes)
 }

@@ -106,6 +106,8 @@ pub enum SystemIndex {
     WrittenMarkers = index_of(REPLICATION_TABLE, 0x23),
     /// The messages of `pg_logical_emit_message`, which only the journals keep.
     MessageMarkers = index_of(REPLICATION_TABLE, 0x24),
+    /// The primary's transactions that one commit of a standby applies, which only the journals keep.
+    AppliedMarkers = index_of(REPLICATION_TABLE, 0x25),
     /// The state of the cluster's nodes and journals at the time when the event log was last
     /// updated.
     ClusterEventState = index_of(CLUSTER_EVENT_TABLE, 2),
@@ -116,6 +118,8 @@ pub enum SystemIndex {
     /// One conflict key for each large transaction. The commit that publishes the transaction and
     /// the commit that aborts it both lock this key, so only one of them can succeed.
     StagedDecisions = index_of(STAGED_TABLE, 0x201),
+    /// One row that tells a standby where in its own journals the primary's recent LSNs are.
+    SlotPositions = index_of(SLOT_TABLE, 2),
     /// The tables of each subscription, and whether they are copied.
     SubscriptionTables = index_of(SUBSCRIPTION_TABLE, 2),
     /// The connection string of each subscription. It is replicated, but not archived.
@@ -188,9 +192,11 @@ mod tests {
             (SystemIndex::LoadedSinceMarkers, [0, 0, 0, 11, 0, 34]),
             (SystemIndex::WrittenMarkers, [0, 0, 0, 11, 0, 35]),
             (SystemIndex::MessageMarkers, [0, 0, 0, 11, 0, 36]),
+            (SystemIndex::AppliedMarkers, [0, 0, 0, 11, 0, 37]),
             (SystemIndex::ClusterEventState, [0, 0, 0, 13, 0, 2]),
             (SystemIndex::StagedBlocks, [0, 0, 0, 20, 1, 1]),
             (SystemIndex::StagedDecisions, [0, 0, 0, 20, 2, 1]),
+            (SystemIndex::SlotPositions, [0, 0, 0, 22, 0, 2]),
             (SystemIndex::SubscriptionTables, [0, 0, 0, 24, 0, 2]),
             (SystemIndex::SubscriptionConnections, [0, 0, 0, 24, 0, 3]),
             (SystemIndex::SubscriptionStatus, [0, 0, 0, 24, 0, 4]),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use change_feed::lsn;
+use change_feed::record::{Plugin, Progress, Slot};
 use pgoutput::Lsn;
 use protocol::{Feature, Timestamp};
 use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
@@ -12,8 +14,7 @@ use crate::errors;
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
-use crate::logical::slots::record::{Plugin, Progress, Slot};
-use crate::logical::slots::{self, Consumer, HeldSlot, lsn};
+use crate::logical::slots::{self, Consumer, HeldSlot};
 use crate::services::interruptible::block_on;
 
 /// Calls a function that returns one value; `None` if `name` is not one of this module.
@@ -62,7 +63,7 @@ fn not_now(message: impl Into<String>) -> SqlError {
 }
 
 fn now(environment: &StatementEnvironment) -> SqlResult<Timestamp> {
-    block_on(&environment.services, slots::current_timestamp(&environment.services))
+    block_on(&environment.services, slots::current_time(&environment.services))
 }
 
 /// Checks the role's privilege, and returns the session and the slot's name.
@@ -98,7 +99,7 @@ fn create(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<
     };
     let kind = (Plugin::by_name(plugin)?, *is_temporary);
     audited(environment, |auditor| auditor.slot(name, true))?;
-    Ok(slot_and_lsn(name, block_on(services, slots::create(services, consumer, name, kind))?))
+    Ok(slot_and_lsn(name, block_on(services, slots::create(services, consumer, name, kind))?.time))
 }
 
 fn remove(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<Datum> {
@@ -107,14 +108,16 @@ fn remove(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<
     block_on(services, slots::remove(services, consumer, name)).map(|()| Datum::text(""))
 }
 
-/// Takes the slot. Also returns the timestamp up to which to read: that of the LSN in the second
-/// argument, but at most the present.
+/// Takes the slot. Also returns the feed time up to which to read: that of the LSN in the second
+/// argument, but at most the present. The consumer says that it has read up to `claimed`.
 fn open(
     environment: &StatementEnvironment,
     arguments: &[Datum],
+    claimed: Timestamp,
 ) -> SqlResult<(Cursor, Slot, Timestamp)> {
     let (services, (consumer, name)) = (&environment.services, begin(environment, arguments)?);
-    let (held, slot) = block_on(services, HeldSlot::acquire(services, consumer, name, None))?;
+    let acquire = HeldSlot::acquire(services, consumer, (name, claimed), None);
+    let (held, slot) = block_on(services, acquire)?;
     let limit = match arguments.get(1) {
         Some(Datum::Unsigned(limit @ 1..)) => lsn::before(Lsn(*limit)),
         _ => Timestamp::MAX,
@@ -147,17 +150,17 @@ fn advance(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult
     let Some(Datum::Unsigned(target @ 1..)) = arguments.get(1) else {
         return Err(invalid("invalid target WAL LSN"));
     };
-    let (mut cursor, slot, until) = open(environment, arguments)?;
+    let (mut cursor, slot, until) = open(environment, arguments, lsn::before(Lsn(*target)))?;
     let (target, minimum) = (Lsn(*target), lsn::end(slot.progress.confirmed));
     if target < minimum {
         close(environment, cursor, Timestamp::ZERO)?;
         let message = format!("cannot advance replication slot to {target}, minimum is {minimum}");
         return Err(not_now(message));
     }
-    while cursor.watermark() < until && cursor.read()?.is_some() {
+    while cursor.time() < until && cursor.read()?.is_some() {
         environment.check_interrupts_now()?;
     }
-    let reached = until.min(cursor.watermark()).max(slot.progress.confirmed);
+    let reached = until.min(cursor.time()).max(slot.progress.confirmed);
     close(environment, cursor, reached).map(|()| slot_and_lsn(&slot.name, reached))
 }
 
@@ -185,7 +188,7 @@ fn changes(
         Some(Datum::Int4(count @ 1..)) => *count as usize,
         _ => usize::MAX,
     };
-    let (cursor, slot, until) = open(environment, arguments)?;
+    let (cursor, slot, until) = open(environment, arguments, Timestamp::ZERO)?;
     if slot.plugin == Plugin::PgOutput && !is_binary {
         close(environment, cursor, Timestamp::ZERO)?;
         let message = "logical decoding output plugin \"pgoutput\" produces binary output, but \

@@ -24,6 +24,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use catalog::publications::{Operations, identity};
 use catalog::{Catalog, Descriptor, ReplicaIdentity};
+use change_feed::applied::FeedTransaction;
+use change_feed::lsn;
 use commit::export_markers;
 use commit::staged::blocks::{BlockReader, Kind};
 use commit::staged::state::{Phase, State, inserted_by, is_block};
@@ -42,8 +44,8 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use super::displaced::Displaced;
 use super::tables::{IdentityKind, Table, Tables};
+use super::versions::Versions;
 use crate::errors;
-use crate::logical::slots::lsn;
 
 /// The limits on the rows of one chunk, and on the bytes of their new or of their old values.
 const CHUNK_ROWS: Threshold = Threshold::new(256, 1..=8);
@@ -140,6 +142,9 @@ enum Source {
 pub struct Reader {
     storage: Arc<dyn ReadStorage>,
     tau: Timestamp,
+    /// The feed time, for the hints of errors.
+    time: Timestamp,
+    versions: Arc<Versions>,
     /// Filled before the first row is compared.
     displaced: Arc<Mutex<Displaced>>,
     /// An upper bound on the number of changes. Also complete before the first row is compared.
@@ -190,7 +195,7 @@ fn has_same_keys(old: &Table, new: &Table) -> bool {
 
 /// Whether to send the differences between the two copies of a rewritten table, instead of deleting
 /// and inserting all rows. Fails if the publications permit neither.
-fn is_matched_by_key(old: &Table, new: &Table, tau: Timestamp) -> SqlResult<bool> {
+fn is_matched_by_key(old: &Table, new: &Table, time: Timestamp) -> SqlResult<bool> {
     let by_primary_key = old.identity == IdentityKind::Key
         && new.sent_as.marks.replica_identity == ReplicaIdentity::Default
         && identity(&old.sent_as) == identity(&new.sent_as);
@@ -208,13 +213,13 @@ fn is_matched_by_key(old: &Table, new: &Table, tau: Timestamp) -> SqlResult<bool
     );
     Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
         .detail("Its rows cannot be matched by key, and inserts or deletes are not published.")
-        .hint(skipping_hint(tau)))
+        .hint(skipping_hint(time)))
 }
 
-fn skipping_hint(tau: Timestamp) -> String {
+fn skipping_hint(time: Timestamp) -> String {
     format!(
         "Advancing the slot to {} skips the whole transaction. Then copy its tables again.",
-        lsn::end(tau)
+        lsn::end(time)
     )
 }
 
@@ -248,7 +253,7 @@ impl NewStorage {
         commits: &[DecidedTransaction],
         before: &mut Tables,
         after: &mut Tables,
-        tau: Timestamp,
+        time: Timestamp,
     ) -> SqlResult<NewStorage> {
         let mut found = NewStorage::default();
         let marked = |read: fn(&DecidedTransaction) -> Vec<Oid>| -> HashSet<Oid> {
@@ -277,7 +282,7 @@ impl NewStorage {
             } else if written.contains(&relation.oid) {
                 found.sources.push(match before.get(old_id)? {
                     Some(old) => {
-                        let is_matched = is_matched_by_key(&old, &new, tau)?;
+                        let is_matched = is_matched_by_key(&old, &new, time)?;
                         Source::Rewritten { old: old.identified(), new, is_matched }
                     }
                     None => Source::Loaded(new),
@@ -352,10 +357,12 @@ fn chunked(writes: impl Iterator<Item = SqlResult<Write>> + Send + 'static) -> C
 }
 
 impl Reader {
-    pub fn new(storage: &Arc<dyn ReadStorage>, tau: Timestamp) -> Reader {
+    pub fn new(storage: &Arc<dyn ReadStorage>, transaction: &FeedTransaction) -> Reader {
         Reader {
             storage: Arc::clone(storage),
-            tau,
+            tau: transaction.stored_at,
+            time: transaction.time,
+            versions: Arc::new(Versions::new(storage, transaction)),
             displaced: Arc::default(),
             most: Arc::default(),
         }
@@ -370,7 +377,7 @@ impl Reader {
     ) -> SqlResult<Changes> {
         let earlier = before.as_ref().map(|tables| Arc::clone(&tables.catalog));
         let NewStorage { ids, truncated, mut sources } = match before {
-            Some(before) => NewStorage::find(commits, before, after, self.tau)?,
+            Some(before) => NewStorage::find(commits, before, after, self.time)?,
             None => NewStorage::default(),
         };
         let mut table_of_id = |id: TableId| -> SqlResult<Option<Arc<Table>>> {
@@ -596,7 +603,7 @@ impl Reader {
     fn get(&self, keys: &[Bytes], tau: Timestamp) -> SqlResult<Vec<Option<Bytes>>> {
         match keys.is_empty() {
             true => Ok(Vec::new()),
-            false => self.storage.multi_get(keys, tau).map_err(errors::from_read),
+            false => self.versions.get(keys, tau),
         }
     }
 
@@ -608,7 +615,7 @@ impl Reader {
         let keys = Vec::from_iter(writes.map(|write| write.key.clone()));
         // Without the old row, an insert cannot be told from an update.
         self.get(&keys, self.tau.previous()).map_err(|error| match error.sqlstate() {
-            sqlstate::DATA_CORRUPTED => error.hint(skipping_hint(self.tau)),
+            sqlstate::DATA_CORRUPTED => error.hint(skipping_hint(self.time)),
             _ => error,
         })
     }
@@ -647,7 +654,7 @@ impl Reader {
         let sent = table.columns.iter().filter(|column| sends_all || column.is_key);
         let sent = sent.map(|column| column.position);
         let wanted = if is_filtered { Wanted::All } else { Wanted::columns(sent) };
-        LargeValues::in_storage(&self.storage, tau).load(key, row, &wanted).map(Some)
+        self.versions.large_values(tau).load(key, row, &wanted).map(Some)
     }
 
     /// Returns the size of the rows that were read.

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::Catalog;
+use change_feed::applied::{self, FeedTransaction};
+use change_feed::lsn;
+use change_feed::record::{CommitPosition, FeedPosition, Slot};
 use commit::outcome::{Xid, records};
 use pgoutput::Lsn;
 use protocol::Timestamp;
@@ -22,8 +25,7 @@ use crate::errors::warning;
 use crate::execution::audit::Auditor;
 use crate::execution::environment::{StatementEnvironment, StatementScope};
 use crate::execution::session_cell::SessionCell;
-use crate::logical::slots::record::{CommitPosition, Slot};
-use crate::logical::slots::{CommitBatch, HeldSlot, lsn};
+use crate::logical::slots::{CommitBatch, HeldSlot};
 use crate::services::catalogs::CatalogHistory;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -37,37 +39,47 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 /// Lower transaction ids have special meanings in PostgreSQL.
 const FIRST_XID: u32 = 3;
 
-/// Reads batches of commits from a slot that the session holds.
+/// Reads batches of transactions from a slot that the session holds. Its times are feed times.
 pub struct Cursor {
     services: Arc<Services>,
     pub held: HeldSlot,
     /// The ends of the batches that are not confirmed yet, after the last one that is. Never empty.
-    checkpoints: VecDeque<CommitPosition>,
+    checkpoints: VecDeque<FeedPosition>,
 }
 
 impl Cursor {
     /// Starts after the commits up to `start`, or at the slot's position if that is later.
     pub fn new(services: &Arc<Services>, held: HeldSlot, slot: &Slot, start: Timestamp) -> Cursor {
-        let mut checkpoints = VecDeque::from([slot.position.clone()]);
-        if start > slot.position.watermark {
-            checkpoints.push_back(CommitPosition { watermark: start, ..slot.position.clone() });
+        let checkpoints = VecDeque::from([slot.feed_position()]);
+        let mut cursor = Cursor { services: Arc::clone(services), held, checkpoints };
+        if start > slot.time {
+            cursor.checkpoints.push_back(cursor.moved(cursor.end(), start));
         }
-        Cursor { services: Arc::clone(services), held, checkpoints }
+        cursor
     }
 
-    fn end(&self) -> &CommitPosition {
+    /// `from`, moved on to `time` without reading. In another cluster's term the watermark stays.
+    fn moved(&self, from: &FeedPosition, time: Timestamp) -> FeedPosition {
+        let tau = self.held.lineage.timestamp(time).unwrap_or_default();
+        let local =
+            CommitPosition { watermark: from.local.watermark.max(tau), ..from.local.clone() };
+        FeedPosition { local, time: from.time.max(time) }
+    }
+
+    fn end(&self) -> &FeedPosition {
         self.checkpoints.back().expect("never empty")
     }
 
-    /// The timestamp up to which all commits have been returned.
-    pub fn watermark(&self) -> Timestamp {
-        self.end().watermark
+    /// The time up to which all transactions have been returned or are skipped.
+    pub fn time(&self) -> Timestamp {
+        self.end().time
     }
 
-    /// The next commits, which are all in the past. `None` if storage has applied no more.
-    pub fn read(&mut self) -> SqlResult<Option<Vec<DecidedTransaction>>> {
+    /// The next transactions, which are all in the past. `None` if storage has applied no more. Those
+    /// of another cluster's term may begin before [`Cursor::time`].
+    pub fn read(&mut self) -> SqlResult<Option<Vec<FeedTransaction>>> {
         let CommitBatch { commits, end } = self.read_with_retries()?;
-        if end.watermark <= self.watermark() {
+        if end.watermark <= self.end().local.watermark {
             return Ok(None);
         }
         let services = &self.services;
@@ -80,14 +92,17 @@ impl Cursor {
         if self.checkpoints.len() >= MAXIMUM_CHECKPOINTS {
             self.checkpoints = self.checkpoints.drain(..).step_by(2).collect();
         }
-        self.checkpoints.push_back(end);
-        Ok(Some(commits))
+        let transactions = applied::transactions(commits, &self.held.lineage)?;
+        let last = transactions.last().map(|transaction| transaction.time);
+        let time = self.held.lineage.feed_time(end.watermark).max(last).unwrap_or_default();
+        self.checkpoints.push_back(FeedPosition { local: end, time: time.max(self.time()) });
+        Ok(Some(transactions))
     }
 
     fn read_with_retries(&self) -> SqlResult<CommitBatch> {
         let mut tries = 1;
         loop {
-            match self.services.node.read_commits(self.end()) {
+            match self.services.node.read_commits(&self.end().local) {
                 Ok(batch) => return Ok(batch),
                 Err(error) if error.sqlstate() != sqlstate::CANNOT_CONNECT_NOW => {
                     // If the slot was invalidated, that is the cause.
@@ -101,13 +116,12 @@ impl Cursor {
         }
     }
 
-    /// The position after the commits up to `tau`, which must have been read.
-    pub fn position_at(&mut self, tau: Timestamp) -> CommitPosition {
-        while self.checkpoints.get(1).is_some_and(|next| next.watermark <= tau) {
+    /// The position after the transactions up to `time`, which must have been read.
+    pub fn position_at(&mut self, time: Timestamp) -> FeedPosition {
+        while self.checkpoints.get(1).is_some_and(|next| next.time <= time) {
             self.checkpoints.pop_front();
         }
-        let first = &self.checkpoints[0];
-        CommitPosition { watermark: first.watermark.max(tau), ..first.clone() }
+        self.moved(&self.checkpoints[0], time)
     }
 }
 
@@ -129,7 +143,7 @@ pub struct Decoder {
     output: Box<dyn Output>,
     catalogs: CatalogHistory,
     tables: Tables,
-    waiting: VecDeque<DecidedTransaction>,
+    waiting: VecDeque<FeedTransaction>,
     open: Option<OpenTransaction>,
     decoded: Timestamp,
     last_sent: [Timestamp; 2],
@@ -163,10 +177,11 @@ impl Decoder {
         options: &Options,
         session: (Arc<SessionCell>, SessionHandle),
     ) -> SqlResult<Decoder> {
-        let (services, decoded) = (&cursor.services, cursor.watermark());
+        let (services, decoded, tau) =
+            (&cursor.services, cursor.time(), cursor.end().local.watermark);
         let output = plugin::open(slot.plugin, options)?;
-        interruptible::block_on(services, services.committer.wait_for_storage(decoded))?;
-        let catalog = services.catalog_of(slot.database, decoded)?;
+        interruptible::block_on(services, services.committer.wait_for_storage(tau))?;
+        let catalog = services.catalog_of(slot.database, tau)?;
         let mut tables = Tables::new(services, output.selection(), catalog);
         tables.publications()?;
         tables.missing.clear();
@@ -187,12 +202,12 @@ impl Decoder {
         })
     }
 
-    /// The timestamp up to which all transactions have been decoded.
+    /// The feed time up to which all transactions have been decoded.
     pub fn decoded(&self) -> Timestamp {
         self.decoded
     }
 
-    /// The timestamps of the last two transactions that had output, in order; zero if there are fewer.
+    /// The feed times of the last two transactions that had output, in order; zero if there are fewer.
     pub fn last_sent(&self) -> [Timestamp; 2] {
         self.last_sent
     }
@@ -214,42 +229,48 @@ impl Decoder {
     pub fn advance(&mut self, until: Timestamp, records: &mut Vec<Record>) -> SqlResult<bool> {
         if let Some(open) = self.open.take() {
             self.open = self.continue_transaction(open, records)?;
-        } else if let Some(tau) = self.waiting.front().map(|commit| commit.tau_commit) {
-            if tau > until {
-                self.decoded = self.decoded.max(until);
-                return Ok(false);
+        } else if self.waiting.front().is_some_and(|next| next.time > until) {
+            self.decoded = self.decoded.max(until);
+            return Ok(false);
+        } else if let Some(next) = self.waiting.pop_front() {
+            let before = self.follow_catalog(&next)?;
+            if next.time > self.decoded {
+                self.open = Some(self.begin_transaction(next, before)?);
             }
-            self.open = Some(self.begin_transaction(tau)?);
         } else {
-            (self.decoded, self.environment) = (self.cursor.watermark(), None);
+            (self.decoded, self.environment) = (self.cursor.time(), None);
             self.audited.clear();
             if self.decoded >= until {
                 return Ok(false);
             }
-            let Some(commits) = self.cursor.read()? else { return Ok(false) };
-            self.waiting = commits.into();
+            let Some(transactions) = self.cursor.read()? else { return Ok(false) };
+            self.waiting = transactions.into();
         }
         Ok(true)
     }
 
-    /// Commits of different journals may have the same timestamp. No snapshot can tell them apart,
-    /// so they form one transaction.
-    fn begin_transaction(&mut self, tau: Timestamp) -> SqlResult<OpenTransaction> {
-        let count = self.waiting.iter().take_while(|commit| commit.tau_commit == tau).count();
-        let mut commits: Vec<DecidedTransaction> = self.waiting.drain(..count).collect();
-        let services = &self.cursor.services;
-        let mut before = None;
-        let written = written_descriptors(&commits);
-        if !written.is_empty() {
-            let database = self.tables.catalog.database;
-            let catalog = self.catalogs.advance(services, database, tau, written)?;
-            let after = self.tables.with_catalog(catalog);
-            before = Some(std::mem::replace(&mut self.tables, after));
+    /// Moves to the catalog as of `transaction`. If that changes it, returns the earlier tables.
+    fn follow_catalog(&mut self, transaction: &FeedTransaction) -> SqlResult<Option<Tables>> {
+        let written = written_descriptors(&transaction.commits);
+        if written.is_empty() {
+            return Ok(None);
         }
+        let (services, database) = (&self.cursor.services, self.tables.catalog.database);
+        let catalog = self.catalogs.advance(services, database, transaction.stored_at, written)?;
+        let after = self.tables.with_catalog(catalog);
+        Ok(Some(std::mem::replace(&mut self.tables, after)))
+    }
+
+    fn begin_transaction(
+        &mut self,
+        transaction: FeedTransaction,
+        mut before: Option<Tables>,
+    ) -> SqlResult<OpenTransaction> {
+        let reader = Reader::new(&self.cursor.services.storage, &transaction);
+        let FeedTransaction { time, committed_at, mut commits, .. } = transaction;
         let is_local_only = self.output.is_local_only();
         commits
             .retain(|one| !(moves_staged_rows(one) || is_local_only && is_from_subscription(one)));
-        let reader = Reader::new(&services.storage, tau);
         let changes = reader.changes(&commits, before.as_mut(), &mut self.tables)?;
         self.report_missing_publications();
         let emitted = match self.output.sends_messages() {
@@ -257,7 +278,7 @@ impl Decoder {
             false => Vec::new(),
         };
         let (messages, lone_messages) = emitted.into_iter().partition(|one| one.is_transactional);
-        let header = Header { tau, xid: xid_of(&commits, tau) };
+        let header = Header { time, committed_at, xid: xid_of(&commits, committed_at) };
         Ok(OpenTransaction { header, changes, sent: 0, has_begun: false, messages, lone_messages })
     }
 
@@ -282,10 +303,10 @@ impl Decoder {
             return Ok(Some(open));
         }
         self.send_messages(&mut open, records);
-        let Header { tau, xid } = open.header;
+        let Header { time, xid, .. } = open.header;
         if open.has_begun || !open.lone_messages.is_empty() {
             let environment = self.environment(&Arc::clone(&self.tables.catalog));
-            let lsn = lsn::end(tau);
+            let lsn = lsn::end(time);
             if open.has_begun {
                 let data = self.output.commit(open.header, &environment)?;
                 records.push(Record { lsn, xid, is_definition: false, data });
@@ -294,9 +315,9 @@ impl Decoder {
                 let data = self.output.message(message, lsn, &environment);
                 records.push(Record { lsn, xid: 0, is_definition: false, data });
             }
-            self.last_sent = [self.last_sent[1], tau];
+            self.last_sent = [self.last_sent[1], time];
         }
-        self.decoded = tau;
+        self.decoded = time;
         Ok(None)
     }
 
@@ -313,7 +334,7 @@ impl Decoder {
         let messages = std::mem::take(&mut open.messages);
         for (message, left) in messages.iter().zip((1..=messages.len() as u64).rev()) {
             let environment = self.environment(&Arc::clone(&self.tables.catalog));
-            let lsn = lsn::change(open.header.tau, open.changes.first_lead() + left);
+            let lsn = lsn::change(open.header.time, open.changes.first_lead() + left);
             self.begin_output(open, lsn, records);
             let data = self.output.message(message, lsn, &environment);
             records.push(Record { lsn, xid: open.header.xid, is_definition: false, data });
@@ -342,7 +363,7 @@ impl Decoder {
         let encoded = self.output.change(&change, &environment)?;
         self.send_messages(open, records);
         let lead = own_lead.unwrap_or(open.changes.first_lead().saturating_sub(open.sent));
-        let (lsn, xid) = (lsn::change(open.header.tau, lead), open.header.xid);
+        let (lsn, xid) = (lsn::change(open.header.time, lead), open.header.xid);
         self.begin_output(open, lsn, records);
         let record = |is_definition, data| Record { lsn, xid, is_definition, data };
         records.extend(encoded.definitions.into_iter().map(|data| record(true, data)));

@@ -9,6 +9,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use change_feed::lsn;
 use commit::CommitFailure;
 use protocol::key::SystemIndex;
 use protocol::transaction::{DecidedTransaction, Write};
@@ -20,7 +21,7 @@ use super::plugin::invalid;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::collection;
-use crate::logical::slots::lsn;
+use crate::logical::slots::lineage;
 use crate::services::commit::check_size;
 use crate::services::{Services, interruptible};
 use crate::transaction::Transaction;
@@ -105,7 +106,7 @@ pub fn emit(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResul
         }
         false => collection::stop(environment).and_then(|()| message.commit_alone(services)),
     };
-    Ok(Datum::Unsigned(lsn::end(tau?).0))
+    Ok(Datum::Unsigned(lsn::end(lineage(services)?.present(tau?)).0))
 }
 
 /// The messages that `commits` have for `database`, in the order in which they were emitted.

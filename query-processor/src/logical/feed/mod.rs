@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `decoder` | reads batches of commits, follows the catalog, and assigns LSNs |
 //! | `changes` | finds the row changes of one transaction |
+//! | `versions` | reads rows by key, just before and after one transaction |
 //! | `displaced` | finds the rows whose unique value or excluded place another row takes |
 //! | `row_filter` | applies the WHERE clauses of publications |
 //! | `messages` | `pg_logical_emit_message` |
@@ -22,4 +23,5 @@ pub(crate) mod plugin;
 mod row_filter;
 mod tables;
 mod test_decoding;
+mod versions;
 pub(crate) mod views;

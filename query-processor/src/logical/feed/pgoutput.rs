@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use catalog::ReplicaIdentity;
+use change_feed::lsn;
 use pgoutput::{Lsn, Message, OldRow, Tuple, Value};
 use types::charset::Charset;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -17,7 +18,6 @@ use super::plugin::{Encoded, Header, Options, Output, boolean, check_distinct, i
 use super::tables::{IdentityKind, Selection, Table};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::logical::slots::lsn;
 use crate::services::micros_of;
 use crate::wire::Format;
 
@@ -286,8 +286,9 @@ impl Output for PgOutput {
         encoded_in(&message, charset_of(environment))
     }
 
-    fn begin(&self, Header { tau, xid }: Header) -> Vec<u8> {
-        encoded(&Message::Begin { commit_lsn: lsn::commit(tau), committed_at: micros_of(tau), xid })
+    fn begin(&self, Header { time, committed_at, xid }: Header) -> Vec<u8> {
+        let (commit_lsn, committed_at) = (lsn::commit(time), micros_of(committed_at));
+        encoded(&Message::Begin { commit_lsn, committed_at, xid })
     }
 
     fn change(
@@ -338,9 +339,10 @@ impl Output for PgOutput {
         Ok(Encoded { definitions, change: data })
     }
 
-    fn commit(&self, Header { tau, .. }: Header, _: &StatementEnvironment) -> SqlResult<Vec<u8>> {
-        let (commit_lsn, end_lsn) = (lsn::commit(tau), lsn::end(tau));
-        Ok(encoded(&Message::Commit { commit_lsn, end_lsn, committed_at: micros_of(tau) }))
+    fn commit(&self, header: Header, _: &StatementEnvironment) -> SqlResult<Vec<u8>> {
+        let (commit_lsn, end_lsn) = (lsn::commit(header.time), lsn::end(header.time));
+        let committed_at = micros_of(header.committed_at);
+        Ok(encoded(&Message::Commit { commit_lsn, end_lsn, committed_at }))
     }
 }
 

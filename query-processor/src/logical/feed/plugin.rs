@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use change_feed::record::Plugin;
 use pgoutput::Lsn;
 use protocol::Timestamp;
 use types::{SqlError, SqlResult, sqlstate};
@@ -12,7 +13,6 @@ use super::pgoutput::PgOutput;
 use super::tables::{Selection, Table};
 use super::test_decoding::TestDecoding;
 use crate::execution::environment::StatementEnvironment;
-use crate::logical::slots::record::Plugin;
 
 /// A plugin's options: names, each with an optional value.
 pub type Options = Vec<(String, Option<String>)>;
@@ -29,7 +29,9 @@ pub struct Record {
 /// A transaction whose changes are being sent.
 #[derive(Clone, Copy)]
 pub(super) struct Header {
-    pub tau: Timestamp,
+    /// The feed time, which gives the LSNs.
+    pub time: Timestamp,
+    pub committed_at: Timestamp,
     pub xid: u32,
 }
 

@@ -147,7 +147,7 @@ impl Output for TestDecoding {
         let mut line = self.with_xid("COMMIT", header);
         if self.includes_timestamp {
             line.push_str(" (at ");
-            let time = Datum::TimestampTz(micros_of(header.tau));
+            let time = Datum::TimestampTz(micros_of(header.committed_at));
             write_text(&mut line, oid::TIMESTAMPTZ, &time, environment)?;
             line.push(')');
         }

@@ -3,13 +3,13 @@
 
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, SessionActivity};
+use change_feed::lsn;
+use change_feed::record::{SenderProgress, Slot};
 use types::network::Inet;
 use types::{Datum, Row, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::list_sessions;
-use crate::logical::slots::lsn;
-use crate::logical::slots::record::{SenderProgress, Slot};
 use crate::services::peers::SessionFilter;
 
 fn read_slots(environment: &StatementEnvironment) -> SqlResult<Vec<Slot>> {
@@ -27,6 +27,11 @@ fn slot_row(catalog: &Catalog, slot: &Slot) -> Row {
     let database = catalog.databases().find(|database| database.oid == slot.database);
     let shown = |tau| Datum::Unsigned(lsn::end(tau).0);
     let is_valid = slot.invalidation.is_none();
+    let status = match (is_valid, slot.missing_after) {
+        (true, None) => "reserved",
+        (true, Some(_)) => "unreserved",
+        (false, _) => "lost",
+    };
     vec![
         Datum::text(slot.name.as_str()),
         Datum::text(slot.plugin.name()),
@@ -41,7 +46,7 @@ fn slot_row(catalog: &Catalog, slot: &Slot) -> Row {
         Datum::Null,
         if is_valid { shown(slot.progress.restart) } else { Datum::Null },
         shown(slot.progress.confirmed),
-        Datum::text(if is_valid { "reserved" } else { "lost" }),
+        Datum::text(status),
         Datum::Null,
         Datum::Bool(false),
         Datum::Bool(false),

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use change_feed::lsn;
+use change_feed::record::Plugin;
 use commit::snapshots::snapshot_name;
 use planner::plan::OutputColumn;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use self::grammar::{Command, SnapshotAction};
-use crate::logical::slots::record::Plugin;
-use crate::logical::slots::{self, Consumer, lsn};
+use crate::logical::slots::{self, Consumer};
 use crate::services::interruptible;
 use crate::session::Session;
 use crate::session::execute::run_blocking;
@@ -104,14 +105,14 @@ fn send_row(session: &mut Session, fields: &[(&str, Oid, Option<String>)]) -> Sq
 async fn identify_system(session: &mut Session) -> SqlResult<()> {
     let services = Arc::clone(&session.services);
     let work = move || {
-        let tau = interruptible::block_on(&services, slots::current_timestamp(&services))?;
-        Ok((services.node.commit_position()?.history, tau))
+        let time = interruptible::block_on(&services, slots::current_time(&services))?;
+        Ok((services.node.commit_position()?.history, time))
     };
-    let (history, tau) = run_blocking(session, work).await?;
+    let (history, time) = run_blocking(session, work).await?;
     let fields = [
         ("systemid", oid::TEXT, Some((history.cluster.as_u64_pair().0 >> 1).to_string())),
         ("timeline", oid::INT8, Some(history.epoch.to_string())),
-        ("xlogpos", oid::TEXT, Some(lsn::end(tau).to_string())),
+        ("xlogpos", oid::TEXT, Some(lsn::end(time).to_string())),
         ("dbname", oid::TEXT, Some(session.cell.database())),
     ];
     send_row(session, &fields)
@@ -152,13 +153,14 @@ async fn create_slot(
         (Arc::clone(&session.services), consumer(session), name.clone());
     let work =
         move || interruptible::block_on(&services, slots::create(&services, consumer, &slot, kind));
-    let tau = run_blocking(session, work).await?;
+    let position = run_blocking(session, work).await?;
+    let tau = position.local.watermark;
     if action == SnapshotAction::Use {
         import_snapshot(session, &snapshot_name(tau)).await?;
     }
     let fields = [
         ("slot_name", oid::TEXT, Some(name)),
-        ("consistent_point", oid::TEXT, Some(lsn::end(tau).to_string())),
+        ("consistent_point", oid::TEXT, Some(lsn::end(position.time).to_string())),
         (
             "snapshot_name",
             oid::TEXT,

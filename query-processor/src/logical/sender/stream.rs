@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BufMut;
+use change_feed::lsn;
+use change_feed::record::{FeedPosition, Progress, SenderProgress};
 use pgoutput::{Lsn, ReceiverMessage, SenderMessage};
 use protocol::{Feature, Timestamp};
 use session::StopReason;
@@ -18,8 +20,7 @@ use super::{CLEANUP_TIMEOUT, consumer};
 use crate::errors::{self, guarded, panicked};
 use crate::logical::feed::decoder::{Cursor, Decoder};
 use crate::logical::feed::plugin::{Options, Record};
-use crate::logical::slots::record::{CommitPosition, Progress, SenderProgress};
-use crate::logical::slots::{self, HeldSlot, lsn};
+use crate::logical::slots::{self, HeldSlot};
 use crate::protocol::body::protocol_violation;
 use crate::services::{Services, interruptible};
 use crate::session::Session;
@@ -39,7 +40,10 @@ const STORE_INTERVAL: Duration = Duration::from_millis(200);
 /// How far a starting position may be ahead of this node. Closed timestamps are slightly ahead of
 /// the clocks, and other nodes may have sent them as positions.
 const FUTURE_NANOS: u64 = 5_000_000_000;
+/// How far a keepalive's position stays behind for a standby's sake; see [`Stream::send_keepalive`].
+const STANDBY_WAIT_NANOS: u64 = 10_000_000_000;
 
+/// Its times are feed times.
 struct Stream {
     /// `None` while a step runs, and after a step has panicked.
     decoder: Option<Decoder>,
@@ -48,6 +52,10 @@ struct Stream {
     /// The timestamp of the client's starting point, if that is after the slot's position. Asking
     /// for it confirms nothing.
     skipped: Timestamp,
+    /// The latest position that the client has been given.
+    announced: Timestamp,
+    /// What is added to this cluster's timestamps to get their feed times.
+    offset: u64,
     /// Whether the slot may advance without a confirmation.
     advances_itself: bool,
     progress: SenderProgress,
@@ -72,20 +80,24 @@ pub async fn run(
     let context = (Arc::clone(&session.cell), session.client.handle().clone());
     let open = move || {
         let now = services.storage.watermark().max(services.clock.now().latest);
-        if lsn::before(from) > now.plus_nanos(FUTURE_NANOS) {
+        let start = lsn::before(from);
+        if start > slots::lineage(&services)?.present(now).plus_nanos(FUTURE_NANOS) {
             let message = format!("requested starting point {from} is ahead of this server");
             return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let acquire =
-            HeldSlot::acquire(&services, consumer, &name, Some(SenderProgress::default()));
+            HeldSlot::acquire(&services, consumer, (&name, start), Some(SenderProgress::default()));
         let (held, slot) = interruptible::block_on(&services, acquire)?;
-        let start = lsn::before(from);
         let cursor = Cursor::new(&services, held, &slot, start);
-        let skipped = if start > slot.position.watermark { start } else { Timestamp::ZERO };
-        Ok((Decoder::new(cursor, &slot, &options, context)?, skipped))
+        let skipped = if start > slot.time { start } else { Timestamp::ZERO };
+        Ok((
+            Decoder::new(cursor, &slot, &options, context)?,
+            skipped,
+            start.max(slot.progress.confirmed),
+        ))
     };
-    let (decoder, skipped) = run_blocking(session, open).await?;
-    let mut stream = Stream::new(decoder, skipped);
+    let (decoder, skipped, known) = run_blocking(session, open).await?;
+    let mut stream = Stream::new(decoder, skipped, known);
     // CopyBothResponse, with no columns.
     session.client.output().put_slice(b"W\0\0\0\x07\0\0\0");
     let result = stream.serve(session).await;
@@ -138,11 +150,13 @@ fn disconnected(session: &mut Session, message: &str) -> SqlError {
 }
 
 impl Stream {
-    fn new(decoder: Decoder, skipped: Timestamp) -> Stream {
+    fn new(decoder: Decoder, skipped: Timestamp, announced: Timestamp) -> Stream {
         let now = Instant::now();
         Stream {
             sent: decoder.decoded(),
             skipped,
+            announced,
+            offset: decoder.cursor.held.lineage.present(Timestamp::ZERO).0,
             advances_itself: false,
             decoder: Some(decoder),
             progress: SenderProgress::default(),
@@ -182,7 +196,8 @@ impl Stream {
             self.store().await;
             if !session.client.is_output_full() {
                 let is_tick = self.keepalive_at.elapsed() >= KEEPALIVE_INTERVAL;
-                let is_idle = self.is_drained && session.services.storage.watermark() <= self.sent;
+                let applied = session.services.storage.watermark().plus_nanos(self.offset);
+                let is_idle = self.is_drained && applied <= self.sent;
                 if is_tick || began >= self.step_at && !is_idle {
                     self.send_changes(session, is_tick).await?;
                 } else if began >= self.step_at {
@@ -256,6 +271,9 @@ impl Stream {
         Ok(())
     }
 
+    /// A client may resume from a keepalive's position. If that were beyond a standby's, a failover
+    /// could not tell it from the position of a lost transaction. So it goes there only with a
+    /// transaction, or if the standby is far behind.
     fn send_keepalive(&mut self, session: &mut Session, is_silent: bool) -> SqlResult<()> {
         // Some clients confirm a keepalive's position only when asked. They are asked once per
         // interval.
@@ -263,7 +281,12 @@ impl Stream {
         if is_tick {
             self.keepalive_at = Instant::now();
         }
-        let (end, sent_at) = (lsn::end(self.sent), session.services.now());
+        let replicated = session.services.node.replicated_up_to().unwrap_or(Timestamp::MAX);
+        let safe =
+            replicated.plus_nanos(self.offset).max(self.sent.minus_nanos(STANDBY_WAIT_NANOS));
+        let last = self.decoder.as_ref().map_or(Timestamp::ZERO, |decoder| decoder.last_sent()[1]);
+        self.announced = self.announced.max(last).max(safe.min(self.sent));
+        let (end, sent_at) = (lsn::end(self.announced), session.services.now());
         let reply_requested = is_silent || is_tick;
         send(session, SenderMessage::Keepalive { end, sent_at, reply_requested }, &[])
     }
@@ -290,7 +313,7 @@ impl Stream {
 
     /// What to store in the slot. If the client has confirmed all that was sent, the position moves
     /// on to the last decoded commit.
-    fn reached(&mut self) -> Option<(CommitPosition, Progress)> {
+    fn reached(&mut self) -> Option<(FeedPosition, Progress)> {
         let (decoder, confirmed) =
             (self.decoder.as_mut()?, lsn::before(Lsn(self.progress.flushed)));
         let (mut progress, mut needless) = (Progress::at(confirmed), confirmed);

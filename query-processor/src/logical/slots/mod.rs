@@ -1,4 +1,5 @@
 //! Logical replication slots: system rows that record how far a consumer has read the commits.
+//! [`change_feed`] has their format, and takes them through a change of primary.
 //!
 //! # Rules
 //!
@@ -17,21 +18,20 @@
 //! the owner's lease has expired, another node frees the slot. The consumer reconnects there, and
 //! asks for the commits after 9. If it does not ask, it receives commit 9 again, with the same LSN.
 
-pub mod lsn;
-pub mod record;
-pub mod sweep;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::Catalog;
+use change_feed::lineage::{Lineage, read_only_key};
+use change_feed::record::{
+    CommitPosition, FeedPosition, Owner, Plugin, Progress, SenderProgress, Slot,
+};
+use change_feed::sweep::lease_end;
 use protocol::transaction::DecidedTransaction;
 use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
-use self::record::{CommitPosition, Owner, Plugin, Progress, SenderProgress, Slot};
-use self::sweep::lease_end;
 use crate::errors;
 use crate::services::Services;
 
@@ -125,13 +125,27 @@ pub(crate) async fn current_timestamp(services: &Services) -> SqlResult<Timestam
     services.committer.fresh_snapshot(services.storage.watermark()).await
 }
 
-/// Creates a slot. Returns the snapshot whose later commits the slot delivers.
+/// The terms of the primaries, as of storage's watermark.
+pub(crate) fn lineage(services: &Services) -> SqlResult<Lineage> {
+    match services.has(Feature::SlotsOnStandbys) {
+        true => services.node.lineage(),
+        false => Ok(Lineage::default()),
+    }
+}
+
+/// The feed time of [`current_timestamp`].
+pub(crate) async fn current_time(services: &Services) -> SqlResult<Timestamp> {
+    let tau = current_timestamp(services).await?;
+    Ok(lineage(services)?.present(tau))
+}
+
+/// Creates a slot. Its position's watermark is the snapshot whose later commits it delivers.
 pub(crate) async fn create(
     services: &Arc<Services>,
     consumer: Consumer,
     name: &str,
     (plugin, is_temporary): (Plugin, bool),
-) -> SqlResult<Timestamp> {
+) -> SqlResult<FeedPosition> {
     check_name(name)?;
     check_decoding(services)?;
     let others = Slot::read_all(&*services.storage, current_timestamp(services).await?)?;
@@ -140,8 +154,9 @@ pub(crate) async fn create(
         return Err(SqlError::new(sqlstate::CONFIGURATION_LIMIT_EXCEEDED, message)
             .hint("Drop a slot that is no longer needed."));
     }
-    let mut held = HeldSlot::new(services, name, true);
+    let mut held = HeldSlot::new(services, name, true)?;
     let first = services.node.commit_position()?;
+    let time = held.lineage.present(first.watermark);
     let unfinished = Slot {
         name: name.to_owned(),
         plugin,
@@ -150,7 +165,9 @@ pub(crate) async fn create(
         position: first.clone(),
         owner: Some(held.owner(consumer, None)),
         invalidation: None,
-        progress: Progress::at(first.watermark),
+        progress: Progress { caught_up: first.watermark, ..Progress::at(time) },
+        time,
+        missing_after: None,
     };
     let insert = |existing: Option<Slot>| match existing {
         None => Ok(Some(unfinished.clone())),
@@ -162,15 +179,16 @@ pub(crate) async fn create(
     update(services, name, insert).await?;
     let mut position = services.node.commit_position()?;
     position.watermark = services.committer.fresh_snapshot(position.watermark).await?;
+    let time = held.lineage.present(position.watermark);
     let finish = |slot| {
         let slot = held.check(slot)?;
         let owner = slot.owner.clone().filter(|_| is_temporary);
-        let progress = Progress::at(position.watermark);
-        Ok(Some(Slot { position: position.clone(), progress, is_temporary, owner, ..slot }))
+        let progress = Progress { caught_up: position.watermark, ..Progress::at(time) };
+        Ok(Some(Slot { position: position.clone(), time, progress, is_temporary, owner, ..slot }))
     };
     update(services, name, finish).await?;
     held.is_released = true;
-    Ok(position.watermark)
+    Ok(FeedPosition { local: position, time })
 }
 
 pub(crate) async fn remove(services: &Services, consumer: Consumer, name: &str) -> SqlResult<()> {
@@ -195,15 +213,18 @@ pub(crate) struct HeldSlot {
     services: Arc<Services>,
     name: String,
     token: u64,
+    /// It stays the same while the session owns the slot.
+    pub lineage: Lineage,
     /// The slot is being created, and is dropped if that fails.
     is_new: bool,
     is_released: bool,
 }
 
 impl HeldSlot {
-    fn new(services: &Arc<Services>, name: &str, is_new: bool) -> HeldSlot {
+    fn new(services: &Arc<Services>, name: &str, is_new: bool) -> SqlResult<HeldSlot> {
+        let (lineage, token) = (lineage(services)?, rand::random());
         let (services, name) = (Arc::clone(services), name.to_owned());
-        HeldSlot { services, name, token: rand::random(), is_new, is_released: false }
+        Ok(HeldSlot { services, name, token, lineage, is_new, is_released: false })
     }
 
     fn owner(&self, consumer: Consumer, sender: Option<SenderProgress>) -> Owner {
@@ -220,26 +241,37 @@ impl HeldSlot {
         }
     }
 
-    /// Makes the session the slot's owner. `sender` is given if the session will stream.
+    /// Makes the session the slot's owner. `sender` is given if the session will stream. The
+    /// consumer says that it has read up to the feed time `claimed`.
     pub async fn acquire(
         services: &Arc<Services>,
         consumer: Consumer,
-        name: &str,
+        (name, claimed): (&str, Timestamp),
         sender: Option<SenderProgress>,
     ) -> SqlResult<(HeldSlot, Slot)> {
         check_decoding(services)?;
-        let held = HeldSlot::new(services, name, false);
+        let held = HeldSlot::new(services, name, false)?;
+        let is_carried = services.has(Feature::SlotsOnStandbys);
         let take = |slot| {
-            let slot = available(name, slot, consumer)?;
+            let mut slot = available(name, slot, consumer)?;
             if slot.database != consumer.database {
                 let message =
                     format!("replication slot \"{name}\" was not created in this database");
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
             }
             slot.check_valid()?;
+            if is_carried {
+                let epoch = &mut slot.position.history.epoch;
+                held.lineage.check_not_lost(name, slot.progress.confirmed, *epoch)?;
+                held.lineage.check_not_lost(name, claimed, *epoch)?;
+                *epoch = held.lineage.epoch();
+            }
             Ok(Some(Slot { owner: Some(held.owner(consumer, sender)), ..slot }))
         };
         let slot = update(services, name, take).await?.expect("the slot was stored");
+        if lineage(services)? != held.lineage {
+            return Err(not_primary());
+        }
         Ok((held, slot))
     }
 
@@ -254,20 +286,33 @@ impl HeldSlot {
         slot.check_valid().map(|()| slot)
     }
 
-    /// Fails unless the session owns the slot as of storage's watermark.
+    /// Fails unless the session owns the slot, and the cluster accepts writes, as of storage's
+    /// watermark. The next primary's transactions may come before any later position.
     pub fn check_owned(&self) -> SqlResult<()> {
-        let storage = &*self.services.storage;
-        self.check(Slot::read(storage, &self.name, storage.watermark())?).map(drop)
+        let (storage, tau) = (&*self.services.storage, self.services.storage.watermark());
+        if storage.get(&read_only_key(), tau).map_err(errors::from_read)?.is_some() {
+            return Err(not_primary());
+        }
+        self.check(Slot::read(storage, &self.name, tau)?).map(drop)
+    }
+
+    fn advanced(&self, mut slot: Slot, position: &FeedPosition, progress: Progress) -> Slot {
+        let caught_up = self.lineage.timestamp(progress.caught_up).unwrap_or_default();
+        slot.progress.advance(Progress { caught_up, ..progress });
+        if position.time > slot.time {
+            (slot.position, slot.time) = (position.local.clone(), position.time);
+        }
+        slot
     }
 
     /// Stores what the consumer has confirmed.
     pub async fn confirm(
         &self,
-        (position, progress): (&CommitPosition, Progress),
+        (position, progress): (&FeedPosition, Progress),
         sender: SenderProgress,
     ) -> SqlResult<()> {
         let change = |slot| {
-            let mut slot = advanced(self.check(slot)?, position, progress);
+            let mut slot = self.advanced(self.check(slot)?, position, progress);
             slot.owner.iter_mut().for_each(|owner| owner.sender = Some(sender));
             Ok(Some(slot))
         };
@@ -275,8 +320,9 @@ impl HeldSlot {
     }
 
     /// Stores what the consumer has confirmed, and frees the slot.
-    pub async fn release(mut self, position: &CommitPosition, progress: Progress) -> SqlResult<()> {
-        let change = |slot| Ok(Some(released(advanced(self.check(slot)?, position, progress))));
+    pub async fn release(mut self, position: &FeedPosition, progress: Progress) -> SqlResult<()> {
+        let change =
+            |slot| Ok(Some(released(self.advanced(self.check(slot)?, position, progress))));
         update(&self.services, &self.name, change).await?;
         self.is_released = true;
         Ok(())
@@ -287,12 +333,11 @@ fn is_held(slot: &Slot, token: u64) -> bool {
     slot.owner.as_ref().is_some_and(|owner| owner.token == token)
 }
 
-fn advanced(mut slot: Slot, position: &CommitPosition, progress: Progress) -> Slot {
-    slot.progress.advance(progress);
-    if position.watermark > slot.position.watermark {
-        slot.position = position.clone();
-    }
-    slot
+/// The error for a consumer whose cluster has stopped being the primary.
+pub fn not_primary() -> SqlError {
+    let message = "the cluster's role has changed while the replication slot was in use";
+    SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .hint("Connect to the primary.")
 }
 
 /// A temporary slot keeps its owner, with whose session it ends.

@@ -4,6 +4,7 @@ mod decoding;
 mod filters;
 mod needs_setup;
 mod positions;
+mod primaries;
 mod shares;
 mod slots;
 mod streaming;

@@ -1,10 +1,9 @@
-//! Tests what a slot retains, and how it ends: by age, by size, with its session or database, and at
-//! a switchover.
+//! Tests what a slot retains, and how it ends: by age, by size, and with its session or database.
 
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
-use tests::{Options, Server, forming, global};
+use tests::{Options, Server, forming};
 
 use super::{LIMIT, create_slot, get_changes, wait_for};
 
@@ -163,32 +162,4 @@ async fn slots_end_with_their_session_or_database() {
     assert_eq!(rows(&other, &get_changes("theirs")).await, [""; 0]);
     rows(&client, "drop database other with (force)").await;
     wait_for(&server, COUNT, "0").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn switchover_invalidates_the_old_primarys_slots_and_gives_the_new_one_none() {
-    let old = Server::start(Options::default());
-    rows(&connect(&old).await, "create table t (id int primary key)").await;
-    create_slot(&connect(&old).await, "s").await;
-    let new = global::standby(&old, Options::default());
-    rows(&connect(&old).await, "insert into t values (1)").await;
-    assert_eq!(rows(&connect(&old).await, &get_changes("s")).await.len(), 3);
-    let create = "select pg_create_logical_replication_slot('s', 'pgoutput')";
-    assert_eq!(failure(&connect(&new).await, create).await, "0A000");
-
-    global::switchover(&new);
-    global::wait_role(&new, "primary", 2);
-    let client = connect(&new).await;
-    assert_eq!(failure(&client, &get_changes("s")).await, "42704");
-    create_slot(&client, "fresh").await;
-    rows(&client, "insert into t values (2)").await;
-    assert_eq!(
-        rows(&client, &get_changes("fresh")).await[1],
-        "table public.t: INSERT: id[integer]:2"
-    );
-    wait_for(&old, STATUS, "lost").await;
-
-    global::switchover(&old);
-    global::wait_role(&old, "primary", 3);
-    assert_invalidated(&old, "another cluster has been the primary").await;
 }

@@ -20,7 +20,7 @@ fn open_as(server: &Server, user: &str, more: &[(&str, &str)]) -> (Wire, String)
     (wire, refusal)
 }
 
-fn open(server: &Server) -> Wire {
+pub fn open(server: &Server) -> Wire {
     open_as(server, "admin", &[]).0
 }
 
@@ -31,19 +31,19 @@ fn row(wire: &mut Wire, command: &str) -> Vec<String> {
     columns.into_iter().map(text).collect()
 }
 
-fn start_command(from: Lsn) -> String {
+pub fn start_command(from: Lsn) -> String {
     let options = "\"proto_version\" '1', \"publication_names\" 'p', \"messages\" 'true'";
     format!("START_REPLICATION SLOT \"s\" LOGICAL {from} ({options})")
 }
 
-fn start(wire: &mut Wire, from: Lsn) {
+pub fn start(wire: &mut Wire, from: Lsn) {
     wire.send(&frontend::query(&start_command(from)));
     let answer = wire.receive().expect("an answer");
     assert_eq!(answer.kind, 'W', "{:?}", answer.fields());
 }
 
 /// Reads one transaction. Returns the values that it inserts, and its end.
-fn transaction(wire: &mut Wire) -> (Vec<u8>, Lsn) {
+pub fn transaction(wire: &mut Wire) -> (Vec<u8>, Lsn) {
     let mut inserted = Vec::new();
     loop {
         let frame = wire.receive().expect("the stream continues");

@@ -1,0 +1,118 @@
+//! Converts between a cluster's timestamps and feed time, and finds the positions that a failover
+//! has lost.
+//!
+//! ```text
+//!  feed time ──▶   term 1 ─────────┬┄┄┄┄ lost ┄┄┄┄
+//!                                 fork ·· FAILOVER_GAP ·· term 2 ─────────▶
+//! ```
+
+use bytes::Bytes;
+use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, REPLICATION_TABLE, prefix};
+use serde::{Deserialize, Serialize};
+use types::{SqlError, SqlResult, sqlstate};
+
+use crate::lsn;
+
+/// How far feed time jumps at a failover. An isolated old primary can go on for this long before it
+/// gives out LSNs that the new primary has used. Until then it also refuses the new primary's LSNs.
+const FAILOVER_GAP_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+
+/// The key of the row that a cluster has while it refuses writes.
+pub fn read_only_key() -> Bytes {
+    [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"read-only"].concat().into()
+}
+
+/// The offset of a term that begins at the timestamp `start`. It takes over at the timestamp `fork`
+/// of a term with the offset `previous`.
+pub fn next_offset(previous: u64, fork: Timestamp, start: Timestamp, is_forced: bool) -> u64 {
+    let least = fork.plus_nanos(previous).nanos_since(start);
+    if is_forced { least.max(previous).saturating_add(FAILOVER_GAP_NANOS) } else { least }
+}
+
+/// The time during which one cluster is the primary. Its timestamps are that cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Term {
+    pub epoch: u64,
+    /// Whether this cluster was the primary.
+    pub is_own: bool,
+    /// Whether the term began with a failover.
+    pub is_forced: bool,
+    /// The term's commits are after `start`, which is zero in the first term, and up to `end`.
+    pub start: Timestamp,
+    pub end: Timestamp,
+    /// What is added to a timestamp to get its feed time.
+    pub offset: u64,
+}
+
+/// The latest terms, oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage(pub Vec<Term>);
+
+impl Default for Lineage {
+    /// That of a cluster that has always been the primary.
+    fn default() -> Lineage {
+        let (start, end) = (Timestamp::ZERO, Timestamp::MAX);
+        Lineage(vec![Term { epoch: 1, is_own: true, is_forced: false, start, end, offset: 0 }])
+    }
+}
+
+impl Lineage {
+    pub fn epoch(&self) -> u64 {
+        self.0.last().map_or(0, |term| term.epoch)
+    }
+
+    /// The feed time of a timestamp of the present primary.
+    pub fn present(&self, tau: Timestamp) -> Timestamp {
+        tau.plus_nanos(self.0.last().map_or(0, |term| term.offset))
+    }
+
+    fn own(&self) -> impl Iterator<Item = &Term> {
+        self.0.iter().filter(|term| term.is_own)
+    }
+
+    /// The feed time of this cluster's timestamp `tau`, if it was the primary then.
+    pub fn feed_time(&self, tau: Timestamp) -> Option<Timestamp> {
+        let term = self.own().find(|term| term.start < tau && tau <= term.end)?;
+        Some(tau.plus_nanos(term.offset))
+    }
+
+    /// This cluster's timestamp for a feed time, if it was the primary then.
+    pub fn timestamp(&self, time: Timestamp) -> Option<Timestamp> {
+        self.own().find_map(|term| {
+            Some(time.minus_nanos(term.offset)).filter(|tau| term.start < *tau && *tau <= term.end)
+        })
+    }
+
+    /// The feed time after which a failover has lost the transactions, if a consumer at `time` has
+    /// read beyond it. Its slot was last read in `read_epoch`, so no later primary has given it `time`.
+    pub fn lost_after(&self, time: Timestamp, read_epoch: u64) -> Option<Timestamp> {
+        let mut fork = Timestamp::ZERO;
+        for (index, term) in self.0.iter().enumerate() {
+            // If the earliest terms are forgotten, any of them may have ended in a failover.
+            let may_lose = term.is_forced || index == 0 && term.start > Timestamp::ZERO;
+            let is_foreign = time <= term.start.plus_nanos(term.offset) || read_epoch < term.epoch;
+            if may_lose && time > fork && is_foreign {
+                return Some(fork);
+            }
+            fork = term.end.plus_nanos(term.offset);
+        }
+        None
+    }
+
+    /// Fails if the consumer of `slot` has read beyond a failover; see [`Lineage::lost_after`].
+    pub fn check_not_lost(&self, slot: &str, time: Timestamp, read_epoch: u64) -> SqlResult<()> {
+        let Some(fork) = self.lost_after(time, read_epoch) else { return Ok(()) };
+        let message = format!(
+            "the consumer of replication slot \"{slot}\" has received changes that were lost in a failover"
+        );
+        let detail = format!(
+            "It has read up to {}, but this cluster has the old primary's commits only up to {}.",
+            lsn::end(time),
+            lsn::end(fork)
+        );
+        Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .detail(detail)
+            .hint("Drop the slot, create a new one, and copy the tables again."))
+    }
+}
