@@ -6,6 +6,7 @@
 //! authentication services) are errors, so that no rule is silently ignored.
 
 mod identity_map;
+mod portable;
 mod token_rule;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use std::str::FromStr;
 use regex::Regex;
 
 pub use self::identity_map::{Mapping, parse_maps};
+pub use self::portable::replace_paths;
 pub use self::token_rule::TokenRule;
 
 const MAXIMUM_WARNINGS: usize = 10;

@@ -7,6 +7,7 @@
 //! | [`http`] | health, status, metrics and admin routes |
 //! | [`sql`] | the adapters between query processors and the other roles |
 //! | [`binary`] | checks other builds of the program, and watches the installed one |
+//! | [`inventory`] | describes what the node has besides its rows |
 //! | [`protections`] | warns of the protections that are not in force |
 //! | [`events`] | commits the cluster's events to `sys.events` |
 //! | [`support`] | the node's part of a support bundle, without values and secrets |
@@ -18,6 +19,7 @@ mod binary;
 mod cli;
 mod events;
 mod http;
+mod inventory;
 mod logging;
 mod metric_list;
 mod protections;

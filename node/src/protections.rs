@@ -12,58 +12,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::api::status::ProtectionWarning;
-use archive::KeySource;
-use audit::Destination;
 use data_directory::privacy::{exposed_mode, is_own, open_folders};
+use node_inventory::Kind;
 use parking_lot::Mutex;
 
-use crate::cli::StartOptions;
 use crate::http::NodeStatus;
+use crate::inventory;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const OTHERS_READ_OR_WRITE: u32 = 0o006;
 const OTHERS_WRITE: u32 = 0o002;
+const MAXIMUM_FILE_WARNINGS: usize = 20;
 const MAXIMUM_ROLE_WARNINGS: usize = 10;
 
 /// Each protection's name, and how to get its warnings without blocking.
-const PROTECTIONS: [(&str, fn(&NodeStatus) -> Vec<String>); 7] = [
+const PROTECTIONS: [(&str, fn(&NodeStatus) -> Vec<String>); 9] = [
     ("audit_log", |node| Vec::from_iter(node.access.audit.warning())),
     ("audit_role", |node| node.protections.examined.lock().audit_roles.clone()),
     ("access_rules", |node| {
-        let missing = node.protections.examined.lock().missing_rules.clone();
-        node.access.rule_warnings().into_iter().chain(missing).collect()
+        let at_restart = node.protections.examined.lock().rule_files.clone();
+        node.access.rule_warnings().into_iter().chain(at_restart).collect()
     }),
+    ("certificates", |node| Vec::from_iter(node.access.certificate_failure())),
     ("token_keys", |node| node.access.tokens.warnings()),
     ("archive_key", |node| Vec::from_iter(node.backup.key_warning())),
     ("file_modes", |node| node.protections.examined.lock().file_modes.clone()),
     ("installed_binary", |node| Vec::from_iter(node.installed.warning())),
+    ("former_primary", former_primary),
 ];
 
+#[derive(Default)]
 pub struct Protections {
-    data_directory: PathBuf,
-    /// The files with secrets that the node's options name.
-    secrets: Vec<PathBuf>,
     examined: Mutex<Examined>,
 }
 
 #[derive(Default)]
 struct Examined {
     audit_roles: Vec<String>,
-    missing_rules: Option<String>,
+    rule_files: Option<String>,
     file_modes: Vec<String>,
-}
-
-impl Protections {
-    pub fn new(options: &StartOptions) -> Protections {
-        let node_key = options.certs_dir.as_ref().map(|folder| folder.join("node.key"));
-        let authority_key = options.ca_dir.as_ref().map(|folder| folder.join("ca.key"));
-        let secrets = [node_key, authority_key, options.admin_password_file.clone()];
-        Protections {
-            data_directory: options.data_dir.clone(),
-            secrets: secrets.into_iter().flatten().collect(),
-            examined: Mutex::default(),
-        }
-    }
 }
 
 pub fn warnings(node: &NodeStatus) -> Vec<ProtectionWarning> {
@@ -84,6 +71,8 @@ pub fn record_metrics(warnings: &[ProtectionWarning]) {
 
 /// Examines the protections once, and then in the background for as long as the node runs.
 pub async fn watch(node: Arc<NodeStatus>) {
+    let weak = Arc::downgrade(&node);
+    node.replication.set_inventory(Box::new(move || inventory::current(&*weak.upgrade()?)));
     let mut logged = examine(&node, Vec::new()).await;
     runtime::spawn(async move {
         loop {
@@ -99,11 +88,12 @@ pub async fn watch(node: Arc<NodeStatus>) {
 async fn examine(node: &Arc<NodeStatus>, before: Vec<ProtectionWarning>) -> Vec<ProtectionWarning> {
     let node = Arc::clone(node);
     let examined = runtime::spawn_blocking(move || {
-        let (missing_rules, file_modes) =
-            (node.access.rule_files.missing_warning(), file_modes(&node));
+        inventory::refresh(&node);
+        let (rule_files, file_modes) =
+            (node.access.rule_files.restart_warning(), file_modes(&node));
         let earlier = || node.protections.examined.lock().audit_roles.clone();
         let audit_roles = audit_roles(&node).unwrap_or_else(earlier);
-        *node.protections.examined.lock() = Examined { audit_roles, missing_rules, file_modes };
+        *node.protections.examined.lock() = Examined { audit_roles, rule_files, file_modes };
         let warnings = warnings(&node);
         for ProtectionWarning { protection, message } in &warnings {
             if before.iter().all(|earlier| earlier.protection != *protection) {
@@ -115,22 +105,50 @@ async fn examine(node: &Arc<NodeStatus>, before: Vec<ProtectionWarning>) -> Vec<
     examined.await.unwrap_or_default()
 }
 
+/// One warning for each part of the inventory that a former primary had, and this node lacks.
+fn former_primary(node: &NodeStatus) -> Vec<String> {
+    let missing = node.replication.missing_on_node();
+    let parts = missing.items().chunk_by(|one, other| one.part() == other.part());
+    let warnings = parts.filter_map(|items| {
+        let remedy = items[0].part()?.remedy();
+        let items = Vec::from_iter(items.iter().map(ToString::to_string)).join(", ");
+        Some(format!(
+            "Unlike the former primary, this node lacks {items}. {remedy}, or run quorate cluster accept-differences."
+        ))
+    });
+    warnings.collect()
+}
+
 fn file_modes(node: &NodeStatus) -> Vec<String> {
-    let mut secrets = node.protections.secrets.clone();
-    if let Ok((_, Some(KeySource::File(key)))) = node.backup.access() {
-        secrets.push(key);
-    }
-    let mut controls = node.access.rule_files.paths().to_vec();
-    if let Destination::File(log) = node.access.audit.destination() {
-        controls.push(log.clone());
-    }
-    let folders = open_folders(&node.protections.data_directory).into_iter();
+    let sources = inventory::sources(node);
+    let folders = open_folders(&sources.data_dir).into_iter();
     let mut open = Vec::from_iter(folders.map(|(path, mode)| (path, mode, "go-rwx")));
-    for (files, others, change) in
-        [(secrets, OTHERS_READ_OR_WRITE, "o-rw"), (controls, OTHERS_WRITE, "o-w")]
-    {
-        let exposed = |path: PathBuf| exposed_mode(&path, others).map(|mode| (path, mode, change));
-        open.extend(files.into_iter().filter_map(exposed));
+    for (kind, file) in sources.files(&node.access.client_access().rules) {
+        let (others, change) = match kind {
+            Kind::NodeKey
+            | Kind::AuthorityKey
+            | Kind::SigningKey
+            | Kind::AdminPassword
+            | Kind::ArchiveKey => (OTHERS_READ_OR_WRITE, "o-rw"),
+            Kind::Certificate
+            | Kind::Authorities
+            | Kind::Revocations
+            | Kind::Rules
+            | Kind::IdentityMaps
+            | Kind::TokenKeys
+            | Kind::Extensions
+            | Kind::AuditLog => (OTHERS_WRITE, "o-w"),
+        };
+        // Whoever can write to a folder can replace its files.
+        let folder = std::path::absolute(&file).ok().and_then(|one| Some(one.parent()?.to_owned()));
+        let scripts = (kind == Kind::Extensions).then(|| node.inventory.extension_files());
+        let more = folder.into_iter().chain(scripts.unwrap_or_default());
+        let checked = more.map(|path| (path, OTHERS_WRITE, "o-w")).chain([(file, others, change)]);
+        for (path, others, change) in checked {
+            let is_new = open.len() < MAXIMUM_FILE_WARNINGS && open.iter().all(|one| one.0 != path);
+            let mode = is_new.then(|| exposed_mode(&path, others)).flatten();
+            open.extend(mode.map(|mode| (path, mode, change)));
+        }
     }
     let describe = |(path, mode, change): (PathBuf, u32, &str)| {
         // Otherwise the remedy could lock the node out at its next start.

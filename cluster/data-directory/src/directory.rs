@@ -33,6 +33,12 @@ const LOCK: &str = "lock";
 const INIT_DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless `--certs-dir` names another.
 pub const CERTIFICATES: &str = "certs";
+/// The access rules, unless `--hba-file` names another file.
+pub const RULES_FILE: &str = "pg_hba.conf";
+/// The identity maps, which lie beside the access rules.
+pub const MAPS_FILE: &str = "pg_ident.conf";
+/// The folder for other files that the node's options or rules name.
+pub const CONFIGURATION: &str = "config";
 /// The file that keeps the generated password of role `admin`.
 pub const PASSWORD_FILE: &str = "admin-password";
 
@@ -410,12 +416,14 @@ fn is_unlocked(path: &Path) -> bool {
 fn is_empty(path: &Path) -> Result<bool, Exit> {
     let mut entries = std::fs::read_dir(path).map_err(|e| from_io(path, "read", &e))?;
     // A directory counts as empty even if it has the following entries. An interrupted first start,
-    // init or restore may leave the lock file or a temporary file. Certificates may be installed
-    // before the first start. A new file system has `lost+found`.
+    // init or restore may leave the lock file or a temporary file. Certificates, access rules and
+    // their files may be installed before the first start. A new file system has `lost+found`.
     let unfinished =
         [IDENTITY.name, INIT_DRAFT, origin::FILE.name].map(|name| temporary_path(Path::new(name)));
     let is_allowed = |name: std::ffi::OsString| {
-        [LOCK, INIT_DRAFT, CERTIFICATES, "lost+found"].iter().any(|known| name == *known)
+        [LOCK, INIT_DRAFT, CERTIFICATES, RULES_FILE, MAPS_FILE, CONFIGURATION, "lost+found"]
+            .iter()
+            .any(|known| name == *known)
             || unfinished.iter().any(|known| known.as_os_str() == name)
     };
     Ok(entries.all(|entry| entry.is_ok_and(|entry| is_allowed(entry.file_name()))))

@@ -28,7 +28,8 @@ pub mod salvaged;
 pub mod small_files;
 
 pub use directory::{
-    CERTIFICATES, DataDirectory, DirectoryLock, PASSWORD_FILE, Running, attribute_to_corruption,
-    check_restorable, describe_starting, identity, initialize, is_decommissioned, removed_message,
-    role, running, update, wait_until_init_is_confirmed,
+    CERTIFICATES, CONFIGURATION, DataDirectory, DirectoryLock, MAPS_FILE, PASSWORD_FILE,
+    RULES_FILE, Running, attribute_to_corruption, check_restorable, describe_starting, identity,
+    initialize, is_decommissioned, removed_message, role, running, update,
+    wait_until_init_is_confirmed,
 };

@@ -11,6 +11,7 @@ use rustix::process::{geteuid, umask};
 const GROUP_AND_OTHERS: u32 = 0o077;
 const OTHERS_WRITE: u32 = 0o002;
 const OTHERS_SEARCH: u32 = 0o001;
+const STICKY: u32 = 0o1000;
 /// The folders that hold rows. They can be symbolic links to other disks.
 const ROW_FOLDERS: [&str; 2] = ["journal", "storage"];
 const MAXIMUM_DEPTH: usize = 16;
@@ -91,10 +92,12 @@ pub fn open_folders(directory: &Path) -> Vec<(PathBuf, u32)> {
     found.collect()
 }
 
-/// The mode of a regular file, if it has one of the permissions `others`, and every user can reach it.
+/// The mode of a regular file or a folder, if it has one of the permissions `others`, and every user can
+/// reach it. In a sticky folder, they cannot replace a file.
 pub fn exposed_mode(file: &Path, others: u32) -> Option<u32> {
     let file = file.canonicalize().ok()?;
-    let mode = file.metadata().ok().filter(Metadata::is_file)?.mode() & 0o777;
+    let counts = |one: &Metadata| one.is_file() || one.is_dir() && one.mode() & STICKY == 0;
+    let mode = file.metadata().ok().filter(counts)?.mode() & 0o777;
     let is_searchable =
         |folder: &Path| folder.metadata().is_ok_and(|one| one.mode() & OTHERS_SEARCH != 0);
     (mode & others != 0 && file.ancestors().skip(1).all(is_searchable)).then_some(mode)

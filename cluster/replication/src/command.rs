@@ -18,6 +18,7 @@ pub enum Operation {
     RemoveStandby,
     Rejoin,
     SetRpoLimit,
+    AcceptDifferences,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +101,9 @@ pub struct Report {
     /// The replication slots that cannot be read on the new primary.
     #[serde(default)]
     pub lost_slots: Vec<String>,
+    /// What the former primary has besides its rows, and this cluster lacks.
+    #[serde(default)]
+    pub missing: Vec<String>,
 }
 
 impl Report {
@@ -115,6 +119,7 @@ impl Report {
             write_gap_seconds: None,
             loss_window: None,
             lost_slots: Vec::new(),
+            missing: Vec::new(),
         }
     }
 }

@@ -10,6 +10,7 @@ use topology::{ClusterRole, Node};
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
+use crate::inventory::Inventory;
 use crate::peers::Summary;
 use crate::timeline::TimelineId;
 
@@ -37,6 +38,12 @@ pub struct Directory {
     /// All clusters, including the primary.
     members: BTreeMap<Uuid, Member>,
     removed: BTreeSet<Uuid>,
+    /// What the primary has besides its rows.
+    #[serde(default, skip_serializing_if = "Inventory::is_empty")]
+    inventory: Inventory,
+    /// What former primaries had, and the primary is not known to have.
+    #[serde(default, skip_serializing_if = "Inventory::is_empty")]
+    inherited: Inventory,
 }
 
 pub fn too_many_standbys() -> Error {
@@ -47,8 +54,8 @@ pub fn too_many_standbys() -> Error {
 
 impl Directory {
     pub fn new(global_id: Uuid) -> Directory {
-        let (revision, rpo_limit, members, removed) = Default::default();
-        Directory { global_id, revision, rpo_limit, members, removed }
+        let (revision, rpo_limit, members, removed, inventory, inherited) = Default::default();
+        Directory { global_id, revision, rpo_limit, members, removed, inventory, inherited }
     }
 
     pub fn revision(&self) -> Revision {
@@ -65,6 +72,15 @@ impl Directory {
 
     pub fn is_removed(&self, cluster: Uuid) -> bool {
         self.removed.contains(&cluster)
+    }
+
+    pub fn inherited(&self) -> &Inventory {
+        &self.inherited
+    }
+
+    /// What the next primary should have.
+    pub fn for_successor(&self) -> Inventory {
+        self.inherited.with(&self.inventory)
     }
 
     /// Whether a cluster should replace its copy of the member list (`self`) with revision `other`.
@@ -109,7 +125,27 @@ impl Directory {
     pub fn for_new_primary(&self, timeline: TimelineId) -> Directory {
         self.changed(timeline, |next| {
             next.members.values_mut().for_each(|member| member.has_streamed &= !timeline.is_forced);
+            (next.inventory, next.inherited) = (Inventory::default(), self.for_successor());
         })
+    }
+
+    /// Records the inventories of the primary's `running` nodes, and drops the inherited items that
+    /// they have, and that the nodes that are `down` had too. Returns `None` if nothing changes.
+    pub fn with_inventory(
+        &self,
+        running: &[Inventory],
+        down: &[Inventory],
+        timeline: TimelineId,
+    ) -> Option<Directory> {
+        let inventory = Inventory::of_cluster(running);
+        let inherited = self.inherited.missing_from(&[running, down].concat());
+        (inventory != self.inventory || inherited != self.inherited).then(|| {
+            self.changed(timeline, |next| (next.inventory, next.inherited) = (inventory, inherited))
+        })
+    }
+
+    pub fn without_inherited(&self, timeline: TimelineId) -> Directory {
+        self.changed(timeline, |next| next.inherited = Inventory::default())
     }
 
     pub fn without(&self, cluster: Uuid, timeline: TimelineId) -> Directory {

@@ -34,13 +34,14 @@
 //! at which B took over, with the marker, and streams from B. Had B crashed before its commit, it
 //! would have completed or cancelled attempt 7 after the restart.
 //!
-//! `state`, `timeline`, `directory`, `peers`, `batch` and `pending` decide without I/O; `model` checks them.
+//! `state`, `timeline`, `directory`, `inventory`, `peers`, `batch` and `pending` decide without I/O; `model` checks them.
 //! Only [`service`] has timers.
 
 mod batch;
 mod command;
 mod directory;
 mod error;
+pub mod inventory;
 #[cfg(test)]
 mod model;
 mod outcomes;

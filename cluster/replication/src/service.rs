@@ -13,6 +13,7 @@ mod demotions;
 pub(crate) mod exchange;
 mod export;
 mod gauges;
+mod inventories;
 mod link;
 pub(crate) mod removal;
 mod reports;
@@ -45,6 +46,8 @@ use uuid::Uuid;
 pub use self::copies::COPY_ADVICE;
 pub use self::export::{Describer, LostCommits};
 use self::gauges::Gauges;
+use self::inventories::Inventories;
+pub use self::inventories::InventorySource;
 use self::link::Link;
 pub use self::link::describe;
 use self::reports::LocalPeers;
@@ -54,6 +57,7 @@ use crate::batch::Changes;
 use crate::command::{Command, Report};
 use crate::directory::Directory;
 use crate::error::{Error, Result};
+use crate::inventory::Inventory;
 use crate::peers::Peers;
 use crate::state::State;
 use crate::store::{self, Record, Store, blocking};
@@ -103,6 +107,7 @@ struct Progress {
 struct Memory {
     peers: Peers,
     local_peers: LocalPeers,
+    inventories: Inventories,
     /// How far the standby has applied the primary's commits, and this node's uptime when it last
     /// made progress.
     progress: Option<(Progress, Duration)>,
@@ -145,6 +150,7 @@ pub struct Replication {
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
     sequence_skipper: OnceLock<SequenceSkipper>,
+    inventory: OnceLock<InventorySource>,
     gauges: Gauges,
 }
 
@@ -178,6 +184,7 @@ impl Replication {
             describer: OnceLock::new(),
             canceller: OnceLock::new(),
             sequence_skipper: OnceLock::new(),
+            inventory: OnceLock::new(),
             gauges: Gauges::default(),
         });
         service.refresh()?;
@@ -236,6 +243,22 @@ impl Replication {
     /// The caller supplies the function, because advancing sequences requires the SQL catalog.
     pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
         self.sequence_skipper.get_or_init(|| skipper);
+    }
+
+    /// Installs the function that describes what this node has besides its rows.
+    pub fn set_inventory(&self, source: InventorySource) {
+        self.inventory.get_or_init(|| source);
+    }
+
+    /// What former primaries had and this node lacks. Empty unless this cluster is the primary.
+    pub fn missing_on_node(&self) -> Inventory {
+        let record = self.record().filter(|record| {
+            record.state.is_writable() && !record.directory.inherited().is_empty()
+        });
+        let missing = |record: Arc<Record>| {
+            record.directory.inherited().missing_from(inventories::own(self).as_slice())
+        };
+        record.map(missing).unwrap_or_default()
     }
 
     /// Runs a command. The caller must keep polling the future even if its client disconnects.

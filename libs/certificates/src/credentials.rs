@@ -148,10 +148,14 @@ impl Credentials {
 
     fn load_revocations(&self) -> Result<(), Exit> {
         let shared = self.renewal.as_ref().map(|renewal| renewal.ca_directory.as_path());
-        let revoked = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
+        let mut revoked = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
+        let missing = revoked.keep_missing(&self.revoked());
         self.in_use.lock().revoked = revoked.clone();
         self.store.set_revoked(move |certificate| revoked.contains(certificate));
-        Ok(())
+        missing.map_or(Ok(()), |file| {
+            let file = file.display();
+            Err(Exit::failure(format!("{file} is missing, so its revocations end at a restart")))
+        })
     }
 
     /// Loads the certificate files. If an operator has installed a new certificate (`is_changed`),
@@ -191,11 +195,15 @@ impl Credentials {
         self.in_use.lock().revoked.clone()
     }
 
-    /// Warnings for the status document. Does no I/O.
+    /// Why the last reload could not load some file.
+    pub fn failure(&self) -> Option<String> {
+        self.in_use.lock().failure.clone()
+    }
+
+    /// Warnings about expiry and this node's revocation. Does no I/O.
     pub fn warnings(&self) -> Vec<String> {
-        let Loaded { chain, failure, .. } = self.in_use.lock().clone();
+        let chain = self.chain();
         let mut warnings = chain.warnings(self.renewal.as_ref().map(|renewal| renewal.lifetime));
-        warnings.extend(failure.map(|error| format!("could not reload certificates: {error}")));
         warnings.extend(
             self.is_revoked().then(|| "this node's certificate has been revoked".to_owned()),
         );

@@ -20,7 +20,7 @@ pub struct Chain {
     pub own: CertificateInfo,
     intermediates: Vec<CertificateInfo>,
     /// The trusted CAs, the newest first.
-    authorities: Vec<CertificateInfo>,
+    pub authorities: Vec<CertificateInfo>,
     /// The index in `authorities` of the CA that signed the chain.
     pub signer: Option<usize>,
 }

@@ -6,7 +6,7 @@
 //! and rustls would reject every client of the CA that did not sign the list.
 
 use std::collections::HashSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use exit::files::write_private;
@@ -156,23 +156,45 @@ pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
 
 /// The revoked certificates of one or more lists.
 #[derive(Clone, Debug, Default)]
-pub struct Revoked(Arc<HashSet<CertificateId>>);
+pub struct Revoked {
+    ids: Arc<HashSet<CertificateId>>,
+    /// The lists that had entries.
+    files: Vec<PathBuf>,
+}
 
 impl Revoked {
     pub fn read<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Result<Revoked, Exit> {
-        let mut ids = HashSet::new();
+        let (mut ids, mut files) = (HashSet::new(), Vec::new());
         for folder in folders {
-            ids.extend(read(folder)?.into_iter().map(|(id, _)| scope(id)));
+            let entries = read(folder)?;
+            files.extend((!entries.is_empty()).then(|| folder.join(LIST_FILE)));
+            ids.extend(entries.into_iter().map(|(id, _)| scope(id)));
         }
-        Ok(Revoked(Arc::new(ids)))
+        Ok(Revoked { ids: Arc::new(ids), files })
+    }
+
+    /// Adds the `earlier` entries if one of their lists is gone, and then returns its path. Only a
+    /// new list lifts a revocation; a deleted file is more likely a mistake.
+    pub(crate) fn keep_missing(&mut self, earlier: &Revoked) -> Option<PathBuf> {
+        let is_gone = |file: &&PathBuf| !self.files.contains(file) && !file.exists();
+        let gone = Vec::from_iter(earlier.files.iter().filter(is_gone).cloned());
+        let first = gone.first().filter(|_| !earlier.ids.is_subset(&self.ids))?.clone();
+        Arc::make_mut(&mut self.ids).extend(earlier.ids.iter().cloned());
+        self.files.extend(gone);
+        Some(first)
+    }
+
+    /// The issuer and the serial number of each entry, in no order.
+    pub fn entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.ids.iter().map(|(issuer, serial)| (&issuer[..], &serial[..]))
     }
 
     /// Whether `certificate` is revoked. A certificate that cannot be parsed counts as revoked,
     /// unless the revocation lists are empty.
     pub fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
-        !self.0.is_empty()
+        !self.ids.is_empty()
             && X509Certificate::from_der(certificate)
-                .map_or(true, |(_, parsed)| self.0.contains(&scope(id_of(&parsed))))
+                .map_or(true, |(_, parsed)| self.ids.contains(&scope(id_of(&parsed))))
     }
 
     /// Wraps `inner` in a verifier that also rejects the revoked certificates.

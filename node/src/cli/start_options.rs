@@ -331,6 +331,23 @@ pub struct StartOptions {
     pub redacted: String,
 }
 
+impl StartOptions {
+    /// The options that name the node's files. The archive's key is a setting of the cluster.
+    pub fn sources(&self) -> node_inventory::Sources {
+        node_inventory::Sources {
+            data_dir: self.data_dir.clone(),
+            is_secure: !self.insecure,
+            certs_dir: self.certs_dir.clone(),
+            ca_dir: self.ca_dir.clone(),
+            hba_file: self.hba_file.clone(),
+            extension_dir: self.extension_dir.clone(),
+            audit_log: self.audit.file(),
+            admin_password_file: self.admin_password_file.clone(),
+            archive_key_file: None,
+        }
+    }
+}
+
 fn role_parser() -> impl TypedValueParser<Value = Role> {
     const ROLES: [(Role, &str); 5] = [
         (Role::Full, "Stores rows, votes and serves SQL"),

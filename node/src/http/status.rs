@@ -34,6 +34,7 @@ use storage::Condition;
 pub use self::disk::DiskSamples;
 use self::disk::is_unusable;
 use crate::binary::installed::Installed;
+use crate::inventory::{self, NodeInventory};
 use crate::protections::{self, Protections};
 use crate::server::access::Access;
 use crate::sql::processors::Processors;
@@ -83,6 +84,7 @@ pub struct NodeStatus {
     /// Set when the node starts to serve SQL.
     pub processors: OnceLock<Arc<Processors>>,
     pub installed: Arc<Installed>,
+    pub inventory: NodeInventory,
     pub protections: Protections,
     pub prometheus: PrometheusHandle,
     pub process: metrics_process::Collector,
@@ -453,6 +455,7 @@ pub fn router(status: Arc<NodeStatus>) -> Router {
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
         .route(STATUS_PATH, get(status_document))
+        .route(replication::inventory::PATH, get(inventory::show))
         .with_state(status)
 }
 

@@ -10,7 +10,9 @@ use std::sync::{Arc, Weak};
 
 use audit::{Class, Event};
 use certificates::credentials::{Credentials, POLL_INTERVAL};
+use certificates::expiry::Chain;
 use certificates::own::server_config;
+use certificates::revocation::Revoked;
 use exit::Exit;
 use gateway::{Gateway, HbaRules, TlsIdentity};
 use parking_lot::Mutex;
@@ -134,6 +136,18 @@ impl Access {
 
     pub fn certificate_warnings(&self) -> Vec<String> {
         self.credentials.iter().flat_map(Credentials::warnings).collect()
+    }
+
+    /// The certificates and revocations in force; `None` with `--insecure`.
+    pub fn certificates(&self) -> Option<(Chain, Revoked)> {
+        self.credentials.as_ref().map(|own| (own.chain(), own.revoked()))
+    }
+
+    pub fn certificate_failure(&self) -> Option<String> {
+        let error = self.credentials.as_ref()?.failure()?;
+        Some(format!(
+            "The node could not reload certificates: {error}. The previous ones apply until the file is put back or corrected."
+        ))
     }
 
     pub fn rule_warnings(&self) -> Vec<String> {

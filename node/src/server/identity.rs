@@ -7,7 +7,7 @@ use certificates::renewal::{DEFAULT_LIFETIME, Renewal};
 use data_directory::copies::{self, Provenance};
 use data_directory::initialization::Initializer;
 use data_directory::rejoin::Rejoin;
-use data_directory::{CERTIFICATES, DataDirectory, DirectoryLock};
+use data_directory::{DataDirectory, DirectoryLock};
 use exit::{Code, Exit};
 use membership::member::identity::{ClusterConfig, JoinProgress};
 use membership::transfer::join::{self, Admission, JoinRequest};
@@ -57,8 +57,7 @@ fn stored_or_requested_role(options: &StartOptions) -> Result<(Role, StorageShar
 }
 
 pub fn certificate_folder(options: &StartOptions) -> std::path::PathBuf {
-    let own = || options.data_dir.join(CERTIFICATES);
-    options.certs_dir.clone().unwrap_or_else(own)
+    options.sources().certificate_folder()
 }
 
 pub fn certificate_source(options: &StartOptions) -> CertificateSource {

@@ -30,6 +30,7 @@ use crate::binary::installed::Installed;
 use crate::cli::StartOptions;
 use crate::http::check::CheckService;
 use crate::http::{self, NodeStatus, Phase};
+use crate::inventory::NodeInventory;
 use crate::protections::Protections;
 use crate::sql::slots::{SlotConfig, SlotKeeper};
 
@@ -112,7 +113,8 @@ impl Server {
             files_verified_at: Default::default(),
             processors: std::sync::OnceLock::new(),
             installed: Installed::new(options.qp_binary.as_deref()),
-            protections: Protections::new(&options),
+            inventory: NodeInventory::new(&options),
+            protections: Protections::default(),
             prometheus,
             process: metrics_process::Collector::default(),
         });

@@ -225,6 +225,12 @@ impl SlotKeeper {
         self.slots.lock().iter().filter_map(warning).collect()
     }
 
+    /// The names of the slots that a consumer could go on reading if this cluster were the primary.
+    pub fn lasting(&self) -> Vec<String> {
+        let is_lasting = |slot: &&Slot| !slot.is_temporary && slot.defect().is_none();
+        self.slots.lock().iter().filter(is_lasting).map(|slot| slot.name.clone()).collect()
+    }
+
     fn history(&self) -> History {
         History { cluster: self.config.cluster, epoch: self.config.replication.epoch() }
     }

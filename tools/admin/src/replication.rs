@@ -55,6 +55,11 @@ pub enum ReplicationCommand {
         #[command(flatten)]
         common: CommonOptions,
     },
+    /// On a new primary: stop warning of what the former primary had and this cluster lacks.
+    AcceptDifferences {
+        #[command(flatten)]
+        common: CommonOptions,
+    },
     /// On the primary: remove a standby from the global database for good.
     RemoveStandby {
         /// The standby's cluster id, from quorate status or sys.topology.
@@ -87,6 +92,9 @@ impl ReplicationCommand {
             ),
             ReplicationCommand::Failover { skip_sequences, common, .. } => {
                 (Command { skip_sequences, ..Command::new(Operation::Failover) }, common)
+            }
+            ReplicationCommand::AcceptDifferences { common } => {
+                (Command::new(Operation::AcceptDifferences), common)
             }
             ReplicationCommand::RemoveStandby { cluster, common } => (
                 Command { cluster: Some(cluster), ..Command::new(Operation::RemoveStandby) },

@@ -83,10 +83,7 @@ pub async fn run(options: &AdjudicatorsOptions, read: ReadOptions) -> Result<Rep
     };
     let mut report = switch::run(Direction::Switch, &switching, read).await?;
     if matches!(report.outcome, Outcome::Done | Outcome::Unchanged) {
-        report.message += &format!(
-            ", with {count} adjudicators. It does not back up to blue's archive; set its own with \
-             quorate cluster set --archive"
-        );
+        report.message += &format!(", with {count} adjudicators");
     }
     Ok(report)
 }

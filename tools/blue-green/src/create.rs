@@ -3,14 +3,12 @@
 
 use std::ffi::OsString;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use admin::rollout::{agent, progress};
-use certificates::issue::{Authority, DAY, Kind, Request};
 use clap::Args;
-use data_directory::{CERTIFICATES, PASSWORD_FILE, Running};
+use data_directory::PASSWORD_FILE;
 use exit::{Code, Exit, from_io};
 use protocol::Feature;
 use replication::Outcome;
@@ -21,12 +19,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use topology::{ClusterRole, Topology};
 
+use crate::files::{self, Provision};
 use crate::guardrails::{Direction, Limits};
+use crate::local::{LocalNode, is_of_store};
 use crate::survey::{self, Survey};
 use crate::{Deployment, ReadOptions, Report, sibling, switch};
 
 const POLL: Duration = Duration::from_millis(100);
-const CERTIFICATE_DAYS: u32 = 365;
+const KEY_COMMAND: &str = "QUORATE_ARCHIVE_KEY_COMMAND";
 const CAUGHT_UP: Limits = Limits { lag: Duration::from_secs(5), transaction_age: Duration::MAX };
 
 #[derive(Debug, Args)]
@@ -54,8 +54,8 @@ pub struct GreenOptions {
     /// Green's node addresses, one per node [default: free loopback ports].
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...")]
     node_addr: Vec<SocketAddr>,
-    /// Directory with blue's ca.key, to issue green's certificates [default: that of blue's
-    /// certificates, or its parent].
+    /// Directory with blue's ca.key, to issue green's certificates [default: blue's --ca-dir, or the
+    /// directory of its certificates, or its parent].
     #[arg(long, value_name = "DIR")]
     ca_dir: Option<PathBuf>,
     /// How long to wait for green to catch up; it continues after a timeout.
@@ -77,6 +77,8 @@ struct Record {
     blue: String,
     /// The SQL, HTTP and node-to-node addresses of each green node.
     addresses: Vec<[SocketAddr; 3]>,
+    #[serde(default)]
+    archive: Option<archive::Location>,
 }
 
 struct GreenNode {
@@ -84,6 +86,7 @@ struct GreenNode {
     data_dir: PathBuf,
     addresses: [SocketAddr; 3],
     launch: Launch,
+    provision: Provision,
 }
 
 pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Result<Report, Exit> {
@@ -103,11 +106,20 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
     let topology: Topology = survey::fetch(&blue.http_addr, topology::PATH).await?;
     let own = topology.own_cluster().filter(|own| own.role == ClusterRole::Primary);
     let own = own.ok_or_else(|| Exit::failure("blue is not the primary"))?;
-    let record = record(options, &green_dir, own)?;
+    let mut record = record(options, &green_dir, own)?;
     let of_blue = super::options::of_cluster(own, read).await.map_err(|reason| {
         Exit::new(Code::NotReady, format!("could not read blue's options: {reason}"))
     })?;
-    let nodes = green_nodes(options, &green_dir, &record, own, &blue, &of_blue, read)?;
+    let mut local = LocalNode::find(&blue_dir, &blue, read).await?;
+    let authority = blue.secure.then(|| files::authority_folder(&local, options.ca_dir.as_deref()));
+    let authority = authority.transpose()?;
+    // Without a report or a visible process, only the operator knows whether blue has `--ca-dir`.
+    if !local.options.contains_key("ca-dir") && local.sources.certs_dir.is_none() {
+        local.sources.ca_dir = options.ca_dir.as_ref().map(|folder| sibling(folder, ""));
+    }
+    let beside = || crate::backup::archive_beside(local.backup.archive.as_ref()?);
+    record.archive = record.archive.take().or_else(beside);
+    let nodes = green_nodes(options, &green_dir, &record, own, &local, &of_blue, read)?;
     for node in nodes.iter().filter(|node| data_directory::running(&node.data_dir).is_some()) {
         let found = agent.observe(&node.data_dir).await.map_err(Exit::failure)?.process;
         if let Some(other) = found.filter(|process| process.binary.sha256 != binary.sha256) {
@@ -118,7 +130,15 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
             )));
         }
     }
-    let authority = blue.secure.then(|| authority(options, &blue)).transpose()?;
+    if nodes.iter().any(|node| node.launch.variable(KEY_COMMAND).is_some()) {
+        progress(&format!("green's nodes get blue's key command in {KEY_COMMAND}"));
+    }
+    let has_archive = flag_value(&nodes[0].launch.arguments, "archive").is_some();
+    if local.backup.enabled && record.archive.is_none() && !has_archive {
+        progress(
+            "warning: there is no place for green's archive beside blue's; add -- --archive URL",
+        );
+    }
     if options.dry_run {
         nodes.iter().for_each(|node| progress(&node.command_line(&binary)));
         return Ok(Report::new(Outcome::DryRun, "dry run: nothing was started"));
@@ -128,7 +148,7 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
     let mut waiter = Waiter { begun, timeout, spawned: Vec::new(), shown: None };
     for node in &nodes {
         if process::lock_holder(&node.data_dir).is_none() {
-            node.prepare(authority.as_ref())?;
+            node.prepare(&local, authority.as_deref())?;
             progress(&format!("starting {}", node.command_line(&binary)));
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
@@ -178,7 +198,10 @@ fn record(
     blue: &topology::Cluster,
 ) -> Result<Record, Exit> {
     let known: Option<Record> = exit::files::read_json(&sibling(green_dir, ".json"))?;
-    let known = known.filter(|known| known.blue == blue.id).unwrap_or_default().addresses;
+    let Record { addresses: known, archive, .. } =
+        known.filter(|known| known.blue == blue.id).unwrap_or_default();
+    // A new green cannot continue the archive of a deleted one.
+    let archive = archive.filter(|_| green_dir.join("quorate.json").exists());
     let given = [&options.sql_addr, &options.http_addr, &options.node_addr];
     let counts = given.iter().map(|list| list.len()).chain([known.len(), blue.nodes.len()]);
     let count = options
@@ -228,7 +251,7 @@ fn record(
         };
         addresses.push([address(0)?, address(1)?, address(2)?]);
     }
-    Ok(Record { blue: blue.id.clone(), addresses })
+    Ok(Record { blue: blue.id.clone(), addresses, archive })
 }
 
 fn node_dir(green_dir: &Path, index: usize) -> PathBuf {
@@ -240,18 +263,12 @@ fn green_nodes(
     green_dir: &Path,
     record: &Record,
     blue: &topology::Cluster,
-    running: &Running,
+    local: &LocalNode,
     of_blue: &[Options],
     read: ReadOptions,
 ) -> Result<Vec<GreenNode>, Exit> {
     let sources = blue.nodes.iter().filter(|node| node.sql_addr.is_some());
     let sources: Vec<&str> = sources.map(|node| node.node_addr.as_str()).collect();
-    // Give the new (green) cluster the same `pg_hba.conf` as the old (blue) one. The file is not
-    // replicated, and without it green would admit clients that blue rejects.
-    let rules = running
-        .hba_file
-        .clone()
-        .or_else(|| options.deployment.blue_dir().join("pg_hba.conf").canonicalize().ok());
     let directory =
         std::env::current_dir().map_err(|error| from_io(Path::new("."), "find", &error))?;
     let explicit = Launch {
@@ -269,10 +286,14 @@ fn green_nodes(
         flags.any(|one| one.to_string_lossy().split('=').next() == Some(name))
             || of_green.get(name.trim_start_matches('-')).is_some_and(|one| one.is_set)
     };
-    let node = |(index, addresses): (usize, &[SocketAddr; 3])| {
+    let node = |(index, addresses): (usize, &[SocketAddr; 3])| -> Result<GreenNode, Exit> {
         let data_dir = node_dir(green_dir, index);
         let mut arguments: Vec<OsString> =
             vec!["start".into(), "--data-dir".into(), (&data_dir).into()];
+        let peer = of_blue.iter().cycle().nth(index).unwrap_or(&local.options);
+        let has_own_certificates = is_given("--certs-dir") || is_given("--ca-dir");
+        let provision = Provision::new(local, peer, &data_dir, has_own_certificates)?;
+        let has_own_key = is_given("--archive-key-file") || is_given("--archive-key-command");
         let mut add = |name: &str, value: OsString| {
             arguments.extend([name.into(), value].into_iter().filter(|_| !is_given(name)));
         };
@@ -289,32 +310,33 @@ fn green_nodes(
         {
             add("--locality", format!("region={},zone={}", peer.region, peer.zone).into());
         }
-        rules.iter().for_each(|file| add("--hba-file", file.into()));
-        for (name, option) in of_blue.iter().cycle().nth(index).into_iter().flatten() {
+        record.archive.iter().for_each(|archive| add("--archive", archive.to_string().into()));
+        for (name, value) in &provision.options {
+            if !(has_own_key && *name == "--archive-key-file") {
+                add(name, value.clone());
+            }
+        }
+        for (name, option) in peer {
             if let Some(value) = option.value.as_ref().filter(|_| option.is_set)
                 && of_green.contains_key(name)
+                && rollout::options::is_copied(name)
             {
                 add(&format!("--{name}"), value.into());
             }
         }
-        arguments.extend((!running.secure && !is_given("--insecure")).then(|| "--insecure".into()));
+        arguments.extend(
+            (!local.sources.is_secure && !is_given("--insecure")).then(|| "--insecure".into()),
+        );
         arguments.extend(options.start_options.iter().cloned());
-        let launch = Launch { arguments, log: sibling(&data_dir, ".log"), ..explicit.clone() };
-        GreenNode { id: index as u32 + 1, data_dir, addresses: *addresses, launch }
+        let mut launch = Launch { arguments, log: sibling(&data_dir, ".log"), ..explicit.clone() };
+        let key_command = provision.key_command.clone().filter(|_| !has_own_key);
+        launch.environment.extend(key_command.map(|command| (KEY_COMMAND.into(), command.into())));
+        if !launch.environment.iter().any(|(name, _)| is_of_store(name)) {
+            launch.environment.extend(local.store_environment.iter().cloned());
+        }
+        Ok(GreenNode { id: index as u32 + 1, data_dir, addresses: *addresses, launch, provision })
     };
-    Ok(record.addresses.iter().enumerate().map(node).collect())
-}
-
-fn authority(options: &GreenOptions, blue: &Running) -> Result<Authority, Exit> {
-    let generated = options.deployment.blue_dir().join(CERTIFICATES);
-    let own = blue.authority.as_deref().and_then(Path::parent).unwrap_or(&generated);
-    let found = own.ancestors().take(2).find(|folder| folder.join("ca.key").exists());
-    Authority::read(options.ca_dir.as_deref().or(found).ok_or_else(|| {
-        Exit::new(
-            Code::Usage,
-            "green needs certificates from blue's CA; pass its directory with --ca-dir",
-        )
-    })?)
+    record.addresses.iter().enumerate().map(node).collect()
 }
 
 impl GreenNode {
@@ -333,28 +355,19 @@ impl GreenNode {
         words.map(quote).collect::<Vec<_>>().join(" ")
     }
 
-    /// Issues a certificate for this node of the new (green) cluster, and creates the folder that
-    /// holds it. Does nothing if `authority` is `None` or the node already has a certificate.
-    fn prepare(&self, authority: Option<&Authority>) -> Result<(), Exit> {
-        let folder = self.data_dir.join(CERTIFICATES);
-        let Some(authority) =
-            authority.filter(|_| !folder.join(Kind::Node.certificate_file()).exists())
-        else {
+    /// Gives this node blue's files, and a certificate unless it issues its own. `authority` is `None`
+    /// with `--insecure`.
+    fn prepare(&self, blue: &LocalNode, authority: Option<&Path>) -> Result<(), Exit> {
+        self.provision.write()?;
+        let given = |option| flag_value(&self.launch.arguments, option);
+        let Some(authority) = authority.filter(|_| given("ca-dir").is_none()) else {
             return Ok(());
         };
-        let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        created.map_err(|error| from_io(&folder, "create", &error))?;
-        let mut names = vec![transport::node_name(self.id.into()), "localhost".to_owned()];
-        for option in ["advertise-host", "cert-hosts"] {
-            let hosts = flag_value(&self.launch.arguments, option);
-            names.extend(hosts.iter().flat_map(|hosts| hosts.split(',')).map(str::to_owned));
+        let mut hosts = vec![self.addresses[0].ip().to_string()];
+        for list in ["advertise-host", "cert-hosts"].into_iter().filter_map(given) {
+            hosts.extend(list.split(',').map(str::to_owned));
         }
-        names.push(self.addresses[0].ip().to_string());
-        let subject = format!("node {}", self.id);
-        authority.issue(
-            &folder,
-            &Request { kind: Kind::Node, subject, names, lifetime: DAY * CERTIFICATE_DAYS },
-        )
+        files::issue(blue, authority, &self.data_dir, self.id, hosts)
     }
 
     /// Copies the admin password file from the old (blue) cluster to this new (green) node, so that

@@ -7,9 +7,13 @@
 //! Guardrails refuse instead of waiting, so a switch happens when the operator asks or not at all.
 
 mod adjudicators;
+mod backup;
 mod create;
 mod endpoints;
+mod files;
 mod guardrails;
+mod inventories;
+mod local;
 mod options;
 mod survey;
 mod switch;
@@ -21,6 +25,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use exit::{Code, Exit};
 use replication::Outcome;
+use replication::inventory::Part;
 use rollout::agent::process::Launch;
 use rollout::options::Options;
 use serde::Serialize;
@@ -78,8 +83,9 @@ pub struct Guardrails {
     /// COMMIT.
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     max_transaction_age: Duration,
-    /// Switch although these options of `quorate start` differ between blue and green.
-    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(rollout::options::compared()), value_name = "OPTION,...")]
+    /// Switch although these options of `quorate start`, files or settings differ between blue and
+    /// green.
+    #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(rollout::options::compared().chain(Part::ALL.map(Part::name))), value_name = "NAME,...")]
     allow_different: Vec<String>,
 }
 
@@ -118,9 +124,11 @@ fn sibling(path: &std::path::Path, suffix: &str) -> PathBuf {
 impl Guardrails {
     /// Lists the safety checks (guardrails) that forbid changing the primary in `direction`. A
     /// rollback does not compare the two clusters' start options, because it returns clients to the
-    /// cluster that they used before.
+    /// cluster that they used before. It does compare their inventories, because blue may have missed
+    /// a revocation.
     async fn violations(
         &self,
+        deployment: &Deployment,
         survey: &Survey,
         direction: Direction,
         read: ReadOptions,
@@ -130,6 +138,8 @@ impl Guardrails {
         if direction == Direction::Switch {
             found.extend(options::violations(survey, &self.allow_different, read).await);
         }
+        let allowed = &self.allow_different;
+        found.extend(inventories::violations(deployment, survey, direction, allowed, read).await);
         found
     }
 }

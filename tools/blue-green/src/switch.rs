@@ -26,7 +26,7 @@ pub async fn status(
     let survey = Survey::take(deployment, &node).await?;
     let direction = survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))?;
     let next = if direction == Direction::Switch { "a switch" } else { "a rollback" };
-    let guardrails = guardrails.violations(&survey, direction, read).await;
+    let guardrails = guardrails.violations(deployment, &survey, direction, read).await;
     let message = match guardrails.is_empty() {
         true => format!("{next} is possible"),
         false => format!("{next} would be refused: {}", guardrails.join("; ")),
@@ -62,7 +62,7 @@ pub async fn run(
         let report = Report::new(Outcome::Unchanged, message).with(&survey);
         return Ok(after_endpoints(report, &survey, direction, options).await);
     }
-    let guardrails = options.guardrails.violations(&survey, direction, read).await;
+    let guardrails = options.guardrails.violations(deployment, &survey, direction, read).await;
     if !guardrails.is_empty() {
         let message = format!("nothing was changed: {}", guardrails.join("; "));
         return Ok(Report { guardrails, ..Report::new(Outcome::Refused, message) }.with(&survey));

@@ -15,6 +15,9 @@ pub enum Class {
     /// value, or `quorate blue-green create` derives one from the old (blue) cluster by other
     /// means.
     Own,
+    /// A node reports the option, but `quorate blue-green create` derives green's value from the files
+    /// and settings that blue has in force.
+    Derived,
     /// A blue-green upgrade copies the option from the old (blue) cluster to the new (green) one.
     /// The two clusters may still have different values, because the option only tunes a node or
     /// describes its machine.
@@ -51,7 +54,6 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("adjudicators", Class::Tuning),
     ("advisory-lock-lease", Class::Tuning),
     ("audit", Class::Tuning),
-    ("audit-log", Class::Tuning),
     ("audit-on-failure", Class::Tuning),
     ("audit-role", Class::Tuning),
     ("cache", Class::Tuning),
@@ -60,7 +62,6 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("ddl-lease", Class::Tuning),
     ("disk-reserve", Class::Tuning),
     ("divide", Class::Tuning),
-    ("extension-dir", Class::Tuning),
     ("large-commit-lease", Class::Tuning),
     ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),
@@ -86,6 +87,15 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("statement-threads", Class::Tuning),
     ("transaction-memory", Class::Tuning),
     ("trusted-proxies", Class::Tuning),
+    ("archive", Class::Derived),
+    ("archive-key-file", Class::Derived),
+    ("archive-retention", Class::Derived),
+    ("audit-log", Class::Derived),
+    ("ca-dir", Class::Derived),
+    ("cert-lifetime", Class::Derived),
+    ("certs-dir", Class::Derived),
+    ("extension-dir", Class::Derived),
+    ("hba-file", Class::Derived),
     // The options below give a node's location and how it became a member. A blue-green upgrade
     // does not copy them to the new cluster.
     ("advertise-host", Class::Own),
@@ -109,20 +119,12 @@ pub const CLASSES: &[(&str, Class)] = &[
     // blue-green create` sets them itself, or they are cluster settings that the new cluster gets
     // by replication.
     ("admin-password-file", Class::Own),
-    ("ca-dir", Class::Own),
-    ("cert-lifetime", Class::Own),
-    ("certs-dir", Class::Own),
     ("finalize-after", Class::Own),
-    ("hba-file", Class::Own),
     ("home-regions", Class::Own),
     ("insecure", Class::Own),
     ("locality", Class::Own),
-    // A blue-green upgrade must not copy these options to the new (green) cluster, because an
-    // archive belongs to a single cluster.
-    ("archive", Class::Own),
+    // A node does not report its key command, which may contain credentials.
     ("archive-key-command", Class::Own),
-    ("archive-key-file", Class::Own),
-    ("archive-retention", Class::Own),
     // The options below control how the process is run. A blue-green upgrade does not copy them to
     // the new cluster.
     ("disable-shortcuts", Class::Own),
@@ -152,6 +154,11 @@ pub type Options = BTreeMap<String, Value>;
 
 pub fn carried() -> impl Iterator<Item = &'static str> {
     CLASSES.iter().filter(|(_, class)| *class != Class::Own).map(|(name, _)| *name)
+}
+
+/// Whether green gets the option with blue's value.
+pub fn is_copied(name: &str) -> bool {
+    CLASSES.iter().any(|(own, class)| *own == name && !matches!(class, Class::Own | Class::Derived))
 }
 
 pub fn compared() -> impl Iterator<Item = &'static str> {
@@ -194,7 +201,7 @@ fn replaces(name: &str, class: Class, blue: &Options, green: &Options) -> bool {
     let (Some(old), Some(new)) = (blue.get(name), green.get(name)) else { return true };
     let (old_text, new_text) = (old.value.as_deref(), new.value.as_deref());
     match class {
-        Class::Own | Class::Tuning => true,
+        Class::Own | Class::Derived | Class::Tuning => true,
         Class::Mode => old_text.map(str::to_lowercase) == new_text.map(str::to_lowercase),
         Class::Limit(unit) => match (unit.amount(old_text, blue), unit.amount(new_text, green)) {
             (Some(before), Some(after)) => {

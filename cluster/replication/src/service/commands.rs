@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use topology::ClusterRole;
 use uuid::Uuid;
 
-use super::{Replication, nanos, removal, sequences};
+use super::{Replication, inventories, nanos, removal, sequences};
 use crate::batch::Changes;
 use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 use crate::error::{Error, Result};
@@ -57,7 +57,18 @@ pub(super) async fn execute(
     let status = service.status();
     (report.epoch, report.primary) = (status.epoch, status.primary);
     report.lag_seconds = report.lag_seconds.or(status.lag_seconds);
+    let is_promotion = matches!(command.operation, Operation::Switchover | Operation::Failover);
+    if is_promotion && !matches!(report.outcome, Outcome::Refused | Outcome::TimedOut) {
+        report.missing = missing(service);
+        if !report.missing.is_empty() {
+            report.message += &format!("; warning: it lacks {}", report.missing.join(", "));
+        }
+    }
     report
+}
+
+fn missing(service: &Replication) -> Vec<String> {
+    inventories::missing(service).items().iter().map(ToString::to_string).collect()
 }
 
 fn not_a_standby(role: ClusterRole) -> Error {
@@ -119,6 +130,7 @@ impl Run<'_> {
             Operation::RemoveStandby => self.remove_standby().await,
             Operation::Rejoin => self.rejoin().await,
             Operation::SetRpoLimit => self.set_rpo_limit().await,
+            Operation::AcceptDifferences => self.accept_differences().await,
         }
     }
 
@@ -379,6 +391,22 @@ impl Run<'_> {
         let outcome = self.change_directory(set).await?;
         let shown = limit.map_or("off".to_owned(), |limit| format!("{} s", limit.as_secs_f64()));
         Ok(self.report(outcome, format!("RPO limit: {shown}")))
+    }
+
+    async fn accept_differences(&self) -> Result<Report> {
+        let missing = missing(self.service);
+        let accept = |Record { state, directory }: &Record| {
+            Ok((!directory.inherited().is_empty())
+                .then(|| directory.without_inherited(state.timeline())))
+        };
+        let outcome = self.change_directory(accept).await?;
+        let verb =
+            if outcome == Outcome::DryRun { "would no longer warn" } else { "no longer warns" };
+        let message = match missing.is_empty() {
+            true => "this cluster lacks nothing that a former primary had".to_owned(),
+            false => format!("this cluster {verb} that it lacks {}", missing.join(", ")),
+        };
+        Ok(Report { missing, ..self.report(outcome, message) })
     }
 
     async fn rejoin(&self) -> Result<Report> {

@@ -16,7 +16,7 @@ use transport::{Caller, Service, Stream};
 use uuid::Uuid;
 
 use super::link::Link;
-use super::{Replication, TICK, cancel, removal};
+use super::{Replication, TICK, cancel, inventories, removal};
 use crate::batch::Changes;
 use crate::directory::{Directory, Revision};
 use crate::error::{Error, Result};
@@ -400,7 +400,7 @@ impl Replication {
     }
 
     /// Cancels a switchover request whose deadline has passed. On a primary, this also updates the
-    /// primary's own addresses in the list of member clusters.
+    /// primary's own addresses in the list of member clusters, and its inventory.
     async fn maintain(&self, record: &Record) -> Result<()> {
         if record.state.expire(self.now()).is_some() {
             self.transition(|state, _| state.expire(self.now())).await?;
@@ -411,7 +411,11 @@ impl Replication {
                 return Ok(None);
             }
             let directory = record.directory.observe(&self.summary(record, timeline), timeline)?;
-            Ok(directory.map(|directory| record.with_directory(directory)))
+            let observed = directory.map(|directory| record.with_directory(directory));
+            let latest = observed.as_ref().unwrap_or(record);
+            let recorded =
+                inventories::recorded(self, latest).map(|one| latest.with_directory(one));
+            Ok(recorded.or(observed))
         };
         if observe(record)?.is_some() {
             self.update(Changes::NONE, |record, _| observe(record)).await?;

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use topology::{ClusterRole, Node};
 use transport::{Caller, Class, Route, Service, Transport};
 
-use super::{Progress, Replication};
+use super::{Progress, Replication, inventories};
 use crate::error::Error;
+use crate::inventory::Inventory;
 use crate::peers::Relayed;
 use crate::store::Record;
 use crate::timeline::TimelineId;
@@ -53,6 +54,12 @@ struct Report {
     /// The cluster's stored replication state. It is sent only to a witness node, which has no rows
     /// to read it from.
     record: Option<Record>,
+    /// The reporting node's inventory, if it has changed or is due.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    inventory: Option<Inventory>,
+    /// The nodes whose inventory the reporting node does not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    wants_inventories: Vec<u32>,
 }
 
 #[derive(Default)]
@@ -127,6 +134,8 @@ impl Replication {
             return;
         }
         let (presence, is_coordinator) = (self.presence(), self.is_coordinator());
+        let inventory = inventories::to_report(self);
+        let wants_inventories = self.inventory.get().map(|_| inventories::of_nodes(self).unknown);
         let mut memory = self.memory.lock();
         memory.local_peers.reported_at = now;
         let has_peer_updates = std::mem::take(&mut memory.has_peer_updates);
@@ -141,6 +150,8 @@ impl Replication {
             peers: peers.unwrap_or_default(),
             applier: is_coordinator.then(|| (progress, memory.error.clone())),
             record: None,
+            inventory,
+            wants_inventories: wants_inventories.unwrap_or_default(),
         };
         let body = wire::to_json(&report);
         let has_news = std::mem::replace(&mut memory.local_peers.last_sent, body.clone()) != body;
@@ -167,6 +178,10 @@ impl Replication {
             != self.record().map(|own| (own.state.timeline(), own.state.role()));
         memory.local_peers.reports.insert(node, (report.presence, now));
         memory.peers.note_relayed(report.peers, now);
+        memory.inventories.received.extend(report.inventory.map(|inventory| (node, inventory)));
+        if report.wants_inventories.contains(&self.config.identity.node_id) {
+            memory.inventories.sent = None;
+        }
         if let Some((progress, error)) = report.applier {
             memory.error = error;
             progress.into_iter().for_each(|progress| memory.advance(progress, now));

@@ -6,11 +6,10 @@ use audit::{Classes, Config, Destination, Floor, OnFailure, PATIENCE};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use data_directory::privacy::inherited_umask;
+use node_inventory::describe::DEFAULT_AUDIT_CLASSES;
 
 use crate::cli::config::STANDARD_ERROR;
 
-/// The classes of a node that has `--audit-log` but not `--audit`.
-const DEFAULT_CLASSES: &str = "connection,denied,role,ddl,operator";
 /// A collector can read the log through its group.
 const FILE_MODE: u32 = 0o640;
 
@@ -48,14 +47,17 @@ fn on_failure(text: String) -> OnFailure {
 }
 
 impl AuditOptions {
+    pub fn file(&self) -> Option<PathBuf> {
+        self.audit_log.clone().filter(|path| path.as_os_str() != STANDARD_ERROR)
+    }
+
     pub fn config(&self, node: u32) -> Config {
-        let default = self.audit_log.as_ref().and_then(|_| classes(DEFAULT_CLASSES).ok());
+        let default = self.audit_log.as_ref().and_then(|_| classes(DEFAULT_AUDIT_CLASSES).ok());
         let floor = Floor {
             classes: self.audit.or(default).unwrap_or_default(),
             role: self.audit_role.clone().filter(|role| !role.is_empty()),
         };
-        let file = self.audit_log.clone().filter(|path| path.as_os_str() != STANDARD_ERROR);
-        let destination = file.map_or(Destination::StandardError, Destination::File);
+        let destination = self.file().map_or(Destination::StandardError, Destination::File);
         let (file_mode, on_failure) = (FILE_MODE & !inherited_umask(), self.audit_on_failure);
         Config { destination, file_mode, floor, on_failure, patience: PATIENCE, node }
     }

@@ -1,46 +1,33 @@
 //! Reads `pg_hba.conf` and the `pg_ident.conf` beside it, and shows them as system views.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use data_directory::MAPS_FILE;
 use exit::{Code, Exit, from_io};
 use gateway::HbaRules;
 use gateway::hba::{Addresses, Line, Mapping, Name, Rule, parse, parse_maps};
+use node_inventory::Unchanged;
+use node_inventory::rules::{self, read_limited};
+use parking_lot::Mutex;
 use types::{Array, Datum, oid};
 
 use crate::cli::StartOptions;
-
-/// The default rules file in the data directory.
-const RULES_FILE: &str = "pg_hba.conf";
-const MAPS_FILE: &str = "pg_ident.conf";
-const MAX_RULES_BYTES: u64 = 4 << 20;
 
 pub struct RuleFiles {
     rules: PathBuf,
     /// Whether `--hba-file` was given, or the file has been loaded. Until then the file is optional.
     is_required: AtomicBool,
     is_insecure: bool,
-}
-
-fn read_limited(file: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(file)?.take(MAX_RULES_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_RULES_BYTES {
-        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
-    }
-    // Comments can have any encoding. The parser refuses such bytes elsewhere.
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
-}
-
-fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
-    move |(line, error)| Exit::new(Code::Usage, format!("{}, line {line}: {error}", file.display()))
+    /// Why the files could not be loaded now.
+    error: Mutex<Unchanged<Option<String>>>,
 }
 
 impl RuleFiles {
     pub(super) fn new(options: &StartOptions) -> Result<RuleFiles, Exit> {
-        let rules = options.hba_file.clone().unwrap_or_else(|| options.data_dir.join(RULES_FILE));
+        let rules = options.sources().rules_file();
         let is_named = options.hba_file.is_some();
         if options.insecure && (is_named || rules.exists()) {
             let file = rules.display();
@@ -48,7 +35,12 @@ impl RuleFiles {
                 format!("--insecure disables authentication and cannot be combined with {file}");
             return Err(Exit::new(Code::Usage, message));
         }
-        Ok(RuleFiles { rules, is_required: is_named.into(), is_insecure: options.insecure })
+        Ok(RuleFiles {
+            rules,
+            is_required: is_named.into(),
+            is_insecure: options.insecure,
+            error: Mutex::default(),
+        })
     }
 
     /// The lines of `pg_hba.conf`. `None` if the file does not exist and is optional.
@@ -64,17 +56,19 @@ impl RuleFiles {
         }
     }
 
-    /// The paths of `pg_hba.conf` and `pg_ident.conf`.
-    pub fn paths(&self) -> [PathBuf; 2] {
-        [self.rules.clone(), self.rules.with_file_name(MAPS_FILE)]
-    }
-
-    /// A message if the file of the active rules is gone. It blocks.
-    pub fn missing_warning(&self) -> Option<String> {
-        (self.is_required.load(Ordering::Relaxed) && !self.rules.exists()).then(|| {
+    /// A message if the node could not start with the files as they are now. It blocks.
+    pub fn restart_warning(&self) -> Option<String> {
+        if self.is_required.load(Ordering::Relaxed) && !self.rules.exists() {
             let file = self.rules.display();
-            format!("{file} is missing, so its rules will not survive a restart. Put it back.")
-        })
+            return Some(format!(
+                "{file} is missing, so its rules will not survive a restart. Put it back."
+            ));
+        }
+        let files = [self.rules.clone(), self.rules.with_file_name(MAPS_FILE)];
+        // Reading a pipe again would block.
+        let read = || self.rules.is_file().then(|| rules::read(&self.rules).err())?;
+        let error = self.error.lock().get(&files, || read().map(|exit| exit.message))?;
+        Some(format!("The node cannot start again with its access rules ({error}). Correct that."))
     }
 
     /// At a reload, a file without rules is an error, because it may be half written.
@@ -83,13 +77,7 @@ impl RuleFiles {
         if is_reload && lines.is_empty() {
             return Err(Exit::new(Code::Usage, format!("{} has no rule", self.rules.display())));
         }
-        let mut rules = HbaRules::new(lines).map_err(invalid(&self.rules))?;
-        rules.resolve_paths(self.rules.parent().unwrap_or(Path::new("")));
-        if !rules.maps().is_empty() {
-            let file = self.rules.with_file_name(MAPS_FILE);
-            let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
-            rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
-        }
+        let rules = rules::of_lines(&self.rules, lines)?;
         self.is_required.store(true, Ordering::Relaxed);
         Ok(rules)
     }

@@ -39,10 +39,12 @@ mod term;
 mod worker;
 
 use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use catalog::subscriptions::{Status, Subscription};
+use pg_client::conninfo::Conninfo;
 use protocol::key::SystemIndex;
 use types::{Oid, SqlResult};
 
@@ -76,6 +78,22 @@ pub fn start(services: &Arc<Services>) {
             runtime::ticks::next(DISCOVERY_INTERVAL).await;
         }
     });
+}
+
+/// The name and the `sslrootcert` of each subscription that has one. Every node that may run the
+/// subscription needs that file.
+pub fn ca_files(services: &Services) -> SqlResult<Vec<(String, PathBuf)>> {
+    let (start, mut files) = (SystemIndex::SubscriptionConnections.prefix().to_vec(), Vec::new());
+    for row in services.rows_with_prefix(start, services.storage.watermark())? {
+        let StoredConnection { database, text } = rows::decode(&row.value)?;
+        let file = Conninfo::parse_stored(&text).ok().and_then(|info| info.ca_file);
+        let Some(file) = file.filter(|file| !pg_client::tls::is_system(file)) else { continue };
+        let catalog = services.latest_catalog(database)?;
+        let found = catalog.own_database().zip(catalog.subscription(rows::last_oid(&row.key)));
+        files
+            .extend(found.map(|(database, own)| (format!("{}.{}", database.name, own.name), file)));
+    }
+    Ok(files)
 }
 
 #[derive(Default)]

@@ -4,6 +4,7 @@ mod campaign;
 mod clones;
 mod commands;
 mod failures;
+mod hardened;
 mod keys;
 mod large_transactions;
 mod restored_state;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::connect::{Tls, config, connect, connect_as, connect_through, rows};
 use tests::server::{metric, program};
-use tests::wait::poll;
+use tests::wait::{poll, poll_async};
 use tests::wire::{Wire, errors, frontend};
-use tests::{Options, Server, command, forming};
+use tests::{Options, Server, command, forming, global};
 
 use crate::LIMIT;
 
@@ -204,6 +204,80 @@ async fn loose_rules_and_unusable_token_keys_are_reported() {
         server.signal(Signal::HUP);
         expect(&server, "token_keys", expected);
     }
+}
+
+#[tokio::test]
+async fn missing_invalid_and_writable_trust_files_are_reported() {
+    let parent = folder();
+    set_mode(parent.path(), 0o755);
+    let (path, ca) = (parent.path(), parent.path().join("ca"));
+    let cert = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(program());
+        command.arg("cert").arg("--certs-dir").arg(&ca).args(arguments);
+        assert!(command.output().expect("the program runs").status.success());
+    };
+    cert(&["create-ca"]);
+    cert(&["create-client", "ann"]);
+    succeed(path, &["token", "--new-key", "--token-dir", &path.to_string_lossy()]);
+    let text =
+        "hostssl all ann all cert\nhost all app all jwt jwks=jwks.json\nhost all all all md5";
+    let rules = write(path, "rules", text);
+    let options = ["--ca-dir", &ca.to_string_lossy(), "--hba-file", &rules];
+    let server = Server::start(Options::secure().with(&options));
+    connect(&server).await.batch_execute("create role ann login").await.expect("a role");
+    let ann = Tls::presenting(&server, &ca.join("client-ann"));
+    let is_admitted =
+        async || connect_through(ann.clone(), config(&server).user("ann")).await.is_ok();
+    assert!(is_admitted().await);
+    cert(&["revoke-client", "ann"]);
+    assert!(poll_async(LIMIT, async || (!is_admitted().await).then_some(())).await.is_some());
+
+    fs::rename(ca.join("ca.crl"), path.join("away")).expect("renamed");
+    expect(&server, "certificates", Some("ca.crl is missing"));
+    assert!(!is_admitted().await);
+    fs::rename(path.join("away"), ca.join("ca.crl")).expect("renamed");
+    expect(&server, "certificates", None);
+
+    write(path, "rules", "host all");
+    expect(&server, "access_rules", Some("cannot start again"));
+    write(path, "rules", text);
+    expect(&server, "access_rules", None);
+
+    let files = [path.join("jwks.json"), ca.join("ca.crt"), ca.join("ca.crl"), ca.clone()];
+    files.iter().for_each(|file| set_mode(file, 0o757));
+    for file in &files {
+        expect(&server, "file_modes", Some(&format!("{} is open", file.display())));
+    }
+    files.iter().for_each(|file| set_mode(file, 0o755));
+    expect(&server, "file_modes", None);
+}
+
+#[test]
+fn promoted_standby_warns_of_what_it_lacks_until_that_is_mended_or_accepted() {
+    let parent = folder();
+    let archive = |name: &str| parent.path().join(name).display().to_string();
+    let options = ["--archive", &archive("east"), "--archive-retention=30d", "--audit=ddl"];
+    let mut east = Server::start(Options::adjudicators(1).with(&options));
+    let mut west = global::standby(&east, Options::adjudicators(1));
+    let missing = json!(["--audit ddl", "a backup archive", "a backup retention of 30d"]);
+    assert_eq!(global::run(&west, &["switchover", "--dry-run"]).1["missing"], missing);
+    expect(&west, "former_primary", None);
+    east.kill();
+    west.kill();
+    west.restart();
+    let report = global::failover(&west);
+    assert_eq!(report["missing"], missing);
+    assert!(report["message"].to_string().contains("lacks --audit ddl, a backup"), "{report}");
+
+    west.kill();
+    west.restart();
+    expect(&west, "former_primary", Some("lacks a backup archive, a backup retention of 30d"));
+    let data = west.data_directory();
+    succeed(&data, &["cluster", "set", "--archive", &archive("west")]);
+    expect(&west, "former_primary", Some("lacks a backup retention of 30d"));
+    succeed(&data, &["cluster", "set", "--archive-retention", "35d"]);
+    assert_eq!(global::run(&west, &["accept-differences"]).1["missing"], json!(["--audit ddl"]));
+    expect(&west, "former_primary", None);
 }
 
 #[test]

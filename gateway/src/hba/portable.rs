@@ -1,0 +1,112 @@
+//! Access rules apart from the place of their files, for comparing and copying them.
+
+use std::path::{Path, PathBuf};
+
+use super::{Addresses, HbaRules, Name, NameMatcher, parse, token};
+
+/// The name and the file of an option such as `jwks=keys.json`, if its value is a path.
+fn file_option(option: &str) -> Option<(&str, &Path)> {
+    let (name, value) = option.split_once('=')?;
+    (name == "ca" || name == "jwks" && !value.contains("://")).then(|| (name, Path::new(value)))
+}
+
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('"', "\"\""))
+}
+
+impl Name {
+    fn canonical(&self) -> String {
+        match self.matcher {
+            NameMatcher::Literal => quoted(&self.text),
+            NameMatcher::All
+            | NameMatcher::SameUser
+            | NameMatcher::SameRole
+            | NameMatcher::Replication
+            | NameMatcher::MemberOf(_)
+            | NameMatcher::Pattern(_) => self.text.clone(),
+        }
+    }
+}
+
+impl HbaRules {
+    /// The rules and identity maps without comments, layout and paths. Nodes of different releases
+    /// compare its hash, so its form must not change.
+    pub fn canonical(&self) -> String {
+        let names = |names: &[Name]| Vec::from_iter(names.iter().map(Name::canonical)).join(",");
+        let rules = self.usable().map(|rule| {
+            let addresses = match rule.addresses {
+                Addresses::All => "all".to_owned(),
+                Addresses::Network { address, mask } => format!("{address}/{mask}"),
+            };
+            let mut words =
+                vec![names(&rule.databases), names(&rule.users), addresses, rule.method.to_owned()];
+            words.extend(rule.client_certificate.option().map(str::to_owned));
+            let options = rule.options.iter().map(String::as_str);
+            words.extend(options.map(|one| quoted(file_option(one).map_or(one, |(name, _)| name))));
+            words.join(" ")
+        });
+        let maps = self.mappings.iter().map(|one| {
+            format!("{} {} {}", quoted(&one.map), quoted(&one.identity), one.role.canonical())
+        });
+        Vec::from_iter(rules.chain(maps)).join("\n")
+    }
+}
+
+/// Returns the text of a `pg_hba.conf` in which each path of a file is replaced. Continued lines are
+/// joined, and comments are kept.
+pub fn replace_paths(text: &str, replace: impl Fn(&Path) -> PathBuf) -> String {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\\\n", "");
+    let mut result = String::new();
+    for line in text.lines() {
+        let rule = parse(line).pop().and_then(|line| line.rule.ok());
+        let (options, mut rest) = (rule.map(|rule| rule.options).unwrap_or_default(), line);
+        while let Some(first) = rest.chars().next().filter(|first| *first != '#') {
+            let (word, after) = token(rest);
+            let length = (rest.len() - after.len()).max(first.len_utf8());
+            match file_option(&word.text).filter(|_| options.contains(&word.text)) {
+                Some((name, path)) => {
+                    result += &format!("{name}={}", quoted(&replace(path).to_string_lossy()));
+                }
+                None => result += &rest[..length],
+            }
+            rest = &rest[length..];
+        }
+        result += rest;
+        result.push('\n');
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn canonical(text: &str) -> String {
+        HbaRules::new(parse(text)).expect("valid").canonical()
+    }
+
+    #[test]
+    fn moved_rules_name_other_files_and_stay_equal() {
+        let text = "# jwks=a\r\nhost ca=db all all jwt \"jwks=my keys\",ca=/c\\\na.crt # ca=x\n\
+                    host all all all jwt jwks=https://idp.test/keys";
+        let moved = replace_paths(text, |path| Path::new("/new \"é\"").join(path));
+        let expected = "# jwks=a\nhost ca=db all all jwt jwks=\"/new \"\"é\"\"/my keys\",\
+                        ca=\"/ca.crt\" # ca=x\nhost all all all jwt jwks=https://idp.test/keys\n";
+        assert_eq!(moved, expected);
+        assert_eq!(canonical(&moved), canonical(text));
+    }
+
+    #[test]
+    fn rules_that_admit_other_clients_differ() {
+        let texts = [
+            "host all all all md5",
+            "host all \"all\" all md5",
+            "host all all 10.0.0.0/8 md5",
+            "host all all all trust",
+            "hostssl all all all md5 clientcert=verify-ca",
+            "host all all all jwt jwks=https://a.test",
+            "host all all all jwt jwks=https://b.test",
+        ];
+        assert_eq!(std::collections::BTreeSet::from(texts.map(canonical)).len(), texts.len());
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds the files and settings of a node that runs on this host, whatever its release.
+
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+
+use admin::api::backup::Request;
+use admin::api::{OPTIONS_PATH, STATUS_PATH};
+use archive::KeySource;
+use certificates::expiry::Chain;
+use certificates::revocation::Revoked;
+use data_directory::Running;
+use exit::{Exit, from_io};
+use gateway::HbaRules;
+use node_inventory::Sources;
+use node_inventory::describe::{self, Describer, Loaded};
+use replication::inventory::{Inventory, Item, Part};
+use rollout::agent::process::{self, Launch};
+use rollout::options::Options;
+use serde::Deserialize;
+
+use crate::{ReadOptions, survey};
+
+pub struct LocalNode {
+    /// Its paths are absolute.
+    pub sources: Sources,
+    pub options: Options,
+    pub rules: HbaRules,
+    /// `None` with `--insecure`.
+    pub chain: Option<Chain>,
+    pub backup: archive::service::Status,
+    pub archive_key: Option<KeySource>,
+    /// The variables with which the process reaches its archive in S3.
+    pub store_environment: Vec<(OsString, OsString)>,
+    /// The process's working directory.
+    pub directory: PathBuf,
+}
+
+pub fn is_of_store(variable: &OsStr) -> bool {
+    variable.as_encoded_bytes().starts_with(b"AWS_")
+}
+
+pub async fn backup_status(http_addr: &str) -> Result<archive::service::Status, Exit> {
+    #[derive(Deserialize)]
+    struct Status {
+        #[serde(default)]
+        backup: archive::service::Status,
+    }
+    survey::fetch::<Status>(http_addr, STATUS_PATH).await.map(|status| status.backup)
+}
+
+impl LocalNode {
+    pub async fn find(
+        data_dir: &Path,
+        running: &Running,
+        read: ReadOptions,
+    ) -> Result<LocalNode, Exit> {
+        let data_dir =
+            data_dir.canonicalize().map_err(|error| from_io(data_dir, "find", &error))?;
+        let launch = process::lock_holder(&data_dir)
+            .and_then(|holder| Launch::of(holder, PathBuf::new()).ok());
+        // The node's own report is right even if its configuration file has changed, but releases up
+        // to 0.5.0 omit some paths.
+        let mut options = launch.as_ref().and_then(|launch| read(launch).ok()).unwrap_or_default();
+        let reported: Option<Options> =
+            survey::fetch_if_served(&running.http_addr, OPTIONS_PATH).await?;
+        options.extend(reported.unwrap_or_default());
+        let directory = match &launch {
+            Some(launch) => launch.directory.clone(),
+            None => std::env::current_dir().map_err(|e| from_io(Path::new("."), "find", &e))?,
+        };
+        let backup = backup_status(&running.http_addr).await?;
+        let is_in_s3 = matches!(backup.archive, Some(archive::Location::S3(_)));
+        let variables = launch.into_iter().flat_map(|launch| launch.environment);
+        let store_environment =
+            variables.filter(|(name, _)| is_in_s3 && is_of_store(name)).collect();
+        let archive_key = match backup.summary.encrypted {
+            true => admin::backup::ask(running, &Request::KeyFile).await?,
+            false => None,
+        };
+        let path = |name: &str| Some(directory.join(options.get(name)?.value.as_ref()?));
+        let sources = Sources {
+            data_dir,
+            is_secure: running.secure,
+            certs_dir: path("certs-dir")
+                .or_else(|| Some(running.authority.as_ref()?.parent()?.to_owned())),
+            ca_dir: path("ca-dir"),
+            hba_file: running.hba_file.clone(),
+            extension_dir: path("extension-dir"),
+            audit_log: path("audit-log"),
+            admin_password_file: None,
+            archive_key_file: match &archive_key {
+                Some(KeySource::File(file)) => Some(file.clone()),
+                Some(KeySource::Command { .. }) | None => None,
+            },
+        };
+        let rules = match sources.hba_file.is_some() || sources.rules_file().exists() {
+            true => node_inventory::rules::read(&sources.rules_file())?,
+            false => HbaRules::default(),
+        };
+        let chain = running.secure.then(|| Chain::read(&sources.certificate_folder()));
+        let chain = chain.transpose()?;
+        Ok(LocalNode {
+            sources,
+            options,
+            rules,
+            chain,
+            backup,
+            archive_key,
+            store_environment,
+            directory,
+        })
+    }
+
+    /// The inventory of a node whose release cannot report one. It has no subscriptions, and one item
+    /// for all replication slots.
+    pub async fn inventory(&self, node: &topology::Node) -> Result<Inventory, Exit> {
+        let own = self.sources.certificate_folder();
+        let revoked = Revoked::read(self.sources.ca_dir.as_deref().into_iter().chain([&*own]))?;
+        let addresses = [node.http_addr.clone(), node.node_addr.clone()];
+        let mut items = Describer::default().describe(&Loaded {
+            sources: &self.sources,
+            options: &self.options,
+            certificates: self.chain.clone().map(|chain| (chain, revoked)),
+            rules: &self.rules,
+            addresses: &Vec::from_iter(node.sql_addr.clone().into_iter().chain(addresses)),
+        });
+        items.extend(describe::backup(&self.backup));
+        let metrics = admin::http_client::get(&node.http_addr, "/metrics").await?.text().await?;
+        let has_slots = metrics.lines().any(|line| {
+            line.starts_with("quorate_replication_slots{")
+                && !line.contains("invalid")
+                && !line.ends_with(" 0")
+        });
+        items.extend(has_slots.then(|| Item::new(Part::Slots, "")));
+        Ok(items.into())
+    }
+}

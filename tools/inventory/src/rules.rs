@@ -1,0 +1,41 @@
+//! Reads `pg_hba.conf` and the `pg_ident.conf` beside it.
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use data_directory::MAPS_FILE;
+use exit::{Code, Exit, from_io};
+use gateway::HbaRules;
+use gateway::hba::{Line, parse, parse_maps};
+
+const MAX_RULES_BYTES: u64 = 4 << 20;
+
+pub fn read_limited(file: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(file)?.take(MAX_RULES_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_RULES_BYTES {
+        return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
+    }
+    // Comments can have any encoding. The parser refuses such bytes elsewhere.
+    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+}
+
+fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
+    move |(line, error)| Exit::new(Code::Usage, format!("{}, line {line}: {error}", file.display()))
+}
+
+/// Validates the `lines` of `file`, and reads the identity maps that they name.
+pub fn of_lines(file: &Path, lines: Vec<Line>) -> Result<HbaRules, Exit> {
+    let mut rules = HbaRules::new(lines).map_err(invalid(file))?;
+    rules.resolve_paths(file.parent().unwrap_or(Path::new("")));
+    if !rules.maps().is_empty() {
+        let file = file.with_file_name(MAPS_FILE);
+        let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
+        rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
+    }
+    Ok(rules)
+}
+
+pub fn read(file: &Path) -> Result<HbaRules, Exit> {
+    of_lines(file, parse(&read_limited(file).map_err(|error| from_io(file, "read", &error))?))
+}
