@@ -29,7 +29,7 @@ async fn of_cluster(
     if answers.is_empty() || answers.iter().any(Option::is_some) {
         return Ok(answers.into_iter().flatten().collect());
     }
-    let identity = data_directory::identity(data_dir).ok().flatten();
+    let identity = data_directory::identity(data_dir);
     let identity = identity.filter(|identity| identity.cluster_id.to_string() == side.cluster.id);
     let node = identity.and_then(|own| side.cluster.nodes.iter().find(|one| one.id == own.node_id));
     let Some((node, running)) = node.zip(data_directory::running(data_dir)) else {
