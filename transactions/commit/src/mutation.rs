@@ -45,6 +45,7 @@ pub enum Mutation {
     // The rules of uncertain reads.
     ReplyBeforeReadsArePast,
     NoteOnlyStartOfRange,
+    StaleSnapshotIsPast,
     // The rules of reads above the watermark.
     IgnorePendingWrites,
     IgnorePendingWritesInRange,

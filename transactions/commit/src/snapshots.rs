@@ -11,7 +11,7 @@ use crate::errors;
 use crate::interruptible::POLL_INTERVAL;
 use crate::pending_reads::{last_commit_in, needed_watermark};
 use crate::uncertain_reads::UncertainReads;
-use crate::{Committer, micros_of};
+use crate::{Committer, Mutation, micros_of};
 
 /// How long a starting transaction waits for local storage to apply the commits of other nodes.
 pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,7 +99,12 @@ impl Committer {
                 if self.clock.now().latest.nanos_since(snapshot) >= STOPPED_WATERMARK_NANOS {
                     snapshot = snapshot.min(self.storage.watermark_of_holders());
                 }
-                Ok(snapshot.max(oldest))
+                // If `allowed` is less than the clock's uncertainty, `oldest` may not be past yet.
+                let snapshot = snapshot.max(oldest);
+                if !Mutation::StaleSnapshotIsPast.is_active() {
+                    self.wait_or_note_commits(snapshot, Some(reads)).await;
+                }
+                Ok(snapshot)
             }
         }
     }
@@ -150,6 +155,14 @@ impl Committer {
         };
         self.wait_for_storage(needed).await?;
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
+        self.wait_or_note_commits(snapshot, reads).await;
+        debug_assert!(least <= snapshot && needed <= self.storage.watermark());
+        Ok(snapshot)
+    }
+
+    /// Waits until the commits in `snapshot` are past. With `reads`, it waits only for those that
+    /// change the catalog, and leaves the others to [`Committer::wait_for_reads`].
+    async fn wait_or_note_commits(&self, snapshot: Timestamp, reads: Option<&UncertainReads>) {
         if self.node.others_commit() {
             let mut must_pass = last_commit_in(&*self.storage, snapshot);
             if let Some(reads) = reads.filter(|_| must_pass >= self.clock.now().earliest) {
@@ -158,8 +171,6 @@ impl Committer {
             }
             self.sleep_until_past(must_pass).await;
         }
-        debug_assert!(least <= snapshot && needed <= self.storage.watermark());
-        Ok(snapshot)
     }
 
     /// Like [`Committer::fresh_snapshot`], but the snapshot may be [above the watermark](crate::pending_reads).

@@ -252,6 +252,7 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         Mutant::Reads(Rule::ReplyBeforeReadsArePast),
     ),
     ("a reply waits only for the first key of a range", Mutant::Reads(Rule::NoteOnlyStartOfRange)),
+    ("a snapshot of bounded staleness counts as past", Mutant::Reads(Rule::StaleSnapshotIsPast)),
     (
         "a range is read only from the slot of its first key",
         Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commit::snapshots::Age;
 use commit::uncertain_reads::{KeyRange, UncertainReads};
 use protocol::Timestamp;
 use protocol::storage::{Direction, ScanRequest, StoredRow};
@@ -32,6 +33,8 @@ pub const PENDING_MARKS: [&str; 2] = [READ_ABOVE, WAITED_FOR_PENDING];
 const READ_ABOVE: &str = "pending reads: returned above the watermark";
 const WAITED_FOR_PENDING: &str = "pending reads: waited for a write";
 const PAUSE_MILLIS_MAX: u64 = 60;
+/// Less than the uncertainty of most simulated clocks.
+const STALE_MICROS_MAX: u64 = 2_000;
 
 struct Reader {
     node: Arc<Node>,
@@ -64,7 +67,11 @@ impl Reader {
 
     fn read(&mut self) -> Option<()> {
         let (mut range, node) = (self.any_keys(), self.node.clone());
-        let snapshot = node.committer.fresh_snapshot_for(INITIAL_COMMIT, Some(&self.reads));
+        let age = match self.random.per_mille(300) {
+            true => Age::AtMost(Duration::from_micros(self.random.between(1, STALE_MICROS_MAX))),
+            false => Age::Now,
+        };
+        let snapshot = node.committer.snapshot(age, INITIAL_COMMIT, &self.reads);
         let tau = block_on(snapshot).ok()?;
         let last_commit = tau.min(node.rows.changed_at());
         if self.random.per_mille(300) {

@@ -71,6 +71,12 @@ fn read_waits_out_clock_uncertainty_only_for_what_it_has_read() {
     ] {
         assert!(outlasts_uncertainty(writer, write, &mut in_thread, is_true(query)), "{query}");
     }
+    let stale = "set quorate.max_staleness = '1ms'";
+    let mut bounded = Wire::start(&nodes[1]);
+    bounded.run(stale);
+    let (write, query) = ("insert into t values (7, 7)", "select count(*) = 1 from t where id = 7");
+    let read_once_visible = |reader: &mut Wire| while values(&reader.run(query)) != ["t"] {};
+    assert!(outlasts_uncertainty(writer, write, &mut bounded, read_once_visible), "{stale}");
     let read_and_leave = |reader: &mut Wire| {
         reader.send(&[frontend::query("table t"), frontend::message('X', &[])].concat());
         reader.until('D');
