@@ -86,6 +86,7 @@ pub struct ClosedTimestampPusher {
     readers: Mutex<Readers>,
     short_lead: Mutex<ShortLead>,
     may_shorten_lead: OnceLock<ShortLeadCondition>,
+    covers_uncertainty: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     push_now: Notify,
     /// Whether any subscribed node is distant, which means that pushed closed timestamps take at
     /// least `NEAR_NANOS` to reach it.
@@ -135,6 +136,7 @@ impl ClosedTimestampPusher {
             readers: Mutex::default(),
             short_lead: Mutex::default(),
             may_shorten_lead: OnceLock::new(),
+            covers_uncertainty: OnceLock::new(),
             push_now: Notify::new(),
             has_distant_readers,
             reading_nodes,
@@ -176,6 +178,12 @@ impl ClosedTimestampPusher {
     /// counts. This node's own readers then need [`Cluster::last_pending_write`] to avoid waits.
     pub fn shorten_lead_if(&self, condition: impl Fn(&[u64]) -> bool + Send + Sync + 'static) {
         self.may_shorten_lead.get_or_init(|| Box::new(condition));
+    }
+
+    /// Raises the lead by what the clocks' uncertainty would make reads wait, whenever `condition` holds.
+    /// Only the first call counts.
+    pub fn cover_uncertainty_if(&self, condition: impl Fn() -> bool + Send + Sync + 'static) {
+        self.covers_uncertainty.get_or_init(|| Box::new(condition));
     }
 
     /// Sets the node from which this one streams `journal`, which is then told of its readers too.
@@ -291,8 +299,12 @@ impl ClosedTimestampPusher {
     /// Returns the subscribed nodes, and all readers with the lead that they now get.
     fn update_readers(&self) -> (Vec<u64>, Readers) {
         let now_ms = self.elapsed_ms();
+        let is_covered = self.covers_uncertainty.get().is_some_and(|condition| condition());
+        let uncertainty =
+            is_covered.then(|| self.clock.now()).map(|now| now.latest.nanos_since(now.earliest));
         let (nodes, mut readers) = {
             let mut readers = self.readers.lock();
+            readers.cover_uncertainty(uncertainty);
             (readers.active_nodes(now_ms), readers.clone())
         };
         if let Some(condition) = self.may_shorten_lead.get() {

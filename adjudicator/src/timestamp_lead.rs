@@ -20,6 +20,10 @@
 //! keeps them from waiting for entries in flight, and lets one closed timestamp serve all
 //! transactions that start within the lead.
 //!
+//! Between regions without a time daemon, a snapshot is up to half a round trip ahead of the true time. Every
+//! transaction would wait for that, so the lead then [grows](Readers::covering_lead) beyond the append latency,
+//! and only commits wait.
+//!
 //! While other regions commit, the lead may be [shortened](crate::short_lead) to what their readers need.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -46,6 +50,10 @@ const INTERVAL_MAX: u64 = 10 * MILLI;
 /// The interval between pushes of closed timestamps while all subscribers are nearby. Such pushes
 /// serve only to keep measuring the delay.
 const INTERVAL_NEAR: u64 = 200 * MILLI;
+
+/// With uncertain clocks, the lead covers the readers whose delay is at most this many append latencies. A more
+/// distant reader waits, because it would slow every commit by more than the voters do.
+const COVERED_APPENDS: u64 = 3;
 
 /// The size of the sample window. It is small, because latency changes abruptly when voters move.
 const SAMPLES: usize = 16;
@@ -111,6 +119,8 @@ pub struct Readers {
     /// needs none.
     local_until_ms: u64,
     mode: LeadMode,
+    /// The distance from this node's `earliest` to its `latest`, if the lead must cover the clocks' uncertainty.
+    uncertainty: Option<u64>,
 }
 
 impl Readers {
@@ -136,6 +146,10 @@ impl Readers {
 
     pub fn set_mode(&mut self, mode: LeadMode) {
         self.mode = mode;
+    }
+
+    pub fn cover_uncertainty(&mut self, uncertainty: Option<u64>) {
+        self.uncertainty = uncertainty;
     }
 
     /// Whether the shards must list the keys of their commits.
@@ -179,7 +193,8 @@ impl Readers {
     /// timestamps. The lead is at most `DELAY_MAX`, so that a stall of the journal does not
     /// put later commits and ceilings far ahead of the clock.
     pub fn lead(&self, append: Option<u64>) -> u64 {
-        let normal = append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX);
+        let append = append.filter(|_| !self.is_empty()).unwrap_or_default().min(DELAY_MAX);
+        let normal = self.covering_lead(append).min(DELAY_MAX);
         match self.longest_delay().filter(|_| self.mode == LeadMode::Short) {
             Some(delay) => {
                 // A voter has synced an entry one delay before the leader hears of that.
@@ -188,6 +203,18 @@ impl Readers {
             }
             None => normal,
         }
+    }
+
+    /// The lead with which this node's snapshots wait for no append, and the subscribers' snapshots hardly for
+    /// a push. It is `append` unless the clocks are uncertain and the voters are distant.
+    fn covering_lead(&self, append: u64) -> u64 {
+        let Some(uncertainty) = self.uncertainty.filter(|_| append >= SLOW_NANOS) else {
+            return append;
+        };
+        let delays = self.by_node.values().filter_map(|subscriber| subscriber.delay);
+        let covered = delays.filter(|delay| *delay <= COVERED_APPENDS * append + uncertainty).max();
+        let until_next_push = (self.interval() / 2).min(append / 8);
+        (append + uncertainty).max(covered.unwrap_or_default() + until_next_push)
     }
 }
 
@@ -235,6 +262,19 @@ mod tests {
         assert_eq!((readers.interval(), leads), (5 * MILLI, [45, 55, 20]));
         readers.set_mode(LeadMode::Listing);
         assert_eq!(readers.lead(Some(80 * MILLI)), 80 * MILLI);
+    }
+
+    #[test]
+    fn lead_covers_uncertain_clocks_except_for_very_distant_readers() {
+        let mut readers = Readers::default();
+        readers.subscribe(2, 1_000, Some(80 * MILLI));
+        let leads =
+            |readers: &Readers| [80, 40, 20, 1].map(|ms| readers.lead(Some(ms * MILLI)) / MILLI);
+        assert_eq!(leads(&readers), [80, 40, 20, 1]);
+        readers.cover_uncertainty(Some(0));
+        assert_eq!(leads(&readers), [85, 85, 20, 1]);
+        readers.cover_uncertainty(Some(80 * MILLI));
+        assert_eq!((leads(&readers), readers.lead(None)), ([160, 120, 100, 1], 0));
     }
 
     #[test]

@@ -57,6 +57,8 @@ define_shortcuts! {
     LoadShedding "load_shedding";
     /// Storage's scans keep copies of the few live rows among many tombstones.
     LiveRowCopies "live_row_copies";
+    /// Between regions, the leader's clock is the reference for cluster time.
+    ReferenceClock "reference_clock";
 }
 
 impl Shortcut {

@@ -31,7 +31,7 @@ pub const LONG_VARIABLE: &str = "QUORATE_LONG_TESTS";
 
 /// The packages whose tests read [`LONG_VARIABLE`].
 pub const LONG_PACKAGES: &[&str] =
-    &["archive", "executor", "shapes", "simulation-cluster", "storage"];
+    &["archive", "executor", "membership", "shapes", "simulation-cluster", "storage"];
 
 /// The test filter for tests that need third-party programs, mounts or network namespaces.
 pub const NEEDS_SETUP: &str = "needs_setup::";

@@ -142,6 +142,8 @@ fn messages_of_later_releases_match_golden_bytes() {
                 binary::<(WithLoad, Option<SlotSizes>, Option<Measurements>, Option<Delays>)>,
             ),
             ("clock-report", binary::<clocks::Report>),
+            ("clock-probe", binary::<(bool, Option<clocks::ClockId>)>),
+            ("clock-references", binary::<clocks::ReferenceReport>),
             ("version-request", binary::<cluster_version::Request>),
             ("node-version", binary::<cluster_version::NodeVersion>),
             ("acknowledged", binary::<Vec<stale_data_check::Acknowledged>>),

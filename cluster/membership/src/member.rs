@@ -85,8 +85,14 @@ pub enum ClockSource {
     /// The machine's clock, [synchronized](crate::member::clocks) with the peers. `max_offset` is the bound
     /// on the wall clock's error that the operator has declared, if any, and `chronyd` the command
     /// port at which to ask for one. With `may_share`, nodes on loopback addresses read one hardware
-    /// counter, and need not measure their offsets.
-    System { max_offset: Option<Duration>, chronyd: Option<std::net::SocketAddr>, may_share: bool },
+    /// counter, and need not measure their offsets. With `may_be_reference`, a leader offers its clock to
+    /// distant nodes as the reference.
+    System {
+        max_offset: Option<Duration>,
+        chronyd: Option<std::net::SocketAddr>,
+        may_share: bool,
+        may_be_reference: bool,
+    },
     /// A clock supplied by the caller. Its bounds are trusted, and not checked against other nodes.
     External(Arc<dyn Clock>),
 }

@@ -14,6 +14,7 @@ use exit::Exit;
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::transfer::join::{Admission, JoinRequest};
 use membership::{Member, NodeError, Platform, Role};
+use query_processor::Shortcut;
 use storage::{DiskOptions, PageOptions, StorageOptions};
 use tokio::signal::unix::SignalKind;
 use transport::{Network, TransportConfig};
@@ -191,6 +192,7 @@ fn member_config(
         clock: ClockSource::System {
             max_offset: options.max_clock_offset,
             may_share: !options.measure_clocks,
+            may_be_reference: Shortcut::ReferenceClock.is_on(),
             chronyd: options.chrony_addr,
         },
         storage: storage_options(options),

@@ -6,17 +6,21 @@
 mod chrony;
 mod estimator;
 mod peer;
+mod reference;
+#[cfg(test)]
+mod reference_tests;
 #[cfg(test)]
 mod tests;
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::{JournalId, ServiceId, Timestamp};
+use protocol::{Feature, JournalId, ServiceId, Timestamp};
 use runtime::clock::{counter_nanos, machine_time};
 use runtime::{Clock, SystemClock, kernel_clock_error};
 use tokio::runtime::Handle;
@@ -27,7 +31,10 @@ use self::chrony::NoBound;
 use self::estimator::{CEILING_MARGIN, Estimator, Local};
 pub use self::peer::Report;
 use self::peer::{Bounds, SECOND, Source};
+use self::reference::Duty;
+pub use self::reference::{ClockId, ReferenceReport};
 use crate::health::heartbeat::Heartbeat;
+use crate::transfer::streams::regions;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +59,9 @@ const WARNING_NANOS: i64 = SECOND / 10;
 /// The node's status shows a warning if its clock bound is wider than this.
 const WIDE_BOUND_NANOS: i64 = SECOND / 100;
 
+/// A peer's answer to a clock probe. Release 0.5.0 sends only the first part.
+type Answer = (Report, ReferenceReport);
+
 /// Keeps this node's clock in agreement with the others'.
 pub struct ClockSync {
     clock: Arc<SystemClock>,
@@ -64,6 +74,8 @@ pub struct ClockSync {
     /// Its last answer.
     chrony_bound: Mutex<Option<Result<Duration, NoBound>>>,
     is_loopback: bool,
+    may_be_reference: bool,
+    is_uncertain_between_regions: AtomicBool,
     /// The estimator of cluster time. `None` while the cluster has only this node.
     estimator: Mutex<Option<Estimator>>,
     wake: Notify,
@@ -99,13 +111,14 @@ fn local() -> Local {
 impl ClockSync {
     /// Creates the clock synchronizer. `declared_error` is the value of `--max-clock-offset`,
     /// `chronyd` that of `--chrony-addr`, `is_loopback` lets the node share a hardware counter with
-    /// its peers, and `watermark` is the watermark of its storage.
+    /// its peers, `may_be_reference` lets it claim its clock, and `watermark` is the watermark of its storage.
     pub fn new(
         membership: Arc<Membership>,
         network: Network,
         declared_error: Option<Duration>,
         chronyd: Option<SocketAddr>,
         is_loopback: bool,
+        may_be_reference: bool,
         watermark: Timestamp,
     ) -> Arc<ClockSync> {
         let sync = ClockSync {
@@ -117,6 +130,8 @@ impl ClockSync {
             chronyd,
             chrony_bound: Mutex::new(None),
             is_loopback,
+            may_be_reference,
+            is_uncertain_between_regions: AtomicBool::new(false),
             estimator: Mutex::new(None),
             wake: Notify::new(),
         };
@@ -133,12 +148,30 @@ impl ClockSync {
     }
 
     fn new_estimator(&self, offset: i64) -> Estimator {
-        Estimator::new(
-            self.membership.node_id(),
-            self.is_loopback,
-            self.declared_error.map(nanos),
-            offset,
-        )
+        let (node, declared_error) = (self.membership.node_id(), self.declared_error.map(nanos));
+        let mut estimator = Estimator::new(node, self.is_loopback, declared_error, offset);
+        estimator.references.duty = self.duty();
+        estimator
+    }
+
+    /// Only a cluster of several regions has a reference clock, which is that of journal 0's leader.
+    fn duty(&self) -> Duty {
+        let is_measured = !self.is_loopback && self.declared_error.is_none();
+        if !is_measured || !regions::are_several(&self.membership) {
+            return Duty::Promise;
+        }
+        let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
+        let leader = status.and_then(|status| status.leader);
+        let may_claim = self.may_be_reference
+            && leader == Some(self.membership.node_id().into())
+            && self.membership.version().has(Feature::SlowNodes);
+        if may_claim { Duty::Claim } else { Duty::Grant }
+    }
+
+    /// Whether the cluster has several regions, and a node has a wide clock bound that no operator
+    /// has declared.
+    pub fn is_uncertain_between_regions(&self) -> bool {
+        self.is_uncertain_between_regions.load(Ordering::Relaxed)
     }
 
     pub fn clock(&self) -> Arc<SystemClock> {
@@ -196,24 +229,32 @@ impl ClockSync {
 
     async fn update(&self) {
         let daemon_error = self.daemon_error().await.map(nanos);
-        let voters = self.voters();
+        let (voters, duty) = (self.voters(), self.duty());
         self.with_estimator(|estimator| {
+            estimator.references.duty = duty;
             // Read the clock before recalibrating it, for the side effect: a read records the
             // clock's current upper bound (`latest`), so that the new calibration cannot lower it.
             // Peers rely on the upper bound that this node has reported.
             self.clock.now();
             self.clock.calibrate(estimator.update(Local { daemon_error, ..local() }, &voters));
+            let is_uncertain = duty != Duty::Promise && estimator.has_wide_bounds();
+            self.is_uncertain_between_regions.store(is_uncertain, Ordering::Relaxed);
         });
     }
 
-    async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Report, Bounds)> {
+    async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Answer, Bounds)> {
         let route = Route { node, class: Class::Control, service: ServiceId::Clock };
-        let ask = || self.network.request(route, wire::encode(&is_urgent), PROBE_TIMEOUT);
+        let claim = self.with_estimator(|estimator| estimator.references.claim(counter_nanos()));
+        let ask = || self.network.request(route, wire::encode(&(is_urgent, claim)), PROBE_TIMEOUT);
         let is_missing =
             |error: &CallError| matches!(error, CallError::Refused(Refusal::NoService { .. }));
         let low = counter_nanos();
         match ask().await {
-            Ok(body) => Some((wire::decode(&body).ok()?, Bounds { low, high: counter_nanos() })),
+            Ok(body) => {
+                let round_trip = Bounds { low, high: counter_nanos() };
+                let (report, mut trailing) = wire::decode_prefix(&body).ok()?;
+                Some(((report, wire::take_optional(&mut trailing).ok()?), round_trip))
+            }
             Err(error) if is_missing(&error) => {
                 let legacy =
                     self.probe_legacy(Route { service: ServiceId::Heartbeat, ..route }).await?;
@@ -228,7 +269,7 @@ impl ClockSync {
 
     /// Probes the clock of a node that runs a binary of cluster version 1. Such a node reports its
     /// wall clock and the clock's error bound only in its heartbeat.
-    async fn probe_legacy(&self, route: Route) -> Option<(Report, Bounds)> {
+    async fn probe_legacy(&self, route: Route) -> Option<(Answer, Bounds)> {
         let low = counter_nanos();
         let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
@@ -247,7 +288,7 @@ impl ClockSync {
             clock: wall,
             bounds: Bounds::exact(wall).widened(wall_error),
         };
-        Some((report, round_trip))
+        Some(((report, ReferenceReport::default()), round_trip))
     }
 
     async fn round(self: &Arc<Self>, timeout: Duration, is_idle: bool) {
@@ -258,10 +299,10 @@ impl ClockSync {
             let probing = async move {
                 let Ok(id) = u32::try_from(node) else { return };
                 for _ in 0..count {
-                    let Some((report, round_trip)) = sync.probe(node, is_urgent).await else {
+                    let Some((answer, round_trip)) = sync.probe(node, is_urgent).await else {
                         break;
                     };
-                    sync.with_estimator(|estimator| estimator.record(id, report, round_trip));
+                    sync.with_estimator(|estimator| estimator.record(id, answer, round_trip));
                 }
                 drop(running);
             };
@@ -459,11 +500,16 @@ impl Service for ClockSync {
     }
 
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let answer = wire::decode(&body).map(|is_urgent: bool| {
+        let answer = wire::decode_prefix::<bool>(&body).and_then(|(is_urgent, mut trailing)| {
             if is_urgent {
                 self.wake.notify_one();
             }
-            wire::encode(&self.with_estimator(|estimator| estimator.report(local())))
+            let claim: Option<ClockId> = wire::take_optional(&mut trailing)?;
+            let answer: Answer = self.with_estimator(|estimator| {
+                let local = local();
+                (estimator.report(local), estimator.references.answer(claim, local.counter))
+            });
+            Ok(wire::encode(&answer))
         });
         Box::pin(std::future::ready(answer))
     }

@@ -177,13 +177,14 @@ impl Startup {
         let membership = open_membership(&config, stored);
         let (clock, clock_sync) = match &config.clock {
             ClockSource::External(clock) => (clock.clone(), None),
-            ClockSource::System { max_offset, chronyd, may_share } => {
+            ClockSource::System { max_offset, chronyd, may_share, may_be_reference } => {
                 let sync = ClockSync::new(
                     membership.clone(),
                     network.clone(),
                     *max_offset,
                     *chronyd,
                     *may_share && clocks::is_loopback(&config.node_addr),
+                    *may_be_reference,
                     applied.watermark,
                 );
                 services.register(ServiceId::Clock, sync.clone());
@@ -405,6 +406,11 @@ impl Startup {
             self.has_remote_readers.clone(),
             self.reading_nodes.clone(),
         );
+        if let Some(sync) = self.clock_sync.as_ref().map(Arc::downgrade) {
+            pusher.cover_uncertainty_if(move || {
+                sync.upgrade().is_some_and(|sync| sync.is_uncertain_between_regions())
+            });
+        }
         self.adjudicators.0.get_or_init(|| adjudicators.clone());
         let commits = Arc::new(CommitService::new(
             context.clone(),

@@ -77,14 +77,19 @@ impl Calibration {
     /// The clock's error bounds stop widening when the calibration reaches this age, which is long
     /// after it has expired.
     const MAXIMUM_AGE_NANOS: i64 = 600_000_000_000;
+    /// Once a measured calibration has expired, its lower bound falls back by this much. The other
+    /// nodes may have changed to a reference clock that is behind, without this node's knowledge.
+    pub const EXPIRY_MARGIN_NANOS: i64 = 500_000_000;
 
     /// Bounds on cluster time at a counter value.
     pub fn reading(&self, counter: i64) -> ClockReading {
         let age = (counter - self.at).clamp(0, Calibration::MAXIMUM_AGE_NANOS);
         let drift = age * self.drift_ppm / 1_000_000;
+        let has_expired = self.drift_ppm > 0 && counter >= self.expires;
+        let margin = if has_expired { Calibration::EXPIRY_MARGIN_NANOS } else { 0 };
         let time = |offset: i64| Timestamp(u64::try_from(counter + offset).unwrap_or(0));
         ClockReading {
-            earliest: time(self.earliest_offset - drift),
+            earliest: time(self.earliest_offset - drift - margin),
             latest: time(self.latest_offset + drift),
         }
     }

@@ -17,6 +17,7 @@
 //! | a majority's wall clocks are ahead | clocks step forward |
 //! | a majority's wall clocks are behind | clocks keep counting; SQL subtracts the difference |
 //! | some node has a trusted wall clock | it uses that, and the others follow it |
+//! | the voters are far apart | the leader's clock is the [reference](super::reference) |
 //! | no majority answers | the bounds expire after [`LEASE`], and fresh reads wait |
 //!
 //! Example of a step: a laptop with three nodes wakes an hour later. Node 1 notices first and
@@ -31,13 +32,14 @@ use runtime::clock::Calibration;
 use super::peer::{
     Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLEW_PPM, Source, drift,
 };
+use super::reference::{ReferenceReport, References};
 
 /// After a successful clock probe, a node may rely on its clock bounds for this long to serve
 /// up-to-date reads.
-const LEASE: i64 = 5 * SECOND;
+pub const LEASE: i64 = 5 * SECOND;
 /// A peer's clock counts in the estimate of cluster time for this long after the peer last answered
 /// a probe.
-const PEER_EXPIRY: i64 = 7 * SECOND;
+pub const PEER_EXPIRY: i64 = 7 * SECOND;
 /// Two wall clocks contradict each other if they differ by more than the sum of their error bounds
 /// plus this margin.
 const JUMP_LIMIT: i64 = 500 * MILLISECOND;
@@ -50,8 +52,8 @@ const PEER_STEP: i64 = 20 * MILLISECOND;
 /// This node's clock is not slewed towards the wall clocks while it is within this distance of
 /// them.
 const DEAD_BAND: i64 = MILLISECOND / 20;
-/// A time daemon's error bound for the wall clock is used only if probing the peers measures cluster
-/// time with an uncertainty greater than this. That happens when the nodes are in different
+/// A time daemon's error bound or a reference clock is used only if probing the peers measures
+/// cluster time with an uncertainty greater than this. That happens when the nodes are in different
 /// regions.
 const POOR_MEASUREMENT: i64 = 5 * MILLISECOND;
 /// SQL shows the time of day as cluster time minus a correction, `ahead_of_wall`, which says how
@@ -96,6 +98,9 @@ pub struct Estimator {
     clock: i64,
     calibration: Calibration,
     is_settled: bool,
+    pub references: References,
+    /// The end of the reference clock's lease, if the calibration relies on one.
+    pub lease_end: Option<i64>,
 }
 
 impl Estimator {
@@ -117,6 +122,8 @@ impl Estimator {
             clock: initial,
             calibration: Calibration::default(),
             is_settled: false,
+            references: References::default(),
+            lease_end: None,
         }
     }
 
@@ -137,10 +144,13 @@ impl Estimator {
         }
     }
 
-    pub fn record(&mut self, node: u32, report: Report, round_trip: Bounds) {
+    pub fn record(&mut self, node: u32, answer: (Report, ReferenceReport), round_trip: Bounds) {
+        let (report, references) = answer;
         let earlier = self.peers.get(&node);
         if report.is_plausible() && earlier.is_none_or(|peer| peer.sent <= round_trip.low) {
-            self.peers.insert(node, Peer::new(report, round_trip, self.is_loopback, earlier));
+            let peer = Peer::new(report, round_trip, self.is_loopback, earlier);
+            self.references.record(node, &peer, references, round_trip.high);
+            self.peers.insert(node, peer);
         }
     }
 
@@ -160,6 +170,14 @@ impl Estimator {
 
     pub fn peer(&self, node: u32) -> Option<&Peer> {
         self.peers.get(&node)
+    }
+
+    /// Whether this node or a peer knows cluster time only poorly.
+    pub fn has_wide_bounds(&self) -> bool {
+        let Calibration { earliest_offset: low, latest_offset: high, .. } = self.calibration;
+        let mut all =
+            self.peers.values().map(|peer| peer.report.bounds).chain([Bounds { low, high }]);
+        all.any(|bounds| bounds.radius() > POOR_MEASUREMENT)
     }
 
     /// Whether the estimate of cluster time is stable. It is unstable while this node waits for its
@@ -187,6 +205,16 @@ impl Estimator {
         self.step(&peers, walls);
         peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
+        let is_median = confirmed.is_some()
+            && self.source == Source::Measured
+            && !peers.iter().any(|peer| self.can_follow(peer));
+        let is_far = is_median && own.radius() > POOR_MEASUREMENT;
+        self.references.update(self.node, self.clock, is_far, voters, now);
+        let (own, lease_end) = match is_median {
+            true => self.references.adjust_median(own, voters, now),
+            false => (self.references.adjust_other(own, now), None),
+        };
+        self.lease_end = lease_end;
         let mut bounds = own;
         // Compare this node's bounds on cluster time with each peer's. Skip the peer if both nodes
         // have trusted wall clocks, because their bounds then do not depend on each other.
@@ -217,7 +245,7 @@ impl Estimator {
             earliest_offset: bounds.low,
             latest_offset: bounds.high,
             drift_ppm: if is_exact { 0 } else { OSCILLATOR_PPM + SLEW_PPM },
-            expires: confirmed.map_or(0, |at| at + LEASE),
+            expires: confirmed.map_or(0, |at| at + LEASE).min(self.lease_end.unwrap_or(i64::MAX)),
             ahead_of_wall: self.ahead_of(walls),
         };
         self.calibration

@@ -107,7 +107,7 @@ impl World {
             let report = peer.estimator.report(peer.local(self.now - back));
             let own = &mut self.machines[node];
             let [low, high] = [out + back, 0].map(|ago| own.local(self.now - ago).counter);
-            own.estimator.record(other as u32, report, Bounds { low, high });
+            own.estimator.record(other as u32, (report, Default::default()), Bounds { low, high });
         }
         let own = &mut self.machines[node];
         own.calibration = own.estimator.update(own.local(self.now), &VOTERS);

@@ -7,6 +7,7 @@ mod leader_placement;
 mod local_reads;
 mod migrations;
 mod needs_setup;
+mod reference_clock;
 mod row_locks;
 mod short_lead;
 mod temporary_tables;
