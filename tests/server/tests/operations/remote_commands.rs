@@ -151,7 +151,7 @@ async fn remote_command_follows_the_access_rules_and_verifies_the_node() {
     let remote = [
         ("QUORATE_SERVER", &*address),
         ("QUORATE_CA_FILE", "ca.crt"),
-        ("QUORATE_PASSWORD_COMMAND", &print),
+        ("QUORATE_PASSWORD_COMMAND", &*print),
     ];
     let local = [("QUORATE_DATA_DIR", &*directory)];
     assert_eq!(run_in(laptop.path(), command, &remote).code, Some(0));
