@@ -11,7 +11,7 @@ use protocol::{Feature, Timestamp};
 
 use super::Replication;
 use crate::batch::Changes;
-use crate::command::Report;
+use crate::command::{Operation, Report};
 use crate::error::{Error, Result};
 use crate::pending::Pending;
 use crate::state::State;
@@ -153,6 +153,11 @@ impl Replication {
             report.message +=
                 &format!("; replication slot {} cannot be read here, because {reason}", slot.name);
             report.lost_slots.push(slot.name.clone());
+        }
+        let is_kept = |slot: &Slot| !slot.is_temporary && !report.lost_slots.contains(&slot.name);
+        if report.operation == Operation::Failover && slots.iter().any(is_kept) {
+            report.message += "; a slot's consumer that keeps no LSN of its own is not told if it \
+                               has received a lost commit";
         }
     }
 }
