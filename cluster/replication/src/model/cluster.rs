@@ -220,7 +220,9 @@ impl Cluster {
         let record =
             |state: &State| Record { state: state.clone(), directory: Directory::new(Uuid::nil()) };
         let (own, schema) = store::writes_between(Some(&record(&self.state)), &record(state));
-        if let Some(write) = own.iter().find(|write| write.key == store::read_only_key()) {
+        if let Some(write) =
+            own.iter().find(|write| write.key == change_feed::lineage::read_only_key())
+        {
             assert!(!schema.is_empty(), "open transactions must conflict with it");
             self.is_read_only = write.value.is_some();
         }
