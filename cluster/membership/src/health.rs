@@ -3,6 +3,8 @@
 //! | module | subject |
 //! | --- | --- |
 //! | [`heartbeat`] | which nodes answer |
+//! | [`working`] | which nodes the cluster can count on |
+//! | [`stop_check`] | whether this node may stop |
 //! | [`quorum`] | whether the journals can commit |
 //! | [`fault_tolerance`] | how many more failures they survive |
 //! | [`disk`] | slow, full and failing disks |
@@ -21,3 +23,5 @@ pub mod quorum;
 pub mod recovery;
 pub(crate) mod slowness;
 pub(crate) mod stale_data_check;
+pub mod stop_check;
+pub mod working;

@@ -566,7 +566,7 @@ impl Member {
 
     /// Transfers leaderships, stops the roles and flushes storage.
     pub async fn shutdown(&self) {
-        self.heartbeats().set_in_service(false);
+        self.heartbeats().announce_stop();
         // If the leader transfers time out, shut down anyway; the peers then hold an election.
         let _ = tokio::time::timeout(TRANSFER_TIMEOUT, self.transfer_leaderships()).await;
         self.journals().shutdown().await;

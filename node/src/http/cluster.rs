@@ -5,12 +5,14 @@
 //! ```
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use admin::api::{CLUSTER_PATH, UpgradeCommand};
+use admin::api::{CLUSTER_PATH, StopCommand, UpgradeCommand};
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::post;
+use membership::health::stop_check;
 use membership::{ChangeError, Command, Member};
 
 pub fn router(member: Arc<Member>) -> Router {
@@ -18,6 +20,13 @@ pub fn router(member: Arc<Member>) -> Router {
 }
 
 async fn execute(State(member): State<Arc<Member>>, body: String) -> (StatusCode, String) {
+    if let Ok(StopCommand::SafeToStop { wait_ms, allow_shutdown }) = serde_json::from_str(&body) {
+        let wait = Duration::from_millis(wait_ms).min(StopCommand::WAIT_MAX);
+        return match stop_check::check(&member, wait, allow_shutdown).await {
+            Ok(()) => (StatusCode::OK, "the node may stop".to_owned()),
+            Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason),
+        };
+    }
     let result = match (serde_json::from_str(&body), serde_json::from_str::<Command>(&body)) {
         (Ok(UpgradeCommand::Hold), _) => member.versions().hold(),
         (Ok(UpgradeCommand::Finalize), _) => member.versions().finalize().await,

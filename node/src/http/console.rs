@@ -94,14 +94,11 @@ impl NodeHost {
 
     fn report(&self, known_slot: u64) -> Report {
         let document = self.status.document();
-        let membership = self.status.member.membership();
-        let mut running = membership.nodes();
-        running.retain(|one| membership.is_reachable(one.node));
         let voters: Vec<&[u64]> = document.journals.iter().map(|one| &one.voters[..]).collect();
         Report {
             status: serde_json::value::to_raw_value(&document).expect("plain data"),
             topology: Some(self.status.replication.topology()),
-            survives: survival::survives(&running, &voters),
+            survives: survival::survives(&self.status.working_nodes(), &voters),
             samples: self.recorder.lock().after(known_slot),
         }
     }

@@ -23,6 +23,8 @@ use data_directory::disk_space::SpaceGuard;
 use exit::Exit;
 use membership::health::disk::DiskHealth;
 use membership::health::fault_tolerance::{FaultTolerance, slots_missing_from};
+use membership::health::stop_check::sole_slots;
+use membership::health::working::NotWorking;
 use membership::{Member, NodeRecord, NodeState};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use protocol::storage::ReadStorage;
@@ -32,7 +34,6 @@ use session::CancelRegistry;
 use storage::Condition;
 
 pub use self::disk::DiskSamples;
-use self::disk::is_unusable;
 use crate::binary::installed::Installed;
 use crate::inventory::{self, NodeInventory};
 use crate::protections::{self, Protections};
@@ -137,7 +138,7 @@ impl NodeStatus {
                 Some("without a query processor".to_owned())
             }
             Phase::Serving => match self.member.disk_health() {
-                health if is_unusable(health) && self.has_working_peer() => {
+                health if health.is_unusable() && self.has_working_peer() => {
                     Some(format!("on a {} disk", health.name()))
                 }
                 _ => self.member.quorum().is_lost().then(|| "without quorum".to_owned()),
@@ -156,10 +157,18 @@ impl NodeStatus {
         }
     }
 
-    /// Whether the node answers and can write to its disk.
     fn is_working(&self, node: u32) -> bool {
-        self.member.heartbeats().last_response(node).is_some()
-            && !self.disk_of(node).is_some_and(is_unusable)
+        self.member.heartbeats().not_working(node).is_none()
+    }
+
+    /// The nodes that count towards redundancy. The node of a single-node cluster always does, so that a
+    /// full disk is reported as a disk problem, and not as lost redundancy.
+    pub fn working_nodes(&self) -> Vec<NodeRecord> {
+        let mut nodes = self.member.membership().nodes();
+        if nodes.len() > 1 {
+            nodes.retain(|one| self.is_working(one.node));
+        }
+        nodes
     }
 
     /// Whether another node that serves SQL is up and has a usable disk. A node with a full disk
@@ -176,14 +185,9 @@ impl NodeStatus {
     }
 
     fn redundancy(&self, journals: &[JournalEntry]) -> Redundancy {
-        let nodes = self.member.membership().nodes();
-        let mut working = nodes.clone();
-        working.retain(|one| self.is_working(one.node));
-        // The node of a single-node cluster counts as working even if its disk is full. The full
-        // disk is then reported as a disk problem, not as lost redundancy.
-        let working = if nodes.len() > 1 { &working } else { &nodes };
+        let (nodes, working) = (self.member.membership().nodes(), self.working_nodes());
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
-        Redundancy::of(&nodes, working, &voters, &self.member.membership().settings())
+        Redundancy::of(&nodes, &working, &voters, &self.member.membership().settings())
     }
 
     /// The number of slots that no reachable node holds, and a message that names their holders.
@@ -314,20 +318,16 @@ impl NodeStatus {
                 version: record.version,
                 leads,
                 tags: record.tags,
+                not_working: self
+                    .member
+                    .heartbeats()
+                    .not_working(record.node)
+                    .map(|why| why.to_string()),
                 problem: self.member.membership().connection_error(record.node),
                 relayed_through: self.member.membership().relay_to(record.node),
             }
         });
         entries.collect()
-    }
-
-    fn sole_slots(&self, running: &[NodeRecord]) -> usize {
-        let is_divided = self.member.membership().snapshot().has_moved_slots();
-        let own = running.iter().find(|one| one.node == self.node_id && is_divided);
-        let others = running.iter().filter(|one| one.node != self.node_id);
-        own.map_or(0, |own| {
-            others.fold(own.kept_slots(), |rest, one| rest - one.kept_slots()).len()
-        })
     }
 
     pub fn document(&self) -> StatusDocument {
@@ -350,18 +350,16 @@ impl NodeStatus {
             let (node, relay) = (one.node_id, one.relayed_through?);
             Some(format!("The link to node {node} is cut; node {relay} relays."))
         }));
-        let mut running = self.member.membership().nodes();
-        running.retain(|one| self.member.membership().is_reachable(one.node));
         let voters: Vec<&[u64]> = journals.iter().map(|one| &one.voters[..]).collect();
         let (unreachable_slots, message) = self.unreachable_slots();
         messages.extend(message.into_iter().chain(self.access.certificate_warnings()));
         let protection_warnings = protections::warnings(self);
         messages.extend(protection_warnings.iter().map(|warning| warning.message.clone()));
         messages
-            .extend(running.iter().filter_map(|one| self.member.clock_status(one.node)?.warning));
+            .extend(nodes.iter().filter_map(|one| self.member.clock_status(one.node_id)?.warning));
         messages.extend(self.damage_messages());
         let mut disk = self.disk_status();
-        if condition == "full" && !is_unusable(disk.health) {
+        if condition == "full" && !disk.health.is_unusable() {
             disk.health = DiskHealth::Full;
         }
         messages.extend(disk.warning());
@@ -369,6 +367,7 @@ impl NodeStatus {
         messages.extend(peers.filter_map(peer_disk_warning).chain(slow_node_warnings(self)));
         let redundancy = self.redundancy(&journals);
         messages.extend(redundancy.warning());
+        messages.extend(nodes.iter().filter_map(|one| stop_notice(self, one.node_id)));
         let backup = self.backup.status();
         if matches!(backup.state, Health::Lagging | Health::Failing) {
             messages.push(format!("Backup is {}: see quorate backup status.", backup.state.name()));
@@ -385,7 +384,8 @@ impl NodeStatus {
         // `/readyz` ignores missing rows: no other node could serve them, and the other rows are readable.
         let serving = if unreachable_slots > 0 { MISSING_ROWS } else { "ready" };
         let serving = if condition == CORRUPT { CORRUPT } else { serving };
-        let settings = self.member.membership().settings();
+        let membership = self.member.membership().snapshot();
+        let settings = membership.settings.clone();
         StatusDocument {
             state: self.not_ready().unwrap_or_else(|| serving.to_owned()),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -413,7 +413,7 @@ impl NodeStatus {
             backup,
             replication,
             redundancy,
-            fault_tolerance: FaultTolerance::of(&running, &voters),
+            fault_tolerance: FaultTolerance::of(&self.working_nodes(), &voters),
             placement: settings.placement,
             divide: settings.division.mode,
             division_reasons: settings.division.reasons.describe(),
@@ -421,7 +421,7 @@ impl NodeStatus {
             lost_commits_on: settings.lost_commits_on.iter().copied().collect(),
             settings,
             unreachable_slots,
-            sole_slots: self.sole_slots(&running),
+            sole_slots: sole_slots(&membership, self.node_id, |node| self.is_working(node)).len(),
             is_rebalancing: was_rebalancing || self.member.placer().is_rebalancing(),
             placement_waits,
             nodes,
@@ -430,6 +430,13 @@ impl NodeStatus {
             messages,
         }
     }
+}
+
+/// Explains why a node that looks healthy does not count. Silent nodes and disks have their own messages.
+fn stop_notice(status: &NodeStatus, node: u32) -> Option<String> {
+    let reason = status.member.heartbeats().not_working(node)?;
+    matches!(reason, NotWorking::Stopping | NotWorking::ClearedToStop)
+        .then(|| format!("Node {node} {reason}."))
 }
 
 fn slow_node_warnings(status: &NodeStatus) -> impl Iterator<Item = String> {

@@ -192,6 +192,7 @@ pub async fn serve(
             () = stops.wait() => break,
         }
     }
+    member.heartbeats().announce_stop();
     status.set_phase(Phase::Draining);
     if let Some(gateway) = gateway {
         let drained = async {

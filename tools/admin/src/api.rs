@@ -9,6 +9,7 @@ pub mod status;
 pub mod support;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use replication::Report;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,19 @@ pub const REPORT_PATH: &str = "/console/report";
 pub enum UpgradeCommand {
     Hold,
     Finalize,
+}
+
+/// A request to [`CLUSTER_PATH`] about the node that receives it. The node answers with 200 if it may stop,
+/// and otherwise with 503 and the reason.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StopCommand {
+    SafeToStop { wait_ms: u64, allow_shutdown: bool },
+}
+
+impl StopCommand {
+    /// The longest wait of one request, which leaves time to answer before the client gives up.
+    pub const WAIT_MAX: Duration = Duration::from_secs(10);
 }
 
 /// The response from [`COMPACTION_PATH`].

@@ -35,6 +35,9 @@ pub fn of_peers(status: &Status, max_journal_lag: u64, exempt: Option<u32>) -> O
         if peer.state == "unreachable" {
             return Some(format!("node {} cannot reach node {}", status.node_id, peer.node_id));
         }
+        if let Some(reason) = &peer.not_working {
+            return Some(format!("node {} {reason}", peer.node_id));
+        }
         if peer.lifecycle != "member" && exempt != Some(peer.node_id) {
             return Some(format!("node {} is {}", peer.node_id, peer.lifecycle));
         }

@@ -132,6 +132,15 @@ pub struct Member {
     pub lifecycle: String,
     #[serde(default)]
     pub tags: Vec<String>,
+    /// Why the reporting node does not count this one as working. Releases up to 0.5.0 do not say.
+    #[serde(default)]
+    pub not_working: Option<String>,
+}
+
+impl Member {
+    pub fn works(&self) -> bool {
+        self.state != "unreachable" && self.not_working.is_none()
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 /// The condition of a node's disk. See [`crate::Member::disk_health`] and
 /// [`crate::health::heartbeat::Heartbeats::disk_health`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskHealth {
     #[default]
@@ -43,6 +43,14 @@ impl DiskHealth {
         match self {
             DiskHealth::Healthy | DiskHealth::LowSpace => false,
             DiskHealth::Full | DiskHealth::Stalled | DiskHealth::Slow => true,
+        }
+    }
+
+    /// Whether a node with this disk cannot apply commits.
+    pub fn is_unusable(self) -> bool {
+        match self {
+            DiskHealth::Healthy | DiskHealth::LowSpace | DiskHealth::Slow => false,
+            DiskHealth::Full | DiskHealth::Stalled => true,
         }
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::table::record::{NodeRecord, NodeState};
 
-/// How many more node failures the cluster can survive. Nodes that are unreachable now count as
+/// How many more node failures the cluster can survive. Nodes that do not work now count as
 /// already failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FaultTolerance {

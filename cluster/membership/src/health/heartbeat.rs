@@ -14,13 +14,14 @@
 //! | its write load | deciding whether to divide the rows |
 //! | its round trips to other regions, and its recent commits | placing leaders and voters by [latency](crate::placement::replicas::distances) |
 //! | how late its peers answer | finding [slow nodes](crate::health::slowness) |
+//! | whether it starts, stops or asks to stop | counting the [working nodes](crate::health::working) |
 //!
-//! The last seven items follow the [`Heartbeat`] as trailing bytes, which older releases neither
-//! send nor read.
+//! The items from the disk on follow the [`Heartbeat`] as trailing bytes, which older releases neither
+//! send nor read. The last is sent at every cluster version, because nodes stop most during an upgrade.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,6 +40,8 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 use crate::health::disk::DiskHealth;
 use crate::health::disk::detector::DiskReport;
 use crate::health::slowness::{DelayMeter, Delays, Judge, Pace, RoundTrip};
+use crate::health::stop_check::{Answer, OwnIntent};
+use crate::health::working::{Intent, NotWorking, Phase};
 use crate::member::clocks::ClockSync;
 use crate::placement::placer::{Load, LoadMeter, SlotSizes, Space};
 use crate::placement::replicas::distances::{Distances, Measurements, Meter};
@@ -85,6 +88,7 @@ type Decoded = (
     Option<SlotSizes>,
     Option<Measurements>,
     Option<Delays>,
+    Option<Intent>,
 );
 
 /// Decodes the next trailing field. If that fails, the later fields are missing too.
@@ -101,7 +105,8 @@ fn decode(body: &[u8]) -> Option<Decoded> {
     let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
     let rest = &mut trailing;
     let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
-    Some((heartbeat, progress, space, load, next_field(rest), next_field(rest), next_field(rest)))
+    let (sizes, measurements, delays) = (next_field(rest), next_field(rest), next_field(rest));
+    Some((heartbeat, progress, space, load, sizes, measurements, delays, next_field(rest)))
 }
 
 /// A heartbeat with its measured round trip.
@@ -119,6 +124,13 @@ pub struct HeartbeatResponse {
     pub(crate) space: Option<Space>,
     pub(crate) load: Option<Load>,
     pub(crate) slot_sizes: Option<SlotSizes>,
+    intent: Intent,
+}
+
+impl HeartbeatResponse {
+    fn answer(&self) -> Answer {
+        Answer { intent: self.intent, disk: self.progress.map(|progress| progress.disk.health) }
+    }
 }
 
 /// Sends and answers heartbeats.
@@ -131,8 +143,7 @@ pub struct Heartbeats {
     space: Mutex<Option<Space>>,
     slot_sizes: Mutex<Option<SlotSizes>>,
     pub(crate) meter: Arc<LoadMeter>,
-    /// Whether this node is fully running. False while it starts or stops.
-    is_in_service: AtomicBool,
+    pub(crate) intent: OwnIntent,
     rounds: AtomicU64,
     /// The timestamp of the last commit that this node had applied when the last heartbeat round
     /// began.
@@ -171,7 +182,7 @@ impl Heartbeats {
             space: Mutex::default(),
             slot_sizes: Mutex::default(),
             meter: Arc::default(),
-            is_in_service: AtomicBool::new(false),
+            intent: OwnIntent::new(),
             rounds: AtomicU64::new(0),
             changed_at: AtomicU64::new(0),
             poll_soon: Notify::new(),
@@ -212,6 +223,7 @@ impl Heartbeats {
                 space: *self.space.lock(),
                 load: self.meter.load(),
                 slot_sizes: *self.slot_sizes.lock(),
+                intent: self.intent.get(),
             });
         }
         self.responses.lock().get(&node).copied()
@@ -221,6 +233,19 @@ impl Heartbeats {
     /// answered, or runs an older release.
     pub fn disk_health(&self, node: u32) -> Option<DiskHealth> {
         Some(self.last_response(node)?.progress?.disk.health)
+    }
+
+    /// Why `node` did not count as working in the last heartbeat round. `None` if it did.
+    pub fn not_working(&self, node: u32) -> Option<NotWorking> {
+        self.last_response(node).map_or(Some(NotWorking::Silent), |one| one.answer().not_working())
+    }
+
+    /// Polls every peer outside the rounds, for a decision that must not rest on an earlier answer.
+    pub(crate) async fn poll_now(&self) -> BTreeMap<u32, Answer> {
+        let polls =
+            self.membership.peers().into_iter().map(|node| self.poll(node, Timestamp::ZERO));
+        let responses = join_all(polls).await.into_iter().flatten();
+        responses.map(|(node, response)| (node, response.answer())).collect()
     }
 
     /// Whether leadership may be moved to the peer `node`. The peer must have answered the last
@@ -242,7 +267,12 @@ impl Heartbeats {
     }
 
     pub(crate) fn set_in_service(&self, is_in_service: bool) {
-        self.is_in_service.store(is_in_service, Ordering::Relaxed);
+        self.intent.set_phase(if is_in_service { Phase::InService } else { Phase::Starting });
+    }
+
+    /// Tells the peers that this node has begun to stop.
+    pub fn announce_stop(&self) {
+        self.intent.set_phase(Phase::Stopping);
     }
 
     pub(crate) fn set_disk(&self, disk: DiskReport) {
@@ -362,7 +392,7 @@ impl Heartbeats {
 
     fn progress(&self, caller: u64) -> Progress {
         let (mut disk, watermark) = (*self.disk.lock(), self.storage.watermark());
-        disk.is_on_probation |= !self.is_in_service.load(Ordering::Relaxed);
+        disk.is_on_probation |= self.intent.get().phase != Phase::InService;
         let caller = u32::try_from(caller).ok().and_then(|node| self.membership.get(node));
         Progress { disk, watermark, caller_state: caller.map(|record| record.state) }
     }
@@ -374,7 +404,8 @@ impl Heartbeats {
         let node = u32::try_from(node).ok()?;
         let (timeout, begun) = (self.timeout(node), Instant::now());
         let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
-        let (heartbeat, progress, space, load, slot_sizes, measurements, delays) = decode(&body)?;
+        let (heartbeat, progress, space, load, slot_sizes, measurements, delays, intent) =
+            decode(&body)?;
         let round_trip = begun.elapsed();
         self.reported_delays.lock().insert(node, delays.unwrap_or_default());
         match measurements {
@@ -394,6 +425,7 @@ impl Heartbeats {
                 space,
                 load,
                 slot_sizes,
+                intent: intent.unwrap_or_default(),
             },
         ))
     }
@@ -482,7 +514,11 @@ impl Service for Heartbeats {
         let (space, load) = (*self.space.lock(), self.meter.load());
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);
         let sizes = *self.slot_sizes.lock();
+        let intent = Some(self.intent.get()).filter(|intent| *intent != Intent::default());
         let body = match (sizes, self.own_measurements(), self.own_delays()) {
+            (sizes, measurements, delays) if intent.is_some() => {
+                wire::encode(&(fields, sizes, measurements, delays, intent))
+            }
             (None, None, None) => wire::encode(&fields),
             (sizes, None, None) => wire::encode(&(fields, sizes)),
             (sizes, measurements, None) => wire::encode(&(fields, sizes, measurements)),
@@ -525,7 +561,7 @@ mod tests {
         let sizes = Some(SlotSizes::default());
         let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
         assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
-        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _)| (load, sizes));
+        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _, _)| (load, sizes));
         assert_eq!(decoded, Some((load, sizes)));
         let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
         let measured = Some(Measurements { round_trips, commits: 9 });
@@ -535,7 +571,7 @@ mod tests {
             [1, 1, 1, b'w', 1, 2, 9],
             "the encoding must not change"
         );
-        assert_eq!(decode(&all).map(|(.., measured, _)| measured), Some(measured));
+        assert_eq!(decode(&all).map(|(.., measured, _, _)| measured), Some(measured));
         let delays = Some(Delays::from([(3, Duration::new(0, 4))]));
         let with_delays = wire::encode(&(
             (heartbeat, Some(progress), space, load),
@@ -543,6 +579,14 @@ mod tests {
             None::<Measurements>,
             &delays,
         ));
-        assert_eq!(decode(&with_delays).map(|(.., delays)| delays), Some(delays));
+        assert_eq!(decode(&with_delays).map(|(.., delays, _)| delays), Some(delays));
+        let intent = Some(Intent { phase: Phase::Stopping, is_cleared: true, ..Intent::default() });
+        let with_intent = [&with_delays[..], &wire::encode(&intent)].concat();
+        assert_eq!(
+            with_intent[with_delays.len()..],
+            [1, 2, 0, 1, 0],
+            "the encoding must not change"
+        );
+        assert_eq!(decode(&with_intent).map(|(.., intent)| intent), Some(intent));
     }
 }

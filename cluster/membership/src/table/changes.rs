@@ -1,5 +1,6 @@
 //! Commits changes to the membership table as optimistic read-modify-write transactions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -129,10 +130,20 @@ impl MembershipChanges {
         }
         if let Command::Recover { lost } = command {
             // Declaring nodes lost cannot be undone, so validate the command first.
-            commands::decide(&membership.snapshot(), command, is_reachable)?;
+            commands::decide(&membership.snapshot(), command, is_reachable, is_reachable)?;
             recovery::declare_lost(&self.context, lost).await?;
         }
-        self.transact(|snapshot| commands::decide(snapshot, command, is_reachable)).await
+        let heartbeats = &self.context.heartbeats;
+        let answers = match matches!(command, Command::Decommission { force: false, .. }) {
+            true => heartbeats.poll_now().await,
+            false => BTreeMap::new(),
+        };
+        let is_working = &|node| match node == membership.node_id() {
+            true => heartbeats.not_working(node).is_none(),
+            false => answers.get(&node).is_some_and(|answer| answer.not_working().is_none()),
+        };
+        self.transact(|snapshot| commands::decide(snapshot, command, is_reachable, is_working))
+            .await
     }
 
     /// Starts to decommission a dead ephemeral node. Does nothing if the node has meanwhile
@@ -146,7 +157,8 @@ impl MembershipChanges {
             if !snapshot.present().any(|record| record.node == node && record.is_ephemeral) {
                 return Ok((Vec::new(), false));
             }
-            commands::decide(snapshot, &command, is_reachable).map(|(writes, _)| (writes, true))
+            let (writes, _) = commands::decide(snapshot, &command, is_reachable, is_reachable)?;
+            Ok((writes, true))
         });
         if has_started.await? {
             tracing::warn!(node, "removing an ephemeral node that has stopped answering");

@@ -70,19 +70,23 @@ fn present(snapshot: &MembershipSnapshot, node: u32) -> Result<NodeRecord, Chang
 }
 
 /// Validates a command. Returns the rows to write, and a message to show to the operator.
+///
+/// Rows need a reachable replica in any case. Without `--force`, a decommission also needs enough nodes that
+/// [work](crate::health::working).
 pub(crate) fn decide(
     snapshot: &MembershipSnapshot,
     command: &Command,
     is_reachable: &(dyn Fn(u32) -> bool + Sync),
+    is_working: &(dyn Fn(u32) -> bool + Sync),
 ) -> Result<(Vec<Write>, String), ChangeError> {
     let mut settings = snapshot.settings.clone();
     let (mut writes, message) = match command {
         Command::Drain { node } => drain(snapshot, *node)?,
         Command::Undrain { node } => undrain(snapshot, *node)?,
         Command::Decommission { nodes, force } => {
-            decommission(snapshot, nodes, *force, is_reachable)?
+            decommission(snapshot, nodes, *force, is_reachable, is_working)?
         }
-        Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable)?,
+        Command::Recover { lost } => decommission(snapshot, lost, true, is_reachable, is_working)?,
         Command::ClearLostCommits => match std::mem::take(&mut settings.lost_commits_on).len() {
             0 => (Vec::new(), "no lost commits are recorded".to_owned()),
             _ => (Vec::new(), "the alert about lost commits is cleared".to_owned()),
@@ -188,6 +192,7 @@ fn decommission(
     nodes: &[u32],
     force: bool,
     is_reachable: &(dyn Fn(u32) -> bool + Sync),
+    is_working: &(dyn Fn(u32) -> bool + Sync),
 ) -> Decision {
     let mut writes = Vec::new();
     for node in nodes {
@@ -213,19 +218,19 @@ fn decommission(
             (record.wanted, record.held) = (None, None);
         }
     }
-    let minimum_replicas = minimum_replicas(&left);
-    if minimum_replicas == 0 {
+    if minimum_replicas(&left) == 0 {
         return Err(refused("some rows would have no reachable replica".to_owned()));
     }
+    left.retain(|record| is_working(record.node));
     let wanted = snapshot.settings.journal_replicas as usize;
     if left.len() < wanted && !force && !writes.is_empty() {
         return Err(refused(format!(
-            "only {} reachable nodes would remain, but journals need {wanted} voters; add nodes first, \
-                 or use --force to continue with fewer voters",
+            "only {} reachable nodes would remain in service, but journals need {wanted} voters; add \
+             nodes first, or use --force to continue with fewer voters",
             left.len()
         )));
     }
-    if minimum_replicas == 1 && !force && !writes.is_empty() {
+    if minimum_replicas(&left) <= 1 && !force && !writes.is_empty() {
         return Err(refused(
             "some rows would be on one node only; add a node first, or use --force".to_owned(),
         ));
@@ -263,7 +268,7 @@ mod tests {
         command: &Command,
         dead: u32,
     ) -> Result<Vec<(u32, NodeState)>, String> {
-        let decided = decide(snapshot, command, &|node| node != dead);
+        let decided = decide(snapshot, command, &|node| node != dead, &|node| node != dead);
         let (writes, _) = decided.map_err(|refused| refused.to_string())?;
         let nodes = writes.iter().filter(|write| !ClusterSettings::is_key(&write.key));
         let records = nodes.filter_map(|write| NodeRecord::decode(write.value.as_ref()?));
@@ -281,6 +286,9 @@ mod tests {
             assert!(reason.contains("2 reachable nodes") && reason.contains("--force"), "{reason}");
         }
         assert_eq!(after(&four, &leave(&[4], false), 4), Ok(vec![(4, Leaving)]), "a dead one");
+        let with_full_disk =
+            |force| decide(&four, &leave(&[4], force), &|_| true, &|node| node != 2);
+        assert!(with_full_disk(false).is_err() && with_full_disk(true).is_ok());
         let forced = after(&four, &leave(&[3, 4], true), 0);
         assert_eq!(forced, Ok(vec![(3, Leaving), (4, Leaving)]));
         assert!(after(&four, &leave(&[1, 2, 3, 4], true), 0).is_err(), "not all of them");
@@ -341,22 +349,22 @@ mod tests {
         };
         let mut snapshot = snapshot(&[NodeState::Member]);
         snapshot.nodes[0].locality.region = "eu".to_owned();
-        let reachable = &|_| true;
-        let (writes, _) = decide(&snapshot, &set(Some(6), None), reachable).expect("set");
+        let all = &|_| true;
+        let (writes, _) = decide(&snapshot, &set(Some(6), None), all, all).expect("set");
         let row = writes[0].value.as_deref().and_then(ClusterSettings::decode).expect("settings");
         assert_eq!((row.journal_replicas, row.leader_regions.len()), (6, 0));
         assert_eq!(row.copies(), 6);
         let copies = |copies| {
             let (journal_replicas, leader_regions, placement, divide) = Default::default();
             let set = Command::Set { journal_replicas, leader_regions, placement, divide, copies };
-            let (writes, _) = decide(&snapshot, &set, reachable).ok()?;
+            let (writes, _) = decide(&snapshot, &set, all, all).ok()?;
             let row = ClusterSettings::decode(writes.first()?.value.as_deref()?)?;
             Some((row.journal_replicas, row.copies()))
         };
         assert_eq!([1, 4, 65].map(Some).map(copies), [None, Some((3, 4)), None]);
-        assert!(decide(&snapshot, &set(Some(4), None), reachable).is_err());
-        assert!(decide(&snapshot, &set(None, Some("mars")), reachable).is_err());
-        assert!(decide(&snapshot, &set(None, Some("eu")), reachable).is_ok());
-        assert_eq!(decide(&snapshot, &set(Some(3), None), reachable).expect("same").0, []);
+        assert!(decide(&snapshot, &set(Some(4), None), all, all).is_err());
+        assert!(decide(&snapshot, &set(None, Some("mars")), all, all).is_err());
+        assert!(decide(&snapshot, &set(None, Some("eu")), all, all).is_ok());
+        assert_eq!(decide(&snapshot, &set(Some(3), None), all, all).expect("same").0, []);
     }
 }

@@ -65,8 +65,3 @@ impl DiskSamples {
         }
     }
 }
-
-/// Whether a node with this disk cannot apply commits.
-pub fn is_unusable(health: DiskHealth) -> bool {
-    matches!(health, DiskHealth::Full | DiskHealth::Stalled)
-}

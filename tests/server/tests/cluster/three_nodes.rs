@@ -96,9 +96,11 @@ async fn acknowledged_commit_is_immediately_visible_on_all_nodes() {
     let query = "select 0 = any (leads) from sys.nodes where node_id = $1";
     let leads = clients[2].query_one(query, &[&leader]).await.expect("it is a node");
     assert!(leads.get::<_, bool>(0), "{leader}");
-    let status = status(&servers[1]);
-    let spare = &status["fault_tolerance"]["max_node_failures_without_losing_availability"];
-    assert_eq!(spare, 1, "{status}");
+    // A node counts from the first heartbeat after its start.
+    let spare = || status(&servers[1])["fault_tolerance"].take();
+    let is_redundant = || spare()["max_node_failures_without_losing_availability"] == 1;
+    let counted = tests::wait::poll(tests::forming::PLACED_LIMIT, || is_redundant().then_some(()));
+    assert!(counted.is_some(), "{}", spare());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,6 +40,8 @@ fn fill_the_disk_of_one_node() {
     wait_for_readiness(&nodes[2], 503, |body| body.contains("on a full disk"));
     assert_eq!(forming::status(&nodes[2])["disk"]["health"], "full");
     wait_for_readiness(&nodes[0], 200, |body| body.contains("Lost redundancy"));
+    let refused = tests::command::run(&nodes[0].data_directory(), &["node", "safe-to-stop"]);
+    assert!(refused.stderr.contains("node 3 has a full disk"), "{refused:?}");
     std::fs::remove_file(filler).expect("space is given back");
     wait_for_readiness(&nodes[2], 200, |body| body == "ready\n");
 }

@@ -24,6 +24,7 @@ mod protections;
 mod recycle;
 mod recycled_sessions;
 mod remote_commands;
+mod safe_to_stop;
 mod spill_files;
 mod startup;
 mod statistics;

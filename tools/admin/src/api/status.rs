@@ -78,7 +78,7 @@ pub struct StatusDocument {
     /// What keeps slots from moving, in one sentence for each cause. They are also in `messages`.
     #[serde(default)]
     pub placement_waits: Vec<String>,
-    /// The number of this node's slots that no other reachable node holds. Zero until the placer has
+    /// The number of this node's slots that no other working node holds. Zero until the placer has
     /// divided the rows.
     #[serde(default)]
     pub sole_slots: usize,
@@ -120,6 +120,9 @@ pub struct NodeEntry {
     pub leads: Vec<u32>,
     #[serde(default)]
     pub tags: Vec<String>,
+    /// Why the node does not count as [working](membership::health::working), such as `is stopping`.
+    #[serde(default)]
+    pub not_working: Option<String>,
     /// The connection error, if the node is unreachable.
     pub problem: Option<String>,
     /// If the direct link to this node is down, the id of the node that relays traffic to it.

@@ -87,9 +87,17 @@ impl Upgrade {
         }
         let status = next?.status.as_ref()?;
         let down = || view.observed().filter(|node| !node.is_up()).find_map(health::of_node);
-        let problem = unobserved().or_else(down)?;
+        let not_working = || {
+            let mut peers = status.nodes.iter().filter(|peer| peer.node_id != status.node_id);
+            peers.find_map(|peer| {
+                Some(format!("node {} {}", peer.node_id, peer.not_working.as_ref()?))
+            })
+        };
+        let problem = unobserved().or_else(down).or_else(not_working)?;
         let missing = view.nodes.len() - view.observed().filter(|node| node.is_up()).count();
-        let noticed = status.nodes.iter().filter(|peer| peer.state == "unreachable").count();
+        let is_up = |id| view.node(id).is_some_and(Observation::is_up);
+        let noticed =
+            status.nodes.iter().filter(|peer| !peer.works() && !is_up(peer.node_id)).count();
         let is_safe = status.fault_tolerance.spare_nodes as usize > missing.saturating_sub(noticed);
         (!is_safe).then(|| format!("{problem}, so node {} cannot be spared", status.node_id))
     }

@@ -15,8 +15,8 @@ pub struct Redundancy {
 }
 
 impl Redundancy {
-    /// Computes the cluster's redundancy. `working` is the subset of `nodes` that answer and can
-    /// write to their disks.
+    /// Computes the cluster's redundancy. `working` is the subset of `nodes` that
+    /// [work](membership::health::working).
     pub fn of(
         nodes: &[NodeRecord],
         working: &[NodeRecord],

@@ -117,6 +117,7 @@ impl Fleet {
         let member = |(node_id, one): (u32, &Node)| Member {
             node_id,
             state: if self.is_alive(one) { "reachable" } else { "unreachable" }.to_owned(),
+            not_working: (!self.votes(one)).then(|| "is starting".to_owned()),
             sql_addr: "address".to_owned(),
             lifecycle: if one.is_drained { "drained" } else { "member" }.to_owned(),
             tags: if cluster == 0 { vec!["production".to_owned()] } else { Vec::new() },
