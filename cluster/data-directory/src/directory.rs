@@ -142,6 +142,12 @@ impl DirectoryLock {
         is_unused && read_identity(&self.path).is_ok_and(|identity| identity.joined.is_none())
     }
 
+    /// Replaces the identity that `quorate init` has written. Call this only if
+    /// [`DirectoryLock::is_init_pending`] is true.
+    pub fn amend_init(&self, identity: &Identity) -> Result<(), Exit> {
+        IDENTITY.write(&self.path, identity.to_json().as_bytes())
+    }
+
     /// Undoes `quorate init` by removing the identity file. Call this only if
     /// [`DirectoryLock::is_init_pending`] is true.
     pub fn undo_init(&self) -> Result<(), Exit> {
@@ -304,7 +310,7 @@ pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> R
             return Ok(());
         }
         if begun.elapsed() > TIMEOUT {
-            let message = "a node in the --join list does not answer, and may belong to a cluster; the \
+            let message = "a node in the --join or --standby-of list does not answer; the \
                            node keeps asking, and its log names the address";
             return Err(Exit::new(Code::NotReady, message));
         }

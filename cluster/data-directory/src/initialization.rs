@@ -115,7 +115,7 @@ impl Initializer<'_> {
             polls += 1;
             if polls == POLLS_BEFORE_HINT && !self.has_init_flag {
                 tracing::warn!(
-                    "waiting to join a cluster; to create a new cluster, run on one node: quorate init"
+                    "waiting to join a cluster; to create a new cluster, run on one node: quorate init, or start it with --init"
                 );
             }
             if self.lock.is_init_pending() {

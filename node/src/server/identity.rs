@@ -116,18 +116,14 @@ pub async fn open_directory(
     let admission = join_if_new(options, request, listener, &lock).await?;
     let mut directory = match &admission {
         Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
-        None if !options.standby.addresses().is_empty() && lock.identity()?.is_none() => {
-            if !options.insecure && options.ca_dir.is_some() {
-                ensure_certificate(options, 1)?;
-            }
-            let (source, security) = (certificate_source(options), security(options)?);
-            let identity = tokio::select! {
-                never = keep_current(&source, &security) => match never {},
-                identity = standby::new_identity(options, &config, security.clone()) => identity?,
-            };
+        None if lock.identity()?.is_none() => {
+            let identity = first_identity(options, &config).await?;
             lock.open(&config, || identity)?
         }
-        None => lock.open(&config, || Identity::new_cluster(&config))?,
+        None => {
+            apply_options_after_init(options, &config, &lock).await?;
+            lock.open(&config, || Identity::new_cluster(&config))?
+        }
     };
     let original = directory.identity.cluster_id;
     copies::examine(&mut directory, &request.node_addr)?;
@@ -138,6 +134,43 @@ pub async fn open_directory(
         bootstrap::store_password(&directory, &password)?;
     }
     Ok((directory, admission))
+}
+
+/// The identity of the first node of a new cluster, which may be a standby.
+async fn first_identity(options: &StartOptions, config: &ClusterConfig) -> Result<Identity, Exit> {
+    if options.standby.addresses().is_empty() {
+        return Ok(Identity::new_cluster(config));
+    }
+    if !options.insecure && options.ca_dir.is_some() {
+        ensure_certificate(options, 1)?;
+    }
+    let (source, security) = (certificate_source(options), security(options)?);
+    tokio::select! {
+        never = keep_current(&source, &security) => match never {},
+        identity = standby::new_identity(options, config, security.clone()) => identity,
+    }
+}
+
+/// `quorate init` does not know the node's options. So the node creates the cluster that it was started
+/// for, and takes from the command only the cluster's id and what its own options leave open.
+async fn apply_options_after_init(
+    options: &StartOptions,
+    config: &ClusterConfig,
+    lock: &DirectoryLock,
+) -> Result<(), Exit> {
+    let pending = lock.identity()?.filter(|one| lock.is_init_pending() && one.standby_of.is_none());
+    let Some(pending) = pending else { return Ok(()) };
+    let mut config = config.clone();
+    config.adjudicators.get_or_insert(pending.adjudicators);
+    let is_standby = !options.standby.addresses().is_empty();
+    if config.home_regions.is_empty() && !is_standby {
+        config.home_regions = pending.home_regions;
+    }
+    let identity = match is_standby {
+        true => first_identity(options, &config).await?,
+        false => Identity::at_version(&config, pending.cluster_version),
+    };
+    lock.amend_init(&Identity { cluster_id: pending.cluster_id, ..identity })
 }
 
 /// Asks to join a cluster if the data directory is new. Returns `None` for an existing member, and

@@ -135,3 +135,25 @@ async fn ephemeral_reader_never_votes_and_is_removed_on_exit() {
     assert_eq!(rows(&connect(&readers[1]).await, "select n from t").await, ["7"]);
     assert_eq!(voters(&first), [1], "three full nodes would all vote");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn init_creates_the_cluster_that_the_waiting_node_was_started_for() {
+    let initialized = |options: Options| {
+        let mut server = Server::prepare(options);
+        let own = server.node_address().to_string();
+        server.options_mut().more.extend(["--join".to_owned(), own]);
+        server.spawn();
+        wait_for_log(&server, "run on one node: quorate init", 1);
+        let finished = run(&server.data_directory(), &["init"]);
+        wait_ready(&server);
+        let id = status(&server)["cluster_id"].take();
+        assert!(finished.stdout.contains(id.as_str().expect("an id")), "{finished:?}");
+        server
+    };
+    let primary = initialized(Options::adjudicators(1).with(&["--home-regions=eu"]));
+    let create = "create table prices (id int primary key) with (home_region = 'eu')";
+    connect(&primary).await.batch_execute(create).await.expect("the region exists");
+    let address = primary.node_address().to_string();
+    let standby = initialized(Options::adjudicators(1).with(&["--standby-of", &address]));
+    assert_eq!(status(&standby)["replication"]["role"], "standby");
+}
