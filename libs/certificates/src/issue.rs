@@ -134,6 +134,13 @@ impl Authority {
         let read = |name: &str| {
             let file = directory.join(name);
             std::fs::read_to_string(&file).map_err(|error| match error.kind() {
+                std::io::ErrorKind::NotFound if directory.join("ca.crt").exists() => Exit::new(
+                    Code::Usage,
+                    format!(
+                        "{} not found; if it is lost, replace the CA with `quorate cert rotate --authority`",
+                        file.display()
+                    ),
+                ),
                 std::io::ErrorKind::NotFound => Exit::new(
                     Code::Usage,
                     format!(

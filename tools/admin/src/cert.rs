@@ -15,7 +15,7 @@ use std::time::Duration;
 use certificates::issue::{self, Authority, DAY, Kind, Request};
 use certificates::{files, renewal, revocation};
 use clap::{Args, Subcommand};
-use exit::{Code, Exit};
+use exit::{Code, Exit, from_io};
 use transport::certificates::certified_id;
 use units::time_between;
 
@@ -95,7 +95,7 @@ enum CertCommand {
     },
     /// Reissue all certificates with the same names.
     Rotate {
-        /// Only create a new CA; the old one stays trusted.
+        /// Only create a new CA; the old one stays trusted. It works without the old ca.key.
         #[arg(long)]
         authority: bool,
         /// Only stop trusting the old CA.
@@ -247,6 +247,16 @@ fn list(directory: &Path, json: bool) -> Result<(), Exit> {
     Ok(())
 }
 
+/// The CAs that stay trusted beside a new one. That is usually only the signing CA, because an earlier
+/// rotation has replaced any older one. If its key is lost, that rotation may be unfinished, so all stay.
+fn predecessors(directory: &Path) -> Result<String, Exit> {
+    let [certificates, key] = Kind::Authority.files(directory);
+    if key.exists() || !certificates.exists() {
+        return Ok(Authority::read(directory)?.newest_pem());
+    }
+    std::fs::read_to_string(&certificates).map_err(|error| from_io(&certificates, "read", &error))
+}
+
 fn rotate(
     directory: &Path,
     authority: bool,
@@ -255,18 +265,11 @@ fn rotate(
 ) -> Result<(), Exit> {
     // Read all files before writing any, so that a damaged file leaves the directory unchanged.
     let found = files::all(directory)?;
-    let signer = Authority::read(directory)?;
     let issued: Vec<_> = found.iter().filter(|found| found.kind != Kind::Authority).collect();
     if authority || forget_old {
-        let newest = match authority {
-            true => Authority::create(issue::AUTHORITY_DAYS)?,
-            false => signer,
-        };
-        // After a new CA is created, the nodes trust only the new CA and its immediate predecessor.
-        // Any older CA was already replaced by an earlier rotation.
-        let older = match authority {
-            true => Authority::read(directory)?.newest_pem(),
-            false => String::new(),
+        let (newest, older) = match authority {
+            true => (Authority::create(issue::AUTHORITY_DAYS)?, predecessors(directory)?),
+            false => (Authority::read(directory)?, String::new()),
         };
         newest.write(directory, &older)?;
         for certificate in issued {
@@ -280,6 +283,7 @@ fn rotate(
         print_line(&format!("{what}; copy ca.crt (with --ca-dir also ca.key) to every node"));
         return Ok(());
     }
+    let signer = Authority::read(directory)?;
     for certificate in issued {
         let request = Request {
             kind: certificate.kind,

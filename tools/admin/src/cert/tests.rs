@@ -205,3 +205,23 @@ fn certificate_renewal_overwrites_in_place_when_temporary_files_cannot_be_create
     assert!(Chain::read(&renewal.folder).expect("readable").own.days_left >= 3);
     CertificateStore::open(CertificateFiles::of_directory(&renewal.folder)).expect("the key fits");
 }
+
+#[test]
+fn ca_is_replaced_without_its_lost_key() {
+    let home = tempfile::tempdir().expect("a directory");
+    let directory = &home.path().join("certs");
+    certs(directory, CertCommand::CreateCa { days: 100 }).expect("created");
+    certs(directory, node(1, &[])).expect("created");
+    let signer = || Chain::read(&directory.join("node-1")).expect("readable").signer;
+    // The second key is lost in the middle of a rotation.
+    for older in [1, 2] {
+        std::fs::remove_file(directory.join("ca.key")).expect("removable");
+        let refused = certs(directory, node(2, &[])).expect_err("no key");
+        assert!(refused.message.contains("rotate --authority"), "{}", refused.message);
+        certs(directory, rotate_with(true, false)).expect("a new CA");
+        assert_eq!(signer(), Some(older));
+    }
+    certs(directory, rotate_with(false, false)).expect("reissued");
+    certs(directory, rotate_with(false, true)).expect("forgotten");
+    assert_eq!(signer(), Some(0));
+}
