@@ -3,7 +3,6 @@
 pub mod key;
 
 use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -123,8 +122,8 @@ pub enum BackupCommand {
             value_name = "TIME|latest|NAME"
         )]
         to: Option<String>,
-        /// Where to restore; needs room for the database [default: the system's temporary
-        /// directory].
+        /// Where to restore; needs room for the database. If the default is not writable, the data
+        /// directory is used [default: the system's temporary directory].
         #[arg(long, value_name = "DIR")]
         scratch_dir: Option<PathBuf>,
         #[command(flatten)]
@@ -312,9 +311,8 @@ async fn show_status(access: &Access) -> Result<(), Exit> {
 async fn run_verify(
     access: &Access,
     to: Option<String>,
-    scratch: Option<PathBuf>,
+    parent: Option<PathBuf>,
 ) -> Result<(), Exit> {
-    let parent = scratch.unwrap_or_else(std::env::temp_dir);
     let (archive, at, expected) = match access.open_directly().await? {
         Some(archive) => {
             let at = resolve(&archive, to.as_deref().unwrap_or("latest")).await?;
@@ -329,11 +327,8 @@ async fn run_verify(
         }
     };
     let is_encrypted = Summary::of(&archive).encrypted;
-    let scratch = tempfile::Builder::new()
-        .prefix("quorate-verify-")
-        .permissions(std::fs::Permissions::from_mode(0o700))
-        .tempdir_in(&parent)
-        .map_err(|error| Exit::new(Code::Usage, format!("--scratch-dir: {error}")))?;
+    let scratch =
+        crate::scratch::create("quorate-verify-", parent.as_deref(), access.node.data_dir())?;
     let (time, engine) = (archive.manifest().wall_time(at), open_engine(scratch.path())?);
     let verifying = blocking(move || {
         let (files, mut display) = (verify::check_objects(&archive)?, ProgressDisplay::default());

@@ -32,6 +32,7 @@ pub mod restore;
 pub mod rollout;
 pub mod safe_to_stop;
 mod salvage;
+mod scratch;
 pub mod status;
 pub mod support_bundle;
 pub mod token;

@@ -54,8 +54,8 @@ pub struct TableOptions {
     /// directory].
     #[arg(long, requires = "table")]
     password: Option<String>,
-    /// Where to put a temporary copy of the system tables [default: the system's temporary
-    /// directory].
+    /// Where to put a temporary copy of the system tables. If the default is not writable, the data
+    /// directory is used [default: the system's temporary directory].
     #[arg(long, requires = "table", value_name = "DIR")]
     scratch_dir: Option<PathBuf>,
 }
@@ -166,7 +166,9 @@ pub async fn run(name: &str, options: &RestoreOptions, table: &TableOptions) -> 
     let time = source.archive.manifest().wall_time(at);
 
     let mut interrupts = Interrupts::listen()?;
-    let mut clone = TemporaryClone::create(&source, at, table.scratch_dir.as_deref())?;
+    let parent = table.scratch_dir.as_deref();
+    let scratch = crate::scratch::create("quorate-restore-", parent, Some(&options.data_dir))?;
+    let mut clone = TemporaryClone::create(&source, at, scratch)?;
     let past = Database::new(interrupts.allow(clone.start()).await??, None, &database);
     let request = definition::Request {
         name,

@@ -1,10 +1,9 @@
 //! A clone of the archived database that exists only for one command. It consists of a private
 //! directory, a pin on the archive's files, and a node that only this command can log in to.
 
-use std::fs::{File, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs::File;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ use exit::{Code, Exit, from_io};
 use protocol::Timestamp;
 use tempfile::TempDir;
 
-use super::{Source, usage};
+use super::Source;
 use crate::local_node::{LocalNode, SqlTarget};
 use crate::restore::{open_engine, write_identity};
 use crate::status;
@@ -50,13 +49,8 @@ impl<'a> TemporaryClone<'a> {
     pub fn create(
         source: &'a Source,
         at: Timestamp,
-        parent: Option<&Path>,
+        scratch: TempDir,
     ) -> Result<TemporaryClone<'a>, Exit> {
-        let scratch = tempfile::Builder::new()
-            .prefix("quorate-restore-")
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir_in(parent.map_or_else(std::env::temp_dir, Path::to_owned))
-            .map_err(|error| usage(format!("--scratch-dir: {error}")))?;
         let (archive, pin) =
             (&source.archive, format!("restore-{:012x}", rand::random::<u64>() >> 16));
         let clone = TemporaryClone { archive, pin, node: None, scratch };
