@@ -34,6 +34,9 @@ pub struct Topology {
     /// that wrote that archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_from: Option<String>,
+    /// Whether the answering node has the role `reader`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reader: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

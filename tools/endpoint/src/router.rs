@@ -7,7 +7,7 @@
 //!
 //! | service | is routed to the usable nodes |
 //! | --- | --- |
-//! | writer | of the primary, unless one of them reports a switchover |
+//! | writer | of the primary, unless one of them reports a switchover; those with the role `reader` only if there are no others |
 //! | reader | with a reader address, or of a standby; if there are none, those of the primary |
 //! | tag | with that tag |
 //!
@@ -53,6 +53,7 @@ struct Report {
     role: ClusterRole,
     lag_seconds: Option<f64>,
     node: Node,
+    is_reader: bool,
     /// The HTTP addresses of all nodes that the reporting node knows.
     listed: Vec<String>,
 }
@@ -219,6 +220,7 @@ impl Router {
             role: cluster.role,
             lag_seconds: cluster.lag_seconds,
             node,
+            is_reader: topology.is_reader,
             listed: listed.filter(|one| !one.is_empty() && wildcard_port(one).is_none()).collect(),
         })
     }
@@ -251,7 +253,7 @@ impl Router {
         routes.backends.insert(Service::Reader, Vec::new());
         for (service, backends) in &mut routes.backends {
             let members = match service {
-                Service::Writer => self.nearest(&writers),
+                Service::Writer => without_readers(&self.nearest(&writers)),
                 Service::Reader => readers(&self.nearest(&usable)),
                 Service::Tag(tag) => {
                     self.nearest(&select(&usable, |report| report.node.tags.contains(tag)))
@@ -316,6 +318,12 @@ fn writers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {
     // Offer no writer if several clusters claim to be the primary. Two standbys that were promoted
     // independently can have the same epoch, and writes to either may be lost.
     if is_switching || clusters.len() > 1 { Vec::new() } else { writers }
+}
+
+/// Readers accept writes, but they are meant for other load, and an autoscaler stops them at any time.
+fn without_readers<'a>(writers: &[&'a Report]) -> Vec<&'a Report> {
+    let others = select(writers, |report| !report.is_reader);
+    if others.is_empty() { writers.to_vec() } else { others }
 }
 
 fn readers<'a>(usable: &[&'a Report]) -> Vec<&'a Report> {

@@ -124,6 +124,7 @@ impl Replication {
             node_id: self.config.identity.node_id,
             clusters,
             restored_from: self.config.restored_from.map(|cluster| cluster.to_string()),
+            is_reader: self.config.identity.role == membership::Role::Reader,
         }
     }
 

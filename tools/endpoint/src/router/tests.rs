@@ -155,6 +155,17 @@ fn router_skips_an_unreachable_node_before_closing_its_connections() {
 }
 
 #[test]
+fn writers_go_to_a_reader_only_if_no_other_node_is_usable() {
+    let mut fixture = Fixture::new(Preferences::default());
+    fixture.report("a", 1, Primary, 1);
+    let reader = Topology { is_reader: true, ..topology("a", Primary, 1, &[node("a", 2)]) };
+    fixture.answer("seed:3", &reader).unwrap();
+    assert_eq!(fixture.addresses(Service::Writer), "a1:1");
+    fixture.fail(Duration::ZERO, "a1:3");
+    assert_eq!(fixture.addresses(Service::Writer), "a2:1");
+}
+
+#[test]
 fn readers_are_filtered_by_region_and_lag() {
     let with = |region: &str, max_lag_seconds| {
         let max_lag = Some(Duration::from_secs(max_lag_seconds));
