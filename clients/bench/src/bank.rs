@@ -168,10 +168,18 @@ pub(crate) async fn ledger(client: &Client, run: u32) -> Result<Vec<Entry>, Benc
     }
 }
 
-/// Checks the ledger against the balances and outcomes, and returns the first few violations.
+/// The number of transfers of all runs.
+pub(crate) async fn ledger_length(client: &Client) -> Result<i64, BenchError> {
+    let row = client.query_one("select count(*) from bench_ledger", &[]).await;
+    row.and_then(|row| row.try_get(0)).map_err(while_doing("verifying"))
+}
+
+type Balances = [(i64, i64)];
+
+/// Checks the ledger against the outcomes, and against the balances at the start and the end if they are
+/// given. Returns the first few violations.
 pub(crate) fn check_ledger(
-    at_start: &[(i64, i64)],
-    at_end: &[(i64, i64)],
+    balances: Option<(&Balances, &Balances)>,
     entries: &[Entry],
     acknowledged: &HashSet<i64>,
     unknown: &HashSet<i64>,
@@ -193,6 +201,20 @@ pub(crate) fn check_ledger(
             present.len()
         ));
     }
+    if let Some((at_start, at_end)) = balances {
+        violations.extend(check_balances(at_start, at_end, entries));
+    }
+    violations.sort();
+    if violations.len() > VIOLATIONS_SHOWN {
+        let hidden = violations.len() - VIOLATIONS_SHOWN;
+        violations.truncate(VIOLATIONS_SHOWN);
+        violations.push(format!("and {hidden} more"));
+    }
+    violations
+}
+
+fn check_balances(at_start: &Balances, at_end: &Balances, entries: &[Entry]) -> Vec<String> {
+    let mut violations = Vec::new();
     let mut expected: std::collections::BTreeMap<i64, i64> = at_start.iter().copied().collect();
     for entry in entries {
         *expected.entry(entry.source).or_default() -= entry.amount;
@@ -210,12 +232,6 @@ pub(crate) fn check_ledger(
     }
     for account in found.keys().filter(|account| !expected.contains_key(account)) {
         violations.push(format!("unexpected account {account}"));
-    }
-    violations.sort();
-    if violations.len() > VIOLATIONS_SHOWN {
-        let hidden = violations.len() - VIOLATIONS_SHOWN;
-        violations.truncate(VIOLATIONS_SHOWN);
-        violations.push(format!("and {hidden} more"));
     }
     violations
 }
@@ -237,10 +253,10 @@ mod tests {
         let entries = [entry(1, 0, 1, 5), entry(2, 1, 2, 3)];
         let start = [(0, 10), (1, 10), (2, 10)];
         let end = [(0, 5), (1, 12), (2, 13)];
-        assert!(check_ledger(&start, &end, &entries, &ids(&[1, 2]), &ids(&[])).is_empty());
+        assert!(check_ledger(Some((&start, &end)), &entries, &ids(&[1, 2]), &ids(&[])).is_empty());
         // The transfers with ids 2 and 3 have unknown outcomes, so the check accepts that 2 is in
         // the ledger and 3 is not.
-        assert!(check_ledger(&start, &end, &entries, &ids(&[1]), &ids(&[2, 3])).is_empty());
+        assert!(check_ledger(Some((&start, &end)), &entries, &ids(&[1]), &ids(&[2, 3])).is_empty());
     }
 
     #[test]
@@ -249,7 +265,7 @@ mod tests {
         let end = [(0, 5), (1, 15)];
         let entries = [entry(1, 0, 1, 5)];
         let check = |end: &[(i64, i64)], entries: &[Entry], acknowledged: &[i64]| {
-            check_ledger(&start, end, entries, &ids(acknowledged), &ids(&[])).join("; ")
+            check_ledger(Some((&start, end)), entries, &ids(acknowledged), &ids(&[])).join("; ")
         };
         assert_eq!(check(&end, &entries, &[1]), "");
         assert!(check(&end, &entries, &[1, 2]).contains("2 was acknowledged"));

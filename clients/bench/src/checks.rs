@@ -57,7 +57,7 @@ pub(crate) struct Outcomes {
 struct Transactions {
     /// The number of transactions of each operation.
     counts: BTreeMap<&'static str, i64>,
-    /// The ids of the bank's transfers, which are kept only for `--verify`.
+    /// The ids of the bank's transfers, which are kept only if the run is verified.
     transfers: Vec<i64>,
 }
 
@@ -87,6 +87,8 @@ pub(crate) struct Checks {
     /// The number of the bank's accounts, and the sum of their balances.
     totals: Option<(i64, i64)>,
     balances: Vec<(i64, i64)>,
+    /// The length of the bank's ledger before `balances` was read.
+    transfers: i64,
 }
 
 impl Checks {
@@ -108,6 +110,7 @@ impl Checks {
             }
             checks.totals = Some(totals);
             if verify {
+                checks.transfers = bank::ledger_length(client).await?;
                 checks.balances = bank::balances(client).await?;
             }
         }
@@ -181,12 +184,15 @@ impl Checks {
                 // unknown outcome may still commit between two separate reads.
                 client.batch_execute(bank::BEGIN).await.map_err(verifying)?;
                 let entries = bank::ledger(client, run).await?;
+                // The transfers of a concurrent run move the balances too, so only the outcomes are checked then.
+                let added = bank::ledger_length(client).await? - self.transfers;
+                let is_alone = added <= entries.len() as i64;
                 let after = bank::balances(client).await?;
                 client.batch_execute("commit").await.map_err(verifying)?;
                 let [acknowledged, unknown] = [&outcomes.acknowledged, &outcomes.unknown]
                     .map(|set| set.transfers.iter().copied().collect::<HashSet<i64>>());
-                let found =
-                    bank::check_ledger(&self.balances, &after, &entries, &acknowledged, &unknown);
+                let balances = is_alone.then_some((&self.balances[..], &after[..]));
+                let found = bank::check_ledger(balances, &entries, &acknowledged, &unknown);
                 self.add(1, found);
             }
             Workload::Tpcb(_) if self.verify => self.add(1, crate::tpcb::verify(client).await?),

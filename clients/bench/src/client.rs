@@ -261,7 +261,7 @@ impl Client {
         let is_committed = *result == TransactionResult::Committed;
         run.committed.fetch_add(u64::from(is_committed), Ordering::Relaxed);
         run.conflicts.fetch_add(conflicts.len() as u64, Ordering::Relaxed);
-        lock(&run.outcomes).add(plan, result, run.options.verify);
+        lock(&run.outcomes).add(plan, result, run.options.verifies());
         let mut record = lock(&self.shared.record);
         // The end decides, so that a stall or a backlog that began in the warm-up is measured.
         if now >= run.measure_from {

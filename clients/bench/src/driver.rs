@@ -38,7 +38,7 @@ pub(crate) async fn drive(
         try_join_all(connecting).await?.into_iter().unzip();
     let first = &connections[0][0].session.client;
     let workload = workload.with_loaded_scale(first).await?;
-    let mut checks = Checks::before(first, &workload, options.verify).await?;
+    let mut checks = Checks::before(first, &workload, options.verifies()).await?;
 
     let start = Instant::now();
     let run = Arc::new(Run {
@@ -155,7 +155,7 @@ async fn run_site(
         seed: run.seed,
         new_orders_per_minute: matches!(run.workload, Workload::Tpcc(_))
             .then(|| new_orders as f64 * 60.0 / measured.as_secs_f64()),
-        verified: options.verify,
+        verified: options.verifies(),
         ..Report::of_record(record, measured)
     })
 }

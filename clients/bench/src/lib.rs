@@ -99,6 +99,11 @@ fn write_file(path: &std::path::Path, text: &str) -> Result<(), BenchError> {
 pub async fn execute(options: &BenchOptions) -> Result<Option<ActionReport>, BenchError> {
     options.validate()?;
     let sites = Sites::find(options).await?;
+    if let Some(warning) = sites.warning(options) {
+        use std::io::Write;
+        writeln!(std::io::stderr(), "quorate bench: warning: {warning}")
+            .map_err(BenchError::Output)?;
+    }
     let workload = Workload::from_options(options, sites.count());
     match options.action {
         Action::Init => {

@@ -69,7 +69,7 @@ const EXAMPLES: &str = "\
 Examples:
   Fill the tables, then run for a minute with 32 clients:
     quorate bench bank init --accounts 10000
-    quorate bench bank --clients 32 --duration 60s --verify
+    quorate bench bank --clients 32 --duration 60s
 
   Half reads, half writes on a hot key set, at a fixed rate:
     quorate bench kv --init --read-percent 50 --distribution zipf --rate 2000
@@ -218,9 +218,13 @@ pub struct BenchOptions {
 
     /// Verify after the run. bank: the ledger has every acknowledged transfer and no failed one,
     /// and matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
-    /// 3.3.2.12, also before the run. counter, multi-region, app and queue always verify
+    /// 3.3.2.12, also before the run. This is the default for bank; counter, multi-region, app and
+    /// queue always verify
     #[arg(long, visible_alias = "check", help_heading = "Report")]
     pub verify: bool,
+    /// bank: check only the total. Verifying keeps every balance and transfer in memory
+    #[arg(long, conflicts_with = "verify", help_heading = "Report")]
+    pub no_verify: bool,
     /// Write an HTML report, with percentiles, and throughput and latency over time
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub report: Option<PathBuf>,
@@ -255,6 +259,10 @@ impl BenchOptions {
     }
 
     /// Whether the clients and the figures are divided by region.
+    pub(crate) fn verifies(&self) -> bool {
+        self.verify || self.workload == WorkloadName::Bank && !self.no_verify
+    }
+
     pub(crate) fn is_regional(&self) -> bool {
         self.workload == WorkloadName::MultiRegion || self.url.len() > 1 || !self.regions.is_empty()
     }
@@ -471,6 +479,8 @@ mod tests {
             assert!(matches!(options.validate(), Err(BenchError::Options(_))), "{words}");
         }
         assert!(parse("bank --verify --rate 100/s").expect("parses").validate().is_ok());
+        let verifies = |words| parse(words).expect("parses").verifies();
+        assert_eq!(["bank", "bank --no-verify", "tpcb"].map(verifies), [true, false, false]);
         let tpcc = parse("tpcc --warehouses 10 --clients 16 --seconds 120 --load --check --json");
         let tpcc = tpcc.expect("parses");
         assert!(tpcc.validate().is_ok() && tpcc.init && tpcc.verify);

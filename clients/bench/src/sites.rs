@@ -16,6 +16,8 @@ use crate::options::{ALL_REGIONS, Action, BenchOptions, WorkloadName};
 
 pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 const CONNECT_TRIES: usize = 50;
+/// How often the nodes are listed while a region has no ready one.
+const READY_TRIES: usize = 15;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
@@ -61,7 +63,7 @@ impl Sites {
         let all = if options.url.len() > 1 {
             of_urls(options).await?
         } else if options.is_regional() {
-            of_nodes(&given, &session.address, &sql_nodes(&session.client).await?)
+            of_nodes(&given, &session.address, &settled_nodes(&session.client).await?)
         } else {
             vec![given]
         };
@@ -87,6 +89,19 @@ impl Sites {
             return Err(BenchError::Options(why_skipped(&skipped)));
         }
         Ok(Sites { active, regions, skipped, is_quorate })
+    }
+
+    /// Says why fewer regions are measured than the user may expect.
+    pub(crate) fn warning(&self, options: &BenchOptions) -> Option<String> {
+        match &self.regions[..] {
+            _ if !self.skipped.is_empty() => {
+                Some(format!("not measured: {}", why_skipped(&self.skipped)))
+            }
+            [only] if options.regions == [ALL_REGIONS] => Some(format!(
+                "only {only} is measured: no node of another region has joined to serve SQL"
+            )),
+            _ => None,
+        }
     }
 
     /// The number of sites, including those without clients.
@@ -210,6 +225,20 @@ struct SqlNode {
     is_self: bool,
     /// The id that a primary shares with its standbys.
     global_id: String,
+}
+
+/// Lists the nodes. It waits briefly for a region without a ready node, because a server learns only from a
+/// peer's next report that the peer has started.
+async fn settled_nodes(client: &Client) -> Result<Vec<SqlNode>, BenchError> {
+    for _ in 1..READY_TRIES {
+        let nodes = sql_nodes(client).await?;
+        let is_ready = |region| nodes.iter().any(|node| node.region == region && node.is_ready);
+        if nodes.iter().all(|node| is_ready(node.region.as_str())) {
+            return Ok(nodes);
+        }
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+    }
+    sql_nodes(client).await
 }
 
 /// The nodes that serve SQL in the server's own cluster, without those of its standbys.

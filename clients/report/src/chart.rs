@@ -18,6 +18,11 @@ pub(crate) const COLOURS: usize = 12;
 /// longer, as long as `MIN_POINTS` of them remain.
 const MIN_COMMITS_PER_POINT: u64 = 20;
 const MIN_POINTS: usize = 30;
+/// The names of faults take up to this many rows above a chart. `style.css` has the room for each number.
+const LABEL_ROWS: usize = 3;
+const LABEL_PIXELS: usize = 16;
+/// The least width of a fault's name.
+const LABEL_PERCENT: f64 = 18.0;
 
 /// Maps values to percentages of an axis.
 pub(crate) enum Scale {
@@ -212,6 +217,12 @@ fn time_unit(seconds: f64) -> (&'static str, f64) {
     }
 }
 
+struct FaultLabel {
+    index: usize,
+    x: f64,
+    row: usize,
+}
+
 /// A horizontal axis from zero to `end`.
 struct Axis<'a> {
     end: f64,
@@ -239,7 +250,11 @@ impl Axis<'_> {
             let (colour, name) = (line.colour, label(line.name));
             write!(out, "<span class=\"key c{colour}\">{name}</span>")?;
         }
-        writeln!(out, "</figcaption><div class=plot><svg role=img aria-label=\"{title}\">")?;
+        let rows = self.fault_labels().iter().map(|label| label.row + 1).max().unwrap_or(1);
+        writeln!(
+            out,
+            "</figcaption><div class=\"plot rows-{rows}\"><svg role=img aria-label=\"{title}\">"
+        )?;
         self.grid(out, scale)?;
         self.shade_faults(out)?;
         out.push_str("<svg viewBox=\"0 0 100 100\" preserveAspectRatio=none>");
@@ -277,18 +292,38 @@ impl Axis<'_> {
         Ok(())
     }
 
+    /// Gives each fault the lowest row that has room for its name. Long faults choose first, and one that
+    /// finds no room is named only in the table.
+    fn fault_labels(&self) -> Vec<FaultLabel> {
+        let mut faults: Vec<_> = self.faults.iter().take(MAX_ROWS).enumerate().collect();
+        faults.sort_by_key(|(_, fault)| std::cmp::Reverse(fault.to.saturating_sub(fault.from)));
+        let mut labels: Vec<FaultLabel> = Vec::new();
+        for (index, fault) in faults {
+            let x = self.percent(fault.from.as_secs_f64()).min(100.0 - LABEL_PERCENT);
+            let is_free = |row: &usize| {
+                labels.iter().all(|other| other.row != *row || (other.x - x).abs() >= LABEL_PERCENT)
+            };
+            let row = (0..LABEL_ROWS).find(is_free);
+            labels.extend(row.map(|row| FaultLabel { index, x, row }));
+        }
+        labels
+    }
+
     fn shade_faults(&self, out: &mut String) -> fmt::Result {
-        let start = |fault: &Fault| self.percent(fault.from.as_secs_f64());
-        let shown = || self.faults.iter().take(MAX_ROWS);
-        for (fault, ordinal) in shown().zip(1..) {
-            let (x, name) = (start(fault), Escaped(&fault.name, 80));
+        for (fault, ordinal) in self.faults.iter().take(MAX_ROWS).zip(1..) {
+            let (x, name) = (self.percent(fault.from.as_secs_f64()), Escaped(&fault.name, 80));
             let width = (self.percent(fault.to.as_secs_f64()) - x).max(0.2);
             write!(out, "<rect class=fault x={x:.1}% width={width:.1}% height=100%>")?;
             write!(out, "<title>{ordinal}. {name}</title></rect>")?;
-            // The label is clipped where the next fault begins.
-            let next = shown().skip(ordinal).map(start).filter(|other| *other >= x);
-            let room = next.fold(100.0, f64::min) - x;
-            write!(out, "<foreignObject x={x:.1}% y=-18 width={room:.1}% height=18>")?;
+        }
+        let labels = self.fault_labels();
+        for &FaultLabel { index, x, row } in &labels {
+            // The label is clipped where the next one in its row begins.
+            let later = labels.iter().filter(|other| other.row == row && other.x > x);
+            let room = later.map(|other| other.x).fold(100.0, f64::min) - x;
+            let (y, ordinal) = (LABEL_PIXELS * (row + 1), index + 1);
+            let name = Escaped(&self.faults[index].name, 80);
+            write!(out, "<foreignObject x={x:.1}% y=-{y} width={room:.1}% height={LABEL_PIXELS}>")?;
             writeln!(out, "<div class=fault-name>{ordinal}. {name}</div></foreignObject>")?;
         }
         Ok(())

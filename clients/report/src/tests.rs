@@ -101,6 +101,19 @@ fn report_shades_a_fault_and_interrupts_the_latency_line_during_an_outage() {
 }
 
 #[test]
+fn faults_that_begin_together_are_named_in_separate_rows_and_the_longest_first() {
+    let fault =
+        |name: &str, from, to| Fault { name: name.to_owned(), from: millis(from), to: millis(to) };
+    let mut faults = vec![fault("leader", 510, 510); 4];
+    faults.push(fault("outage", 500, 1_000));
+    let series = vec![(String::new(), Timeline::default())];
+    let page = page_of(vec![Block::Timelines { series, faults }]);
+    let chart = page.split("</figure>").next().expect("a chart");
+    assert!(chart.contains("x=50.0% y=-16 width=50.0% height=16><div class=fault-name>5. outage"));
+    assert_eq!(["y=-16 ", "y=-32 ", "y=-48 "].map(|row| chart.matches(row).count()), [1; 3]);
+}
+
+#[test]
 fn timeline_of_a_long_run_is_bounded_and_keeps_its_percentiles() {
     let timeline = steady(10_000, 60_000);
     assert!(timeline.intervals.len() <= 160);
