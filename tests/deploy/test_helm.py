@@ -3,6 +3,7 @@
 import base64
 import re
 import shutil
+import subprocess
 from typing import Any
 
 import kubernetes_validate
@@ -32,6 +33,8 @@ EVERYTHING = [
     "extraVolumeMounts[0].name=exports,extraVolumeMounts[0].mountPath=/run/exports",
     "security.extraHosts={db.example.com}",
 ]
+RESTORE = ["restore.archive=/run/exports/archive"]
+STANDBY = ["standbyOf={db-quorate-0.eu.example.com}", "security.existingSecret=db-quorate"]
 
 Manifest = dict[str, Any]
 
@@ -42,15 +45,16 @@ def helm(*arguments: str, values: list[str]) -> str:
     return run("helm", *arguments, CHART, "--namespace", NAMESPACE, *settings, env={"KUBECONFIG": "/run/none"})
 
 
-def render(values: list[str]) -> dict[tuple[str, str], Manifest]:
-    manifests = yaml.safe_load_all(helm("template", "db", values=values))
+def render(values: list[str], release: str = "db") -> dict[tuple[str, str], Manifest]:
+    manifests = yaml.safe_load_all(helm("template", release, values=values))
     return {(one["kind"], one["metadata"]["name"]): one for one in manifests if one}
 
 
 class Manifests(Case):
     def test_lint_and_kubernetes_schemas(self) -> None:
         fixed_readers = ["readers.enabled=true", "readers.autoscaling.enabled=false", "security.existingSecret=own"]
-        for values in [[], EVERYTHING, fixed_readers]:
+        recovery = [*EVERYTHING, *RESTORE, *STANDBY, "restore.keyFile=/key", "external.domain=example.com"]
+        for values in [[], EVERYTHING, fixed_readers, recovery]:
             helm("lint", "--strict", values=values)
             for manifest in render(values).values():
                 for version in KUBERNETES_VERSIONS:
@@ -62,12 +66,15 @@ class Manifests(Case):
             ("readers.enabled=true,readers.autoscaling.minReplicas=9,readers.autoscaling.maxReplicas=2", "greater"),
             ("readers.enabled=true,readers.resources.requests=null", "requests.cpu"),
             ("serviceAccount.annotations.role=backup", "serviceAccount.create"),
+            ("standbyOf={primary}", "existingSecret"),
             ("replica=5", "replica"),
             ("config.insecure=true", "insecure"),
             ("image.repository=", "set image.repository"),
         ]:
             with self.assertRaisesRegex(AssertionError, f"(?s)exited with 1.*{message}"):
                 render([values])
+        with self.assertRaisesRegex(AssertionError, "only to a new release"):
+            helm("template", "db", "--is-upgrade", values=RESTORE)
 
     def test_selectors_match_the_intended_pods(self) -> None:
         manifests = render(EVERYTHING)
@@ -102,6 +109,7 @@ class Manifests(Case):
             self.assertEqual(binary, f"{patches}/quorate-{container['image'].split(':')[1]}")
         self.assertEqual(pods(["serviceAccount.name=own"])[0]["serviceAccountName"], "own")
         newer = ["serviceAccount", "extraVolumes", "quorumWaitSeconds", "updateStrategy", "patches"]
+        newer += ["restore", "standbyOf", "external"]
         (upgraded,) = pods([f"{name}=null" for name in newer])
         self.assertNotIn("serviceAccountName", upgraded)
         self.assertEqual(upgraded["terminationGracePeriodSeconds"], 3720)
@@ -126,8 +134,8 @@ class RenderedCluster(ContainerCase):
         if "secret" in volume:
             encoded = self.manifests["Secret", volume["secret"]["secretName"]]["data"]
             files = {name: base64.b64decode(value).decode() for name, value in encoded.items()}
-        source = self.scratch / pod / mount["name"]
-        source.mkdir(parents=True)
+        source = self.scratch / ("shared" if mount["name"] == "exports" else pod) / mount["name"]
+        source.mkdir(parents=True, exist_ok=True)
         for name, text in files.items():
             (source / name).write_text(text)
         return Mount(source, mount["mountPath"], mount.get("readOnly", False))
@@ -148,6 +156,7 @@ class RenderedCluster(ContainerCase):
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
         address = self.address_of(name)
         self.add_host(f"{name}.{owner['serviceName']}.{NAMESPACE}.svc.cluster.local", address)
+        self.add_host(variables["QUORATE_ADVERTISE_HOST"], address)
         mounts = [self.mount(name, spec, mount) for mount in container["volumeMounts"]]
         return self.start(Container(name, address, container["command"] + container["args"], variables, mounts))
 
@@ -164,6 +173,9 @@ class RenderedCluster(ContainerCase):
         self.add_host(host, pod.address)
         port = self.port(pod, self.manifests["Service", service]["spec"]["ports"][0]["targetPort"])
         return self.psql(host, port, self.scratch / pod.name / "secrets", sql)
+
+    def pre_stop(self, pod: Container) -> subprocess.Popen[bytes]:
+        return self.spawn("hook", *pod.enter(self.specs[pod.name]["lifecycle"]["preStop"]["exec"]["command"]))
 
     def lose_volume(self, pod: Container) -> None:
         pod.kill()
@@ -203,12 +215,51 @@ class RenderedCluster(ContainerCase):
         wait_for("the loss to show", lambda: {2, 3} & set(third.unreachable()))
         with self.assertRaisesRegex(AssertionError, "(?s)exited with 4.*would lose its quorum"):
             third.execute("quorate", "node", "safe-to-stop")
-        hook = self.spawn("hook", *third.enter(self.specs[third.name]["lifecycle"]["preStop"]["exec"]["command"]))
+        hook = self.pre_stop(third)
         self.wait_for_probes(self.start(second))
         self.assertEqual(hook.wait(120), 0)
         wait_for("the return to show", lambda: not {2, 3, 6} & set(third.unreachable()))
         third.execute("quorate", "node", "safe-to-stop")
         self.assertEqual(self.through_service("db-quorate", second, "update t set n = 8 returning n"), "8")
+
+        # All pods are deleted, and one has gone. The others do not wait for it.
+        self.assertEqual(first.stop(), 0)
+        hooks = [self.pre_stop(second), self.pre_stop(third)]
+        self.assertEqual([hook.wait(120) for hook in hooks], [0, 0])
+        for node in [second, third]:
+            node.kill()
+        self.restore_and_follow()
+
+    def install(self, release: str, values: list[str]) -> list[Container]:
+        """Starts the two full nodes of another release."""
+        self.manifests |= render([*EVERYTHING, "replicas=2", *values], release)
+        nodes = [self.pod(f"{release}-quorate", n, "ab"[n]) for n in range(2)]
+        for node in nodes:
+            self.wait_for_probes(node)
+        return nodes
+
+    def restore_and_follow(self) -> None:
+        source, _ = self.install("old", ["config.archive=/run/exports/archive"])
+        self.through_service("old-quorate", source, "create table t as select 9 as n")
+        source.execute("quorate", "backup", "create", "kept")
+        # The root file system, and so the temporary directory, is read-only.
+        source.execute("env", "TMPDIR=/usr", "quorate", "backup", "verify")
+
+        restoring = render([*EVERYTHING, *RESTORE, "restore.to=kept"], "new")
+        self.assertEqual(restoring["StatefulSet", "new-quorate"]["spec"]["replicas"], 0)
+        self.assertIn(("PersistentVolumeClaim", "data-new-quorate-0"), restoring)
+        spec = restoring["Job", "new-quorate-restore"]["spec"]["template"]["spec"]
+        (job,) = spec["containers"]
+        mounts = [self.mount("new-quorate-0", spec, mount) for mount in job["volumeMounts"]]
+        variables = {one["name"]: one["value"] for one in job["env"]}
+        Container("job", self.address_of("job"), [], variables, mounts).execute(*job["command"], *job["args"])
+        _, restored = self.install("new", ["external.domain=eu.example.com"])
+        self.assertEqual(self.through_service("new-quorate", restored, "table t"), "9")
+
+        follows = ["standbyOf={new-quorate-0.eu.example.com}", "security.existingSecret=new-quorate"]
+        _, standby = self.install("far", [*follows, "external.domain=us.example.com"])
+        self.assertEqual(self.through_service("far-quorate", standby, "select n, pg_is_in_recovery() from t"), "9|t")
+        self.assertEqual(standby.status()["nodes"][0]["node_addr"], "far-quorate-0.us.example.com:7432")
 
 
 if __name__ == "__main__":

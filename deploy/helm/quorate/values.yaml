@@ -45,6 +45,28 @@ serviceAccount:
   annotations: {}
   #  eks.amazonaws.com/role-arn: arn:aws:iam::111122223333:role/quorate-backup
 
+# Restores a whole cluster into a new release. No node runs until you upgrade the release with an empty `archive`.
+restore:
+  # A directory in `extraVolumeMounts`, or s3://BUCKET/PREFIX.
+  archive: ""
+  # A time, latest, or the name of a snapshot.
+  to: latest
+  # The key of an encrypted archive, as a path in `extraVolumeMounts`.
+  keyFile: ""
+
+# Makes a new release a standby of the cluster with these node addresses. Needs that cluster's Secret as `security.existingSecret`.
+standbyOf: []
+
+# Names for the full nodes that work outside this Kubernetes cluster, as a standby elsewhere and its primary both need.
+external:
+  # Each full node advertises POD.DOMAIN, which must also resolve inside this Kubernetes cluster.
+  domain: ""
+  # The type of a Service for each pod, with an annotation for ExternalDNS. Empty for none, if the names lead to the pods already.
+  serviceType: LoadBalancer
+  annotations: {}
+  # Also publish the HTTP port, for `quorate endpoint`. Its status pages need no login.
+  http: false
+
 # How long a deleted full node keeps voting while the quorum needs it; 0 does not wait.
 quorumWaitSeconds: 3600
 # RollingUpdate, or OnDelete to restart the full nodes yourself.

@@ -24,6 +24,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $account.name | default (ternary (include "quorate.name" .) "" (not (empty $account.create))) -}}
 {{- end }}
 
+{{/* Not empty while the release only restores. */}}
+{{- define "quorate.isRestoring" -}}
+{{- dig "restore" "archive" "" .Values.AsMap -}}
+{{- end }}
+
 {{/* The DNS domain of the pods. */}}
 {{- define "quorate.domain" -}}
 {{ include "quorate.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
@@ -44,7 +49,24 @@ join = {{ toJson $join }}
 cert-hosts = {{ toJson $hosts }}
 ca-dir = "/run/quorate/secrets"
 admin-password-file = "/run/quorate/secrets/admin-password"
+{{- with .Values.standbyOf }}
+{{- if not $.Values.security.existingSecret }}
+{{- fail "standbyOf needs security.existingSecret, with the CA and the password of the primary" }}
+{{- end }}
+standby-of = {{ toJson . }}
+{{- end }}
 {{- range $key, $value := .Values.config }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
+{{- end }}
+
+{{/* The volume claim of a full node. */}}
+{{- define "quorate.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .Values.storage.className }}
+storageClassName: {{ . | quote }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .Values.storage.size }}
 {{- end }}

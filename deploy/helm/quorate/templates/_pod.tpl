@@ -1,3 +1,34 @@
+{{/* What the pods of nodes and of a restore have in common. */}}
+{{- define "quorate.podSettings" -}}
+{{- $root := . }}
+{{- $values := .Values }}
+{{- with include "quorate.serviceAccountName" $root }}
+serviceAccountName: {{ . | quote }}
+{{- end }}
+automountServiceAccountToken: false
+# A Service named quorate would set QUORATE_PORT, which the SQL shell reads.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with $values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- with $values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with $values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
 {{/* The pod template of full nodes and of readers. Takes (dict "root" $ "component" "node" or "reader"). */}}
 {{- define "quorate.pod" -}}
 {{- $root := .root }}
@@ -6,6 +37,7 @@
 {{- $isReader := eq $component "reader" }}
 {{- /* `helm upgrade --reuse-values` from an older chart has none of the newer values. */}}
 {{- $patches := ($values.patches | default dict).claim }}
+{{- $domain := ternary "" (dig "external" "domain" "" $values.AsMap) $isReader }}
 {{- $tag := $values.image.tag | default $root.Chart.AppVersion }}
 {{- $quorumWait := ternary 0 (int (dig "quorumWaitSeconds" 3600 $values.AsMap)) $isReader -}}
 metadata:
@@ -16,33 +48,9 @@ metadata:
     {{- $own := dict "prometheus.io/scrape" "true" "prometheus.io/port" "8432" "checksum/config" (include "quorate.config" $root | sha256sum) }}
     {{- merge (deepCopy $values.podAnnotations) $own | toYaml | nindent 4 }}
 spec:
-  {{- with include "quorate.serviceAccountName" $root }}
-  serviceAccountName: {{ . | quote }}
-  {{- end }}
-  automountServiceAccountToken: false
-  # A Service named quorate would set QUORATE_PORT, which the SQL shell reads.
-  enableServiceLinks: false
+  {{- include "quorate.podSettings" $root | trim | nindent 2 }}
   # After preStop's wait: 5 s for endpoints to update, 60 s for open transactions, and time to hand over leadership or leave.
   terminationGracePeriodSeconds: {{ add 120 $quorumWait }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: {type: RuntimeDefault}
-  {{- with $values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- range . }}
-    - name: {{ . | quote }}
-    {{- end }}
-  {{- end }}
-  {{- with $values.nodeSelector }}
-  nodeSelector: {{ toJson . }}
-  {{- end }}
-  {{- with $values.tolerations }}
-  tolerations: {{ toJson . }}
-  {{- end }}
   topologySpreadConstraints:
     {{- range $key, $rule := dict "topology.kubernetes.io/zone" $values.spread.zones "kubernetes.io/hostname" $values.spread.hosts }}
     - topologyKey: {{ $key }}
@@ -74,7 +82,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
         - name: ZONE
           valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-        - {name: QUORATE_ADVERTISE_HOST, value: "$(POD_NAME).{{ include "quorate.domain" $root }}"}
+        - {name: QUORATE_ADVERTISE_HOST, value: "$(POD_NAME).{{ $domain | default (include "quorate.domain" $root) }}"}
         - {name: QUORATE_CONFIG, value: /run/quorate/config/quorate.toml}
         - {name: QUORATE_DATA_DIR, value: /var/lib/quorate/data}
         - {name: QUORATE_SQL_ADDR, value: "0.0.0.0:5432"}
@@ -112,7 +120,8 @@ spec:
         preStop:
           {{- if $quorumWait }}
           # A rolling update deletes this pod even while another one is down; disruption budgets cover only evictions.
-          exec: {command: [sh, -c, "sleep 5; quorate node safe-to-stop --wait {{ $quorumWait }}s || true"]}
+          # The wait ends if all pods are being deleted. That is set by a variable, which an older image ignores.
+          exec: {command: [sh, -c, "sleep 5; QUORATE_ALLOW_SHUTDOWN=true quorate node safe-to-stop --wait {{ $quorumWait }}s || true"]}
           {{- else }}
           exec: {command: [sleep, "5"]}
           {{- end }}

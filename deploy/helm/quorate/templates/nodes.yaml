@@ -7,7 +7,7 @@ metadata:
     {{- include "quorate.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
-  replicas: {{ .Values.replicas }}
+  replicas: {{ if include "quorate.isRestoring" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   # No node is ready before a quorum runs.
   podManagementPolicy: Parallel
   updateStrategy: {type: {{ .Values.updateStrategy | default "RollingUpdate" }}}
@@ -22,13 +22,7 @@ spec:
     - metadata:
         name: data
       spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.storage.size }}
+        {{- include "quorate.claim" . | nindent 8 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,4 +1,4 @@
-{{- if .Values.readers.enabled }}
+{{- if and .Values.readers.enabled (not (include "quorate.isRestoring" .)) }}
 {{- $name := include "quorate.name" . }}
 {{- $scaling := .Values.readers.autoscaling -}}
 # A StatefulSet for its stable names: a reader decommissions a killed predecessor that had its address.
