@@ -6,6 +6,7 @@ mod compatibility_tests;
 pub mod config;
 mod endpoint;
 mod file_commands;
+mod help;
 mod import;
 mod manual;
 mod start_options;
@@ -62,8 +63,9 @@ enum Command {
     SupportBundle(admin::support_bundle::SupportBundleOptions),
     /// Print the connection URL of the local node.
     Url(UrlOptions),
-    /// Initialize a new cluster. Also works while a node started with --join is waiting on the
-    /// directory.
+    /// Initialize a new cluster, as `start --init` does. Also works while a node started with --join is
+    /// waiting on the directory. The node's options take precedence.
+    #[command(hide = true)]
     Init(InitOptions),
     /// List, drain and decommission nodes.
     #[command(subcommand)]
@@ -83,6 +85,7 @@ enum Command {
     /// Move a running PostgreSQL database into the cluster: copy it, follow it, and cut over.
     Import(Box<import::ImportCommand>),
     /// Switch a running node's query processors to another binary without disconnecting clients.
+    #[command(hide = true)]
     Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
     Endpoint(Box<endpoint::EndpointOptions>),
@@ -381,7 +384,14 @@ async fn init(options: &InitOptions) -> Result<(), Exit> {
     };
     let identity = data_directory::initialize(&options.data_dir, &config)?;
     data_directory::wait_until_init_is_confirmed(&options.data_dir, &identity).await?;
-    println!("cluster {}, node {}", identity.cluster_id, identity.node_id);
+    let created = data_directory::identity(&options.data_dir).unwrap_or(identity);
+    if config.adjudicators.is_some_and(|asked| asked != created.adjudicators)
+        || !config.home_regions.is_empty() && config.home_regions != created.home_regions
+        || options.insecure && created.secure
+    {
+        eprintln!("quorate init: warning: the node was started with other options, which apply");
+    }
+    println!("cluster {}, node {}", created.cluster_id, created.node_id);
     Ok(())
 }
 

@@ -16,8 +16,21 @@ const OPTIONS_INTRODUCTION: &str = "\
 
 A flag overrides its variable, which overrides the
 [configuration file](../operating/node.md#configuration). That page also gives the syntax of values.
-`--cache`, `--row-cache` and `--transaction-memory` are reduced if they do not fit `--max-memory`,
+The caches and `--transaction-memory` are reduced if they do not fit `--max-memory`,
 whose default is raised on small machines; see [sizing](../operating/sizing.md#memory).
+";
+
+const OLDER_FORMS: &str = "
+## Older forms
+
+These still work, but `--help-all` does not list them.
+
+| older form | use instead | difference |
+| --- | --- | --- |
+| `quorate init` | `--init` | takes an address at which nothing listens for a new node, so it cannot see a cluster whose nodes are all stopped |
+| `quorate upgrade --binary FILE` | `--qp-binary` | recycles at once; applies until the node stops or `--qp-binary` changes |
+| `--row-cache` | `--cache` | sets the base of 256 MiB to which `--cache` is added |
+| `--lock-lease`, `--advisory-lock-lease`, `--ddl-lease`, `--large-commit-lease` | `--lease` | each overrides `--lease` for one kind |
 ";
 
 const METRICS_INTRODUCTION: &str = "\
@@ -78,7 +91,7 @@ fn options_page_is_up_to_date() {
         page += &format!("\n## {heading}\n\n| option | variable | default | meaning |\n");
         page += &format!("| --- | --- | --- | --- |\n{rows}");
     }
-    check_page("options.md", &page);
+    check_page("options.md", &(page + OLDER_FORMS));
 }
 
 #[test]

@@ -29,19 +29,13 @@ def report(line: str) -> None:
 
 class Hosts(HostCase):
     def set_up_cluster(self) -> None:
-        create, start, init = manual("operating/cluster.md", "One command line for all nodes")
+        create, start = manual("operating/cluster.md", "One command line for all nodes")
         *self.nodes, self.client = self.hosts(*NODES, ENDPOINT)
         self.client.shell(create)
         self.secrets = MEMORY / ENDPOINT / "quorate-certs"
         for node in self.nodes:
             shutil.copytree(self.secrets, MEMORY / node.name / "quorate-certs")
             self.launch(node, f"{start} --cert-lifetime {CERTIFICATE_LIFETIME}")
-        for node in self.nodes:
-            log = self.scratch / f"{node.name}.log"
-            wait_for(f"{node.name} to wait", lambda log=log: "not joined yet" in log.read_text())
-        # An impatient operator runs it everywhere at once.
-        inits = [self.spawn("init", *node.enter(["sh", "-c", init])) for node in self.nodes]
-        self.assertEqual(sorted(one.wait() for one in inits), [0, 6, 6])
         for node in self.nodes:
             node.wait_for_probe()
         wait_for("three voters", lambda: all(node.voters() == [1, 2, 3] for node in self.nodes))

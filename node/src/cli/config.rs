@@ -21,7 +21,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 use exit::{Code, Exit};
 
 use self::file::{ConfigFile, Setting};
-use super::CommandLine;
+use super::{CommandLine, help};
 use crate::support::redaction;
 
 const CONFIG: &str = "config";
@@ -38,9 +38,9 @@ pub fn command() -> Command {
         .help_heading(None::<&str>)
         .help("Check the configuration, print it with the source of each value, and exit");
     let command = super::file_commands::mark(CommandLine::command());
-    extend(
-        command.mut_subcommands(|one| if one.get_name() == START { one.arg(&print) } else { one }),
-    )
+    extend(command.mut_subcommands(|one| {
+        if one.get_name() == START { help::split(one.arg(&print)) } else { one }
+    }))
 }
 
 /// Adds `--config` to each command that has options with environment variables, and lets Boolean
@@ -145,7 +145,7 @@ fn settings_from_file(root: &Command, arguments: &[OsString]) -> Result<Vec<Sett
 /// The options that a file may set, with their names.
 fn options(command: &Command) -> impl Iterator<Item = (&str, &Arg)> {
     let named = command.get_arguments().filter_map(|option| Some((option.get_long()?, option)));
-    named.filter(|(name, _)| ![CONFIG, PRINT_CONFIG].contains(name))
+    named.filter(|(name, _)| ![CONFIG, PRINT_CONFIG, help::HELP, help::HELP_ALL].contains(name))
 }
 
 fn option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {

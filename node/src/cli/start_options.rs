@@ -69,8 +69,8 @@ pub struct StartOptions {
         help_heading = "Cluster"
     )]
     pub join: Vec<String>,
-    /// Create the cluster once every --join address has answered that it belongs to no cluster. Set
-    /// this option on one node; it can stay set.
+    /// Create the cluster once every --join address has answered that it belongs to no cluster. Any
+    /// number of nodes may have this option, and it can stay set.
     #[arg(long, env = "QUORATE_INIT", help_heading = "Cluster")]
     pub init: bool,
     /// Leave the cluster when stopped, and join as a new node at the next start. For readers and
@@ -248,11 +248,11 @@ pub struct StartOptions {
     /// limit [default: 60% of RAM or of the container's limit].
     #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_memory: Option<u64>,
-    /// Size of the cache for storage's pages and files.
+    /// Memory for storage's pages and files, in addition to a base of 256MiB.
     #[arg(long, env = "QUORATE_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub cache: u64,
-    /// Further memory for cached pages, in addition to --cache.
-    #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    /// The base to which --cache is added.
+    #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", hide = true)]
     pub row_cache: u64,
     /// Pause between the background passes that verify the storage files and compare the replicas;
     /// at least 1s, or "never".

@@ -121,7 +121,7 @@ impl Server {
         });
         let server = Server {
             checks: CheckService::new(status.clone(), role),
-            locks: lock_service::start(&member, &rpc, options.transactions.lock_lease),
+            locks: lock_service::start(&member, &rpc, options.transactions.lock_lease()),
             options,
             description,
             directory,

@@ -63,6 +63,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("disk-reserve", Class::Tuning),
     ("divide", Class::Tuning),
     ("large-commit-lease", Class::Tuning),
+    ("lease", Class::Tuning),
     ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),
     ("max-clock-offset", Class::Tuning),

@@ -134,3 +134,16 @@ fn config_file_names_standard_error_and_lists_audit_classes() {
     assert_eq!(of_file.floor, config(b"", &["--audit", "ddl,role"]).floor);
     assert_ne!(config(b"audit-log = './stderr'", &[]).destination, of_file.destination);
 }
+
+#[test]
+fn lease_scales_all_leases_unless_their_own_option_is_set() {
+    let seconds = |flags: &[&str]| {
+        let all = start(b"", flags).transactions;
+        [all.lock_lease(), all.ddl_lease(), all.advisory_lock_lease(), all.large_commit_lease()]
+            .map(|lease| lease.as_secs())
+    };
+    assert_eq!(seconds(&[]), [5, 5, 10, 30]);
+    assert_eq!(seconds(&["--lease=1min"]), [60, 15, 120, 360]);
+    assert_eq!(seconds(&["--lease=1min", "--lock-lease=4s"]), [4, 15, 120, 360]);
+    assert_eq!(seconds(&["--tiny-thresholds=1"]), [3, 2, 5, 3]);
+}

@@ -52,22 +52,40 @@ pub struct TransactionOptions {
     /// TIME.
     #[arg(long, env = "QUORATE_VERSION_RETENTION", default_value = "330s", value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
     pub version_retention: Duration,
-    /// How long the COMMIT of a large transaction may make no progress before other nodes abort or
-    /// complete it.
-    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value = "30s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("1s", "30d"), value_name = "TIME", help_heading = "Transactions")]
-    pub large_commit_lease: Duration,
-    /// How long this node keeps the row and table locks of a locking session that has died or
-    /// hangs, 3s to 1h.
-    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("3s", "1h"), value_name = "TIME", help_heading = "Transactions")]
-    pub lock_lease: Duration,
-    /// How long the DDL or LOCK TABLE of an idle transaction delays the commits of optimistic
-    /// writers, 2s to 15s.
-    #[arg(long, env = "QUORATE_DDL_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", help_heading = "Transactions")]
-    pub ddl_lease: Duration,
-    /// How long the advisory locks of this node's sessions stay held after the node dies or is
-    /// partitioned, 5s to 1h.
-    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value = "10s", default_value_if("tiny_thresholds", IsPresent, "5s"), value_parser = time_between("5s", "1h"), value_name = "TIME", help_heading = "Transactions")]
-    pub advisory_lock_lease: Duration,
+    /// How long a session that has died or hangs keeps its row and table locks, 3s to 30min. Advisory
+    /// locks last twice as long, a large COMMIT six times, and idle DDL at most 15s.
+    #[arg(long, env = "QUORATE_LEASE", default_value = "5s", value_parser = time_between("3s", "30min"), value_name = "TIME", help_heading = "Transactions")]
+    lease: Duration,
+    /// Overrides --lease for the COMMIT of a large transaction that makes no progress [default: 30s].
+    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("1s", "30d"), value_name = "TIME", hide = true)]
+    large_commit_lease: Option<Duration>,
+    /// Overrides --lease for row and table locks, 3s to 1h [default: 5s].
+    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("3s", "1h"), value_name = "TIME", hide = true)]
+    lock_lease: Option<Duration>,
+    /// Overrides --lease for the DDL or LOCK TABLE of an idle transaction, 2s to 15s [default: 5s].
+    #[arg(long, env = "QUORATE_DDL_LEASE", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", hide = true)]
+    ddl_lease: Option<Duration>,
+    /// Overrides --lease for advisory locks, 5s to 1h [default: 10s].
+    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value_if("tiny_thresholds", IsPresent, "5s"), value_parser = time_between("5s", "1h"), value_name = "TIME", hide = true)]
+    advisory_lock_lease: Option<Duration>,
+}
+
+impl TransactionOptions {
+    pub fn large_commit_lease(&self) -> Duration {
+        self.large_commit_lease.unwrap_or(self.lease * 6)
+    }
+
+    pub fn lock_lease(&self) -> Duration {
+        self.lock_lease.unwrap_or(self.lease)
+    }
+
+    pub fn ddl_lease(&self) -> Duration {
+        self.ddl_lease.unwrap_or(self.lease.min(Duration::from_secs(15)))
+    }
+
+    pub fn advisory_lock_lease(&self) -> Duration {
+        self.advisory_lock_lease.unwrap_or(self.lease * 2)
+    }
 }
 
 /// Parses `--transaction-memory`. The limit is 64 MiB, because the writes that have not spilled to
