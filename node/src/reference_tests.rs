@@ -82,7 +82,8 @@ fn options_page_is_up_to_date() {
     let command = config::command();
     let start = command.find_subcommand("start").expect("the start command");
     let mut sections = BTreeMap::<&str, String>::new();
-    for option in start.get_arguments().filter(|option| !option.is_hide_set()) {
+    let is_help = |option: &Arg| option.get_id().as_str().starts_with("help");
+    for option in start.get_arguments().filter(|option| !option.is_hide_set() && !is_help(option)) {
         let heading = option.get_help_heading().unwrap_or("General");
         sections.entry(heading).or_default().push_str(&option_row(option));
     }
