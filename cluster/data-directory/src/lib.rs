@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | this one | the lock, the identity file, and `running.json` |
 //! | [`small_files`] | the checksum and the second copy of each small file |
+//! | [`last_addresses`] | where the peers last answered, for a start without DNS |
 //! | [`privacy`] | keeps the files from other users |
 //! | [`initialization`] | whether a new node with a `--join` list may create a cluster |
 //! | [`origin`] | the archive that a restored or cloned directory came from |
@@ -19,6 +20,7 @@ pub mod copies;
 mod directory;
 pub mod disk_space;
 pub mod initialization;
+pub mod last_addresses;
 pub mod origin;
 pub mod platform;
 pub mod privacy;

@@ -30,7 +30,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{copies, directory, origin, recovery, rejoin};
+use crate::{copies, directory, last_addresses, origin, recovery, rejoin};
 
 /// The cached membership table, which is readable before storage opens.
 pub const ADDRESS_CACHE: SmallFile<'_> = SmallFile::json::<Vec<IgnoredAny>>("nodes.json");
@@ -43,6 +43,7 @@ pub const ACCEPTED_UPSTREAM: SmallFile<'_> = SmallFile::json::<Vec<String>>("sta
 const ALL: &[SmallFile<'_>] = &[
     directory::IDENTITY,
     copies::FILE,
+    last_addresses::FILE,
     origin::FILE,
     recovery::FILE,
     rejoin::FILE,

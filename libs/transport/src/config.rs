@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::addresses::LastAddresses;
 use crate::certificates::{CertificateStore, certified_id};
 use crate::hello::Identity;
 
@@ -127,6 +128,7 @@ pub struct TransportConfig {
     pub backoff_max: Duration,
     /// Maps an advertised address to the one to dial instead, such as the local end of a tunnel.
     pub address_overrides: HashMap<String, String>,
+    pub last_addresses: LastAddresses,
     pub decommissioned: Arc<DecommissionedNodes>,
     /// Holds the random number by which this node announces that it is about to create a cluster.
     /// Until the node has a cluster, it sends this number to other starting nodes that probe its
@@ -206,6 +208,7 @@ impl TransportConfig {
             backoff_first: Duration::from_millis(20),
             backoff_max: Duration::from_secs(1),
             address_overrides: HashMap::new(),
+            last_addresses: LastAddresses::default(),
             decommissioned: Arc::default(),
             claim: Arc::default(),
             remote_sockets: None,

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use crate::addresses::connect;
 use crate::config::{Class, HANDSHAKES_MAX, Security, TransportConfig};
 use crate::handshake::{self, Accepted, DialError};
 use crate::hello::RejectCode;
@@ -65,22 +66,6 @@ fn presence_after(error: &std::io::Error) -> Presence {
     if is_absent { Presence::Absent } else { Presence::Unknown(reason) }
 }
 
-/// Connects to `address`, trying each of the host's IP addresses. If none connects, a single
-/// refused connection is enough to report `Absent`, because the other addresses may be of a family
-/// (IPv4 or IPv6) that this machine cannot use.
-async fn connect(address: &str) -> Result<TcpStream, Presence> {
-    let found = lookup_host(address).await.map_err(|error| presence_after(&error))?;
-    let mut presence = Presence::Unknown("the name has no address".to_owned());
-    for socket in found {
-        match TcpStream::connect(socket).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) if presence != Presence::Absent => presence = presence_after(&error),
-            Err(_) => {}
-        }
-    }
-    Err(presence)
-}
-
 /// The result of probing an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
@@ -101,9 +86,9 @@ pub enum Presence {
 /// Probes the node at `address`. The cluster id in `config` must be zero.
 pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     let asking = async {
-        let stream = match connect(address).await {
+        let stream = match connect(address, None).await {
             Ok(stream) => stream,
-            Err(presence) => return presence,
+            Err(error) => return presence_after(&error),
         };
         let stream = match config.security {
             Security::Insecure => handshake::on_loopback(stream),

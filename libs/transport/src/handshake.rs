@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use crate::addresses;
 use crate::certificates::{is_of_node, server_name};
 use crate::config::{Class, Security, TransportConfig};
 use crate::hello::{HELLO_BYTES_MAX, Hello, HelloReply, OTHER_CLUSTER, RejectCode};
@@ -123,7 +125,11 @@ pub(crate) async fn dial(
     class: Class,
 ) -> Result<Established, DialError> {
     let connecting = async {
-        handshake_as_dialer(config, connect(config, sockets, address).await?, node, class).await
+        if node != 0 && sockets.is_none() {
+            return dial_peer(config, address, node, class).await;
+        }
+        let io = connect(config, sockets, address, node).await?;
+        handshake_as_dialer(config, io, node, class).await
     };
     match tokio::time::timeout(config.handshake_timeout, connecting).await {
         Ok(established) => established,
@@ -131,17 +137,53 @@ pub(crate) async fn dial(
     }
 }
 
-/// Opens a raw connection, without TLS or hello.
+/// An address counts only once `node` has completed the handshake there. So one that accepts
+/// connections for another node, or never answers, hides no other.
+async fn dial_peer(
+    config: &TransportConfig,
+    name: &str,
+    node: u64,
+    class: Class,
+) -> Result<Established, DialError> {
+    let attempt = |address: SocketAddr| async move {
+        let io = prepare(config, name, TcpStream::connect(address).await)?;
+        handshake_as_dialer(config, io, node, class).await
+    };
+    let last = config.last_addresses.get(node, name);
+    let reached = addresses::race(addresses::resolve(name), last, attempt).await;
+    let (address, established) = reached.map_err(|unreached| {
+        unreached.into_error(|error| cannot_connect(name, &error).into(), DialError::is_permanent)
+    })?;
+    config.last_addresses.set(node, name, address);
+    Ok(established)
+}
+
+/// Opens a raw connection, without TLS or hello. `node` is 0 if the node at `address` is unknown.
 pub(crate) async fn connect(
     config: &TransportConfig,
     sockets: Option<&Arc<dyn Sockets>>,
     address: &str,
+    node: u64,
 ) -> Result<Box<dyn Io>, String> {
-    let failed = |error| format!("cannot connect to {address}: {error}");
     if let Some(sockets) = sockets {
-        return sockets.dial(address).await.map_err(failed);
+        return sockets.dial(address).await.map_err(|error| cannot_connect(address, &error));
     }
-    let stream = TcpStream::connect(address).await.map_err(failed)?;
+    let last = config.last_addresses.get(node, address);
+    prepare(config, address, addresses::connect(address, last).await)
+}
+
+fn cannot_connect(address: &str, error: &io::Error) -> String {
+    format!("cannot connect to {address}: {error}")
+}
+
+/// Sets the options of a new TCP connection to `address`.
+fn prepare(
+    config: &TransportConfig,
+    address: &str,
+    connected: io::Result<TcpStream>,
+) -> Result<Box<dyn Io>, String> {
+    let failed = |error| cannot_connect(address, &error);
+    let stream = connected.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     Ok(Box::new(match config.security {
         Security::Insecure => on_loopback(stream)?,

@@ -13,6 +13,7 @@
 //!   after a failure, and relays through a third node if the direct link is down. [`in_process`]
 //!   implements the same interface with function calls.
 //! - [`RemoteLink`] is a connection to a node of another cluster, for standbys.
+//! - [`addresses`] tries the addresses of a host name, and remembers the one that worked.
 //! - [`sockets`] lets a simulated network replace TCP.
 //! - `link` runs one connection, [`frame`] and [`hello`] define its wire format, and
 //!   [`certificates`] authenticates peers.
@@ -39,6 +40,7 @@
 //! memory, so a peer cannot force large allocations. The handshake has a fixed layout and a range
 //! of versions; peers use the newest common one, whatever the cluster version.
 
+pub mod addresses;
 pub mod certificates;
 mod compression;
 pub mod config;

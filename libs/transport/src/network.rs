@@ -299,6 +299,7 @@ impl Network {
     /// Removes a node's address, so that all later calls to it fail.
     pub fn forget_address(&self, node: u64) {
         self.inner.addresses.write().remove(&node);
+        self.inner.config.last_addresses.forget(node);
     }
 
     /// Closes all connections and stops accepting new ones.

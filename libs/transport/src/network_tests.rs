@@ -1,5 +1,6 @@
 //! Nodes over loopback sockets: calls, streams, broken connections, hostile peers, certificates.
 
+mod addresses;
 mod distance;
 mod progress;
 mod relay;

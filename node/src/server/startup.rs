@@ -251,6 +251,7 @@ fn configure_security(
     runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
         address_overrides: options.reach.iter().cloned().collect(),
+        last_addresses: data_directory::last_addresses::open(directory),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };
     // Before any connection opens, mark as decommissioned the nodes that a quorum recovery declared

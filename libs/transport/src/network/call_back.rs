@@ -2,10 +2,10 @@
 
 use std::io::ErrorKind;
 
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Network;
+use crate::addresses::connect;
 use crate::config::{Class, Security};
 use crate::handshake::{self, DialError};
 use crate::hello::RejectCode;
@@ -33,7 +33,7 @@ impl Network {
             return Ok(());
         }
         let address = config.address_overrides.get(address).map_or(address, String::as_str);
-        let stream = match timeout(config.handshake_timeout, TcpStream::connect(address)).await {
+        let stream = match timeout(config.handshake_timeout, connect(address, None)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 return Err(CallBackError::NothingListens);

@@ -146,8 +146,9 @@ impl Service for RelayService {
         let network = self.0.upgrade();
         let connecting = async move {
             let network = network?;
-            let address = network.address_of(decode(&body)?).ok()?;
-            let io = handshake::connect(&network.config, network.sockets.as_ref(), &address);
+            let node = decode(&body)?;
+            let address = network.address_of(node).ok()?;
+            let io = handshake::connect(&network.config, network.sockets.as_ref(), &address, node);
             timeout(network.config.handshake_timeout, io).await.ok()?.ok()
         };
         Box::pin(async move {

@@ -4,44 +4,32 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
 use tests::connect::{connect, rows};
 use tests::server::program;
 use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
+use super::preload::Preload;
 use super::{LIMIT, retry, until};
 
 const HANG_MS: u64 = 3_600_000;
 
 /// Delays the fsync calls of every node that is started with the options from
 /// `DelayedSyncs::options`.
-struct DelayedSyncs(TempDir);
+struct DelayedSyncs(Preload);
 
 impl DelayedSyncs {
     fn new() -> DelayedSyncs {
-        let folder = TempDir::new().expect("a temporary directory");
-        let [state, source, library] =
-            ["state", "syncs.c", "syncs.so"].map(|name| folder.path().join(name));
-        std::fs::write(&source, include_str!("delayed_syncs.c")).expect("writable");
-        let compiled = Command::new(std::env::var_os("CC").unwrap_or_else(|| "cc".into()))
-            .args(["-shared", "-fPIC", "-Wall", &format!("-DSTATE_FILE={state:?}"), "-o"])
-            .args([&library, &source])
-            .status();
-        assert!(compiled.expect("a C compiler").success());
-        DelayedSyncs(folder)
+        DelayedSyncs(Preload::new(include_str!("delayed_syncs.c")))
     }
 
     fn options(&self) -> Options {
-        let library = self.0.path().join("syncs.so");
-        Options { environment: vec![("LD_PRELOAD".into(), library.into())], ..Options::default() }
+        self.0.options()
     }
 
     fn set(&self, folder: &str, delay_ms: u64) {
-        let [next, state] = ["next", "state"].map(|name| self.0.path().join(name));
-        std::fs::write(&next, format!("{delay_ms} /{folder}/")).expect("writable");
-        std::fs::rename(next, state).expect("writable");
+        self.0.set(&format!("{delay_ms} /{folder}/"));
     }
 }
 

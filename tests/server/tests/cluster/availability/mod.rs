@@ -3,8 +3,10 @@
 mod cut_links;
 mod disk_faults;
 mod frozen_replicas;
+mod host_names;
 mod idle;
 mod long_pauses;
+mod preload;
 mod proxy;
 mod quorum;
 mod regrouping;
