@@ -17,12 +17,14 @@
 //!
 //! A [slow](crate::health::slowness) leader hands over to a node that answers normally, even in a less
 //! preferred region. A node that is or was lately slow takes over only from one that must not lead.
+//! The leadership returns to a preferred region that keeps losing it only after a delay (`flapping`).
 //!
 //! All other nodes are learners, except those that follow by [stream](crate::transfer::streams). Such a node
 //! is a learner only while it catches up in order to vote.
 
 pub mod distances;
 pub mod failure_detector;
+mod flapping;
 mod latency;
 #[cfg(test)]
 mod latency_tests;
@@ -64,6 +66,9 @@ pub struct Placement<'a> {
     pub home: Option<&'a str>,
     /// The regions that should get a voter, because they make commits faster. Usually empty.
     pub near: &'a [String],
+    /// The regions that have lately kept losing this journal's leadership. They get it back only from a
+    /// leader that is slow or must not lead.
+    pub delayed: &'a [String],
     /// Whether a node may be made leader. False if it is unresponsive, starting or stopping, or if
     /// its disk has recently been full, stalled or slow.
     pub may_lead: &'a (dyn Fn(u32) -> bool + Sync),
@@ -205,6 +210,11 @@ impl Placement<'_> {
         self.home.is_some_and(|home| home == record.locality.region)
     }
 
+    fn is_delayed(&self, node: u64) -> bool {
+        let record = self.nodes.iter().find(|record| u64::from(record.node) == node);
+        record.is_some_and(|record| self.delayed.contains(&record.locality.region))
+    }
+
     /// Ranks `node` as a leader of this journal. Lower is better; `None` if the node should not
     /// lead.
     fn leader_rank(&self, node: u64) -> Option<usize> {
@@ -243,9 +253,16 @@ impl Placement<'_> {
     /// Finds a caught-up voter that the placement rules prefer to this node as the journal's
     /// leader.
     fn successor(&self) -> Option<u64> {
-        let rank =
-            |node| Some((self.pace_rank(node), self.leader_rank(node)?, !self.is_preferred(node)));
-        let own = rank(self.own).unwrap_or((u8::MAX, usize::MAX, true));
+        let rank = |node| {
+            let is_delayed = node != self.own && self.is_delayed(node);
+            Some((
+                self.pace_rank(node),
+                is_delayed,
+                self.leader_rank(node)?,
+                !self.is_preferred(node),
+            ))
+        };
+        let own = rank(self.own).unwrap_or((u8::MAX, true, usize::MAX, true));
         let voters = self.status.members.iter().filter(|member| self.can_take_over(member));
         let ranked = voters.filter_map(|member| Some((rank(member.node)?, member.node)));
         ranked.filter(|(leader_rank, _)| *leader_rank < own).min().map(|(_, node)| node)
@@ -358,6 +375,7 @@ mod tests {
             settings,
             home: None,
             near: &[],
+            delayed: &[],
             may_lead: &|_| true,
             pace: &|_| Pace::Normal,
             liveness: &|_| Liveness::Live,
@@ -426,6 +444,7 @@ mod tests {
                 settings: &settings,
                 home: None,
                 near: &[],
+                delayed: &[],
                 may_lead: &|_| true,
                 pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,
@@ -512,6 +531,7 @@ mod tests {
                 settings,
                 home: None,
                 near: &[],
+                delayed: &[],
                 may_lead,
                 pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,
@@ -542,6 +562,7 @@ mod tests {
                 settings,
                 home,
                 near: &[],
+                delayed: &[],
                 may_lead: &|_| true,
                 pace: &|_| Pace::Normal,
                 liveness: &|_| Liveness::Live,

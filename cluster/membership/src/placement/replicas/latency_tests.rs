@@ -63,6 +63,7 @@ impl World {
             preferred: &self.preferred,
             home: self.home,
             near: &[],
+            delayed: &[],
             may_lead: &|_| true,
             pace: &|_| Pace::Normal,
             is_reachable: &|_| true,

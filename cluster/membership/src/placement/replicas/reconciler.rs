@@ -18,6 +18,7 @@ use protocol::{Feature, JournalId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
+use super::flapping::Flapping;
 use super::latency::Moves;
 use super::regrouping::Regrouping;
 use super::succession::Tenures;
@@ -42,6 +43,7 @@ pub struct Reconciler {
     detector: FailureDetector,
     /// Since when each leaving node has been unreachable.
     unreachable_since: BTreeMap<u32, Instant>,
+    flapping: BTreeMap<JournalId, Flapping>,
     moves: Mutex<Moves>,
     regrouping: Mutex<Regrouping>,
     tenures: Mutex<Tenures>,
@@ -60,6 +62,7 @@ impl Reconciler {
             home_regions,
             detector: FailureDetector::new(repair_after),
             unreachable_since: BTreeMap::new(),
+            flapping: BTreeMap::new(),
             moves: Mutex::default(),
             regrouping: Mutex::default(),
             tenures: Mutex::default(),
@@ -78,6 +81,7 @@ impl Reconciler {
             let now = Instant::now();
             let elapsed = now - std::mem::replace(&mut observed_at, now);
             observe_heartbeats(&context, &mut self.detector, elapsed);
+            self.observe_leaders(now);
             for journal in context.journal_ids() {
                 if context.journals.leader(journal) == own
                     && let Err(error) = self.reconcile(journal).await
@@ -99,6 +103,33 @@ impl Reconciler {
                 tracing::info!(node, %reason, "could not decommission an ephemeral node; retrying");
             }
             runtime::ticks::next(INTERVAL).await;
+        }
+    }
+
+    fn home_of(&self, journal: JournalId) -> Option<&String> {
+        self.home_regions.get(self.context.shards.home_of_shard(ShardId(journal.0))? as usize)
+    }
+
+    fn observe_leaders(&mut self, now: Instant) {
+        let Context { journals, membership, heartbeats, .. } = &*self.context;
+        let (nodes, leader_regions) = (membership.nodes(), membership.settings().leader_regions);
+        let is_fit = |region: &str| {
+            let mut there = nodes.iter().filter(|one| one.locality.region == region);
+            there.any(|one| one.role.keeps_rows() && heartbeats.may_lead(one.node))
+        };
+        for journal in self.context.journal_ids() {
+            let preferred = self.home_of(journal).into_iter().chain(&leader_regions);
+            let (preferred, leader) =
+                (Vec::from_iter(preferred.cloned()), journals.leader(journal));
+            let leader = nodes.iter().find(|one| Some(u64::from(one.node)) == leader);
+            let leading = leader.map(|one| one.locality.region.as_str());
+            let flapping = self.flapping.entry(journal).or_default();
+            if let Some((region, delay)) = flapping.observe(&preferred, leading, is_fit, now) {
+                tracing::warn!(
+                    %journal, region, ?delay,
+                    "a preferred region has lost the leadership again; it returns after a delay"
+                );
+            }
         }
     }
 
@@ -174,22 +205,23 @@ impl Reconciler {
     }
 
     fn next_step(&self, journal: JournalId) -> Result<Step, MembershipError> {
-        let Context { journals, membership, heartbeats, shards, .. } = &*self.context;
+        let Context { journals, membership, heartbeats, .. } = &*self.context;
         let status = journals.status(journal)?;
         if let Some(survivors) = journals.survivors(journal) {
             return Ok(if status.is_changing { Step::Wait } else { Step::SetVoters(survivors) });
         }
         let settings = membership.settings();
-        let home = shards.home_of_shard(ShardId(journal.0));
-        let home = home.and_then(|home| self.home_regions.get(home as usize));
+        let flapping = self.flapping.get(&journal);
+        let delayed = flapping.map_or_else(Vec::new, |one| one.delayed_regions(Instant::now()));
         let configured = Placement {
             own: membership.node_id().into(),
             status: &status,
             nodes: &membership.all(),
             settings: &settings,
             preferred: settings.voters.get(journal.0 as usize).map_or(&[], Vec::as_slice),
-            home: home.map(String::as_str),
+            home: self.home_of(journal).map(String::as_str),
             near: &[],
+            delayed: &delayed,
             may_lead: &|node| heartbeats.may_lead(node),
             pace: &|node| heartbeats.pace(node),
             is_reachable: &|node| membership.is_reachable(node),

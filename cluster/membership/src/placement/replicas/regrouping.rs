@@ -106,6 +106,7 @@ mod tests {
             settings: &ClusterSettings::default(),
             home,
             near: &[],
+            delayed: &[],
             may_lead: &|node| node != sick,
             pace: &|_| Pace::Normal,
             liveness: &|_| Liveness::Live,

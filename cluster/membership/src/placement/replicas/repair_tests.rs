@@ -54,6 +54,7 @@ impl Journal {
             settings: &self.settings,
             home: self.home,
             near: &[],
+            delayed: &[],
             may_lead: &|_| true,
             pace: &|_| Pace::Normal,
             is_reachable: &|_| true,

@@ -90,6 +90,7 @@ impl Cluster {
             settings: &self.settings,
             home: None,
             near: &[],
+            delayed: &[],
             may_lead: &|_| true,
             pace: &|node| self.judge.pace(node),
             liveness: &|_| Liveness::Live,
