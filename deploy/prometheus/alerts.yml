@@ -26,6 +26,14 @@ groups:
           summary: The node has no quorum, and its transactions fail.
           runbook_url: docs/operating/troubleshooting.md#lost-quorum
 
+      - alert: QuorateNodeLagging
+        expr: quorate_lagging == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The node is too far behind its peers to answer queries.
+          runbook_url: docs/operating/troubleshooting.md#a-node-lags
+
       - alert: QuorateJournalWithoutLeader
         expr: quorate_journals_leaderless > 0
         for: 1m

@@ -48,6 +48,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_lagging{instance="good"}', values: 0+0x19 1}
+      - {series: 'quorate_lagging{instance="bad"}', values: 1+0x30}
+    alert_rule_test:
+      - alertname: QuorateNodeLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: The node is too far behind its peers to answer queries.
+              runbook_url: docs/operating/troubleshooting.md#a-node-lags
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_journals_leaderless{instance="good"}', values: 0+0x19 1}
       - {series: 'quorate_journals_leaderless{instance="bad"}', values: 1+0x30}
     alert_rule_test:

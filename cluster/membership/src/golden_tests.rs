@@ -141,6 +141,16 @@ fn messages_of_later_releases_match_golden_bytes() {
                 "heartbeat-with-delays",
                 binary::<(WithLoad, Option<SlotSizes>, Option<Measurements>, Option<Delays>)>,
             ),
+            (
+                "heartbeat-with-last-commit",
+                binary::<(
+                    WithLoad,
+                    Option<SlotSizes>,
+                    Option<Measurements>,
+                    Option<Delays>,
+                    Option<Timestamp>,
+                )>,
+            ),
             ("clock-report", binary::<clocks::Report>),
             ("clock-probe", binary::<(bool, Option<clocks::ClockId>)>),
             ("clock-references", binary::<clocks::ReferenceReport>),

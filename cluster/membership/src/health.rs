@@ -6,6 +6,7 @@
 //! | [`working`] | which nodes the cluster can count on |
 //! | [`stop_check`] | whether this node may stop |
 //! | [`quorum`] | whether the journals can commit |
+//! | [`lag`] | whether this node is too far behind to serve |
 //! | [`fault_tolerance`] | how many more failures they survive |
 //! | [`disk`] | slow, full and failing disks |
 //! | `slowness` | nodes that answer their peers slowly |
@@ -17,6 +18,7 @@
 pub mod disk;
 pub mod fault_tolerance;
 pub mod heartbeat;
+pub mod lag;
 pub(crate) mod log_reports;
 pub(crate) mod lost_commits;
 pub mod quorum;

@@ -43,6 +43,7 @@ use transport::Network;
 use crate::health::disk::DiskHealth;
 use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
+use crate::health::lag::LagMonitor;
 use crate::health::quorum::QuorumMonitor;
 use crate::health::{lost_commits, stale_data_check};
 use crate::member::budget::CommitBudget;
@@ -203,6 +204,7 @@ pub struct Member {
     versions: Arc<Versions>,
     placer: Arc<Placer>,
     quorum: Arc<QuorumMonitor>,
+    lag: Arc<LagMonitor>,
     disk: Arc<DiskMonitor>,
     clock_sync: Option<Arc<ClockSync>>,
     budget: CommitBudget,
@@ -297,6 +299,11 @@ impl Member {
 
     pub fn quorum(&self) -> &Arc<QuorumMonitor> {
         &self.quorum
+    }
+
+    /// The monitor runs only on a node that serves SQL.
+    pub fn lag(&self) -> &Arc<LagMonitor> {
+        &self.lag
     }
 
     /// This node's disk health. In a single-node cluster the disk is sampled only by this call, so

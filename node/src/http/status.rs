@@ -141,7 +141,8 @@ impl NodeStatus {
                 health if health.is_unusable() && self.has_working_peer() => {
                     Some(format!("on a {} disk", health.name()))
                 }
-                _ => self.member.quorum().is_lost().then(|| "without quorum".to_owned()),
+                _ if self.member.quorum().is_lost() => Some("without quorum".to_owned()),
+                _ => self.member.lag().is_lagging().then(|| "lagging".to_owned()),
             },
         }
     }
@@ -214,6 +215,16 @@ impl NodeStatus {
         (count, Some(message))
     }
 
+    fn quorum_warning(&self) -> Option<String> {
+        let warning = "This node has no quorum: statements fail until it is restored.";
+        self.member.quorum().is_lost().then(|| warning.to_owned())
+    }
+
+    fn lag_warning(&self) -> Option<String> {
+        let seconds = self.member.lag().abnormal_time()?.as_secs();
+        Some(format!("This node is {seconds} s behind its peers: its statements wait, or fail."))
+    }
+
     /// The warnings that `/readyz` includes in a successful response.
     fn warnings(&self) -> Vec<String> {
         let redundancy = self.redundancy(&self.journal_entries());
@@ -222,6 +233,7 @@ impl NodeStatus {
             .warning()
             .into_iter()
             .chain(self.unreachable_slots().1)
+            .chain(self.lag_warning())
             .chain(redundancy.warning())
             .chain(services.and_then(pressure::overload_warning))
             .chain(services.and_then(pressure::thread_warning))
@@ -342,10 +354,7 @@ impl NodeStatus {
         // The last move can end while the document is built, after the nodes' slots have been read.
         let was_rebalancing = self.member.placer().is_rebalancing();
         let nodes = self.node_entries(&journals);
-        if self.member.quorum().is_lost() {
-            messages
-                .push("This node has no quorum: statements fail until it is restored.".to_owned());
-        }
+        messages.extend(self.quorum_warning().or_else(|| self.lag_warning()));
         messages.extend(nodes.iter().filter_map(|one| {
             let (node, relay) = (one.node_id, one.relayed_through?);
             Some(format!("The link to node {node} is cut; node {relay} relays."))
@@ -508,6 +517,9 @@ async fn readyz(State(status): State<Arc<NodeStatus>>) -> Response {
             let waits = status.member.placer().waits();
             if status.phase() == Phase::Starting && !waits.is_empty() {
                 body["placement_waits"] = waits.into();
+            }
+            if let Some(lag) = status.member.lag().abnormal_time() {
+                body["lag_seconds"] = lag.as_secs().into();
             }
             (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response()
         }

@@ -36,6 +36,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     if directory.identity.joined.is_none() {
         password = bootstrap::ensure(&services, directory).await?;
     }
+    runtime::spawn(member.lag().clone().run());
     server.client_writes.expect_clients();
     status.replication.set_describer(lost_commits::describer(&services));
     status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
@@ -85,6 +86,8 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         replica: member.storage().clone(),
         garbage: garbage.clone(),
         heartbeats: member.heartbeats().clone(),
+        quorum: member.quorum().clone(),
+        lag: member.lag().clone(),
         versions: member.versions().clone(),
         membership: member.membership().clone(),
         journals: member.journals().clone(),
@@ -146,7 +149,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// | layer | job | refuses a commit that |
 /// | --- | --- | --- |
 /// | [`StagedConflictCheck`] | adds the lock log and the checks against large transactions; resolves their blocks | conflicts with a prepared one |
-/// | [`FlowControl`] | delays a large internal commit while storage lags | |
+/// | [`FlowControl`] | delays the commits of a load while storage or a peer lags | |
 /// | [`FirstWriteCheck`] | notes the first write of a client | arrives while a new cluster is abandoned |
 /// | [`WriteFence`] | the write fence of a standby; adds its check | writes to a read-only cluster |
 /// | the member's commit service | batches and routes to the adjudicators | has too long a key, or finds the disk full |
@@ -154,14 +157,15 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// Only the last layer can meet an unknown outcome, and only it tries to resolve one. The others pass
 /// outcomes up unchanged.
 fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) -> Arc<dyn Commit> {
-    let Server { member, client_writes, rpc, .. } = server;
+    let Server { options, member, client_writes, rpc, .. } = server;
     let own =
         PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
     let fence = WriteFence::new(member.commits().clone(), Arc::new(own))
         .covering_feed(member.membership().version().clone());
     let first_write =
         FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
-    let flow_control = FlowControl::new(Arc::new(first_write), member, rpc);
+    let lease = options.transactions.large_commit_lease;
+    let flow_control = FlowControl::new(Arc::new(first_write), member, lease, rpc);
     Arc::new(StagedConflictCheck {
         commit: Arc::new(flow_control),
         storage,

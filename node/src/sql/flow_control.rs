@@ -1,13 +1,18 @@
-//! Slows down bulk loads and large transactions, so that storage on this node and on the others can
-//! keep up.
+//! Slows down loads, so that this node and the others can keep up.
 //!
 //! A commit waits for a journal quorum, but not for other nodes to apply it, nor for compaction. A
-//! node that falls behind in applying or compacting cannot give its clients a snapshot. So a large
-//! internal commit first waits until the other nodes have reached the watermark that this node had
-//! half a second ago, and until no node is behind with compaction or with merging its write buffer.
+//! node that falls behind in either cannot give its clients a snapshot.
 //!
-//! Each wait is kept short, because leases and the claims on background jobs are renewed only by
-//! commits, and could expire during a long wait.
+//! | commit | waits until |
+//! | --- | --- |
+//! | of a load, by a session or internal | it is not too far ahead of any peer that makes progress: see [`pacer`] and [`window`] |
+//! | large and internal | no node is *congested*: behind with compaction, or with merging its write buffer |
+//!
+//! Each wait is limited, because leases and the claims on background jobs are renewed only by commits,
+//! and could expire during a long wait.
+
+mod pacer;
+mod window;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,18 +33,20 @@ use protocol::{ServiceId, Timestamp, TransactionId};
 use storage::Storage;
 use transport::{Caller, Class, Route, Service};
 
+use self::pacer::{Admitted, Pacer};
+
+/// The longest waits for the peers. A job loses its claim after ten seconds without a commit.
+const INTERNAL_PACING_MAX: Duration = Duration::from_secs(5);
+const SESSION_PACING_MAX: Duration = Duration::from_secs(15);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const CONGESTION_POLL: Duration = Duration::from_millis(20);
-/// Flow control applies only to commits that the node submits internally, never to a commit that is
-/// submitted for a session. An internal commit is subject to it if the commit has at least
-/// `LARGE_WRITES` writes or `LARGE_BYTES` bytes of values.
+/// A commit is large if it has at least `LARGE_WRITES` writes or `LARGE_BYTES` bytes of values.
 const LARGE_WRITES: Threshold = Threshold::new(2_000, 16..=256);
 const LARGE_BYTES: Threshold = Threshold::new(256 << 10, 1_024..=16_384);
 
-/// A request that asks the other nodes to apply the commits up to this node's watermark. The future
-/// completes when all of them have done so or timed out. Its result is true if one of them is still
-/// congested.
+/// The question whether any other node is congested. The future completes when none is, or after a
+/// timeout. Its result is true if one of them is still congested.
 type Probe = Shared<BoxFuture<'static, bool>>;
 
 pub struct FlowControl {
@@ -48,6 +55,9 @@ pub struct FlowControl {
     heartbeats: Arc<Heartbeats>,
     storage: Arc<Storage>,
     last_probe: Mutex<Option<(Instant, Probe)>>,
+    pacer: Arc<Pacer>,
+    /// The lease of a large transaction.
+    lease: Duration,
 }
 
 impl FlowControl {
@@ -55,17 +65,18 @@ impl FlowControl {
     /// wait for this node's storage to catch up.
     pub fn new(
         commits: Arc<dyn Commit>,
-        member: &Member,
+        member: &Arc<Member>,
+        lease: Duration,
         rpc: &transport::Services,
     ) -> FlowControl {
         let storage = member.storage().clone();
         rpc.register(ServiceId::FlowControl, Arc::new(Server(storage.clone())));
         let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
-        FlowControl { commits, membership, heartbeats, storage, last_probe: Mutex::default() }
+        let (last_probe, pacer) = (Mutex::default(), Pacer::new(member.clone()));
+        FlowControl { commits, membership, heartbeats, storage, last_probe, pacer, lease }
     }
 
-    /// Returns the *probe* that a large commit must wait for, if any. A probe asks the other nodes
-    /// to apply the commits up to this node's watermark.
+    /// Returns the *probe* that a large commit must wait for, if any.
     ///
     /// If the last probe found a congested node, this sends a new probe, and the
     /// commit waits for it. Otherwise nothing happens until the last probe is `PROBE_INTERVAL` old.
@@ -96,20 +107,43 @@ impl FlowControl {
                 && one.state == NodeState::Member
                 && self.heartbeats.last_response(one.node).is_some()
         });
-        let (membership, tau) = (self.membership.clone(), self.storage.watermark());
+        let membership = self.membership.clone();
         let asking = runtime::spawn(async move {
-            let ask = |node: u32| {
-                let route = Route {
-                    node: node.into(),
-                    class: Class::Reads,
-                    service: ServiceId::FlowControl,
-                };
-                membership.call::<bool>(route, &tau, WAIT_MAX + PROBE_INTERVAL)
-            };
+            let ask = |node: u32| probe(&membership, node, Timestamp::ZERO);
             join_all(nodes.iter().map(|one| ask(one.node))).await.contains(&Ok(true))
         });
         asking.map(|answer| answer.unwrap_or(false)).boxed().shared()
     }
+
+    /// If `request` is part of a load, returns the wait for its admission.
+    fn pace(
+        &self,
+        session: Option<i32>,
+        request: &CommitRequest,
+    ) -> Option<impl Future<Output = Admitted> + use<>> {
+        let bytes = request.writes.size_bytes();
+        self.pacer.is_load(session, bytes).then(|| {
+            let limit = match session {
+                Some(_) => SESSION_PACING_MAX.min(self.lease / 2),
+                None => INTERNAL_PACING_MAX.min(self.lease / 4),
+            };
+            self.pacer.clone().admit(bytes, limit)
+        })
+    }
+}
+
+/// Has `node` [`settle`] at `tau`.
+async fn probe(membership: &Membership, node: u32, tau: Timestamp) -> Result<bool, String> {
+    let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::FlowControl };
+    membership.call(route, &tau, WAIT_MAX + PROBE_INTERVAL).await
+}
+
+/// Reports the outcome of a commit to the pacer, if that has admitted it.
+fn report(admitted: Option<Admitted>, outcome: Outcome) -> Outcome {
+    if let (Some(admitted), Outcome::Committed { tau_commit }) = (admitted, &outcome) {
+        admitted.committed_at(*tau_commit);
+    }
+    outcome
 }
 
 /// Waits until storage has applied the commits up to `tau` and is not [congested](Storage::has_backlog).
@@ -129,19 +163,34 @@ async fn settle(storage: &Storage, tau: Timestamp) -> bool {
 impl Commit for FlowControl {
     fn commit(&self, request: CommitRequest) -> BoxFuture<'static, Outcome> {
         let bytes = request.writes.iter().filter_map(|write| write.value.map(<[u8]>::len));
-        if request.writes.len() < LARGE_WRITES.get() && bytes.sum::<usize>() < LARGE_BYTES.get() {
+        let is_large =
+            request.writes.len() >= LARGE_WRITES.get() || bytes.sum::<usize>() >= LARGE_BYTES.get();
+        let admission = self.pace(None, &request);
+        if !is_large && admission.is_none() {
             return self.commits.commit(request);
         }
-        let probe = self.membership.is_multi_node().then(|| self.probe_to_await()).flatten();
+        let asks_peers = is_large && self.membership.is_multi_node();
+        let probe = asks_peers.then(|| self.probe_to_await()).flatten();
         let (commits, storage) = (self.commits.clone(), self.storage.clone());
         Box::pin(async move {
-            tokio::join!(OptionFuture::from(probe), settle(&storage, Timestamp::ZERO));
-            commits.commit(request).await
+            let (admitted, ..) = tokio::join!(
+                OptionFuture::from(admission),
+                OptionFuture::from(probe),
+                OptionFuture::from(is_large.then(|| settle(&storage, Timestamp::ZERO))),
+            );
+            report(admitted, commits.commit(request).await)
         })
     }
 
     fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<'static, Outcome> {
-        self.commits.commit_for(session, request)
+        let Some(admission) = self.pace(Some(session), &request) else {
+            return self.commits.commit_for(session, request);
+        };
+        let commits = self.commits.clone();
+        Box::pin(async move {
+            let admitted = admission.await;
+            report(Some(admitted), commits.commit_for(session, request).await)
+        })
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {

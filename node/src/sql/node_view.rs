@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use adjudicator::push::ClosedTimestampPusher;
 use archive::WallTime;
@@ -15,6 +15,8 @@ use change_feed::sweep::SlotLimits;
 use commit::pending_reads::last_write_above_watermark;
 use commit::uncertain_reads::KeyRange;
 use membership::health::heartbeat::Heartbeats;
+use membership::health::lag::LagMonitor;
+use membership::health::quorum::QuorumMonitor;
 use membership::member::budget::{COMMIT_BYTES_MIN, CommitBudget};
 use membership::member::cluster_version::Versions;
 use membership::table::view::Membership;
@@ -46,6 +48,8 @@ pub struct View {
     pub garbage: Arc<GarbageCollector>,
     pub membership: Arc<Membership>,
     pub heartbeats: Arc<Heartbeats>,
+    pub quorum: Arc<QuorumMonitor>,
+    pub lag: Arc<LagMonitor>,
     pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
     pub wal_directory: PathBuf,
@@ -226,6 +230,10 @@ impl commit::Node for View {
 
     fn refresh_clock(&self) -> BoxFuture<()> {
         Box::pin(std::future::ready(()))
+    }
+
+    fn lag(&self) -> BoxFuture<Option<Duration>> {
+        Box::pin(std::future::ready(self.lag.abnormal_time().filter(|_| !self.quorum.is_lost())))
     }
 
     fn last_pending_write(

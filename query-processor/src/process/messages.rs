@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 23;
+const NUMBER: u32 = 24;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -500,6 +500,8 @@ pub enum AsyncRequest {
     AskCluster { request: crate::services::peers::Request },
     /// Sends a row or table lock request to a lock table. Response: [`locks::Routed`].
     Locks { target: locks::Target, request: locks::Request },
+    /// See [`commit::Node::lag`]. Response: `Option<Duration>`.
+    Lag,
 }
 
 impl AsyncRequest {

@@ -1,6 +1,7 @@
 //! Lets a query processor in a child process commit and get node information, by RPC to its node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use change_feed::lineage::Lineage;
@@ -105,6 +106,11 @@ impl commit::Node for RemoteNodeView {
     ) -> BoxFuture<Timestamp> {
         let (rpc, request) = (Arc::clone(&self.rpc), AsyncRequest::LastWrite { ranges, interval });
         Box::pin(async move { rpc.call_async(&request).await.unwrap_or(interval.1) })
+    }
+
+    fn lag(&self) -> BoxFuture<Option<Duration>> {
+        let rpc = Arc::clone(&self.rpc);
+        Box::pin(async move { rpc.call_async(&AsyncRequest::Lag).await.unwrap_or(None) })
     }
 
     /// Sends an empty request, because every response carries the node's clock calibration.

@@ -332,6 +332,7 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
             respond(services, &outcome)
         }
         AsyncRequest::RegionRoundTrip => respond(services, &services.diagnosis.region_round_trip()),
+        AsyncRequest::Lag => respond(services, &services.node.lag().await),
         AsyncRequest::Status { id } => respond(services, &services.committer.status(id).await),
         AsyncRequest::AskCluster { request } => {
             respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)

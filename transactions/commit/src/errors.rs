@@ -1,5 +1,7 @@
 //! The PostgreSQL errors for failed reads and commits.
 
+use std::time::Duration;
+
 use protocol::storage::ReadError;
 use protocol::transaction::Refusal;
 use types::formats::Formats;
@@ -91,6 +93,14 @@ pub fn from_refusal(
 pub fn no_fresh_snapshot() -> SqlError {
     SqlError::new(sqlstate::CANNOT_CONNECT_NOW, "could not obtain a snapshot: no quorum")
         .hint("A majority of the nodes must be up and connected. Check \"quorate node ls\".")
+}
+
+/// The error for a statement that cannot get a snapshot, because its node is `lag` behind the others.
+pub fn lagging(lag: Duration) -> SqlError {
+    let seconds = lag.as_secs();
+    let message = format!("could not obtain a snapshot: this node is {seconds} s behind its peers");
+    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message)
+        .hint("Connect to another node. Check this node's network links and disk.")
 }
 
 /// The error for a read at time `at` whose row versions were garbage collected. `oldest` is the

@@ -2,6 +2,7 @@
 //! simulator each implement these traits.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use protocol::journal::BoxFuture;
 use protocol::transaction::CommitRequest;
@@ -34,6 +35,9 @@ pub trait Node: Send + Sync {
     /// In a query processor process, updates the copy of the node's clock calibration. Does nothing
     /// in the node itself.
     fn refresh_clock(&self) -> BoxFuture<()>;
+
+    /// How far the node is behind its peers, if it has a quorum and that is abnormally far.
+    fn lag(&self) -> BoxFuture<Option<Duration>>;
 
     /// An upper bound on the timestamp of the last commit in the closed `interval` that changed a key of
     /// `ranges`. It is at most the end of the interval, which must not be after a snapshot of this node.

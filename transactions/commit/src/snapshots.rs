@@ -205,7 +205,7 @@ impl Committer {
                 return reached.map_err(errors::from_read);
             }
         }
-        Err(errors::no_fresh_snapshot())
+        Err(self.node.lag().await.map_or_else(errors::no_fresh_snapshot, errors::lagging))
     }
 
     /// Waits until every commit in a snapshot is certainly in the past. This must happen before any

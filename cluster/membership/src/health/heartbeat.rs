@@ -14,6 +14,7 @@
 //! | its write load | deciding whether to divide the rows |
 //! | its round trips to other regions, and its recent commits | placing leaders and voters by [latency](crate::placement::replicas::distances) |
 //! | how late its peers answer | finding [slow nodes](crate::health::slowness) |
+//! | the timestamp of its last commit | measuring this node's [lag](crate::health::lag) |
 //! | whether it starts, stops or asks to stop | counting the [working nodes](crate::health::working) |
 //!
 //! The items from the disk on follow the [`Heartbeat`] as trailing bytes, which older releases neither
@@ -88,6 +89,7 @@ type Decoded = (
     Option<SlotSizes>,
     Option<Measurements>,
     Option<Delays>,
+    Option<Timestamp>,
     Option<Intent>,
 );
 
@@ -106,7 +108,8 @@ fn decode(body: &[u8]) -> Option<Decoded> {
     let rest = &mut trailing;
     let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
     let (sizes, measurements, delays) = (next_field(rest), next_field(rest), next_field(rest));
-    Some((heartbeat, progress, space, load, sizes, measurements, delays, next_field(rest)))
+    let (last_commit, intent) = (next_field(rest), next_field(rest));
+    Some((heartbeat, progress, space, load, sizes, measurements, delays, last_commit, intent))
 }
 
 /// A heartbeat with its measured round trip.
@@ -124,12 +127,17 @@ pub struct HeartbeatResponse {
     pub(crate) space: Option<Space>,
     pub(crate) load: Option<Load>,
     pub(crate) slot_sizes: Option<SlotSizes>,
+    pub(crate) last_commit: Option<Timestamp>,
     intent: Intent,
 }
 
 impl HeartbeatResponse {
     fn answer(&self) -> Answer {
         Answer { intent: self.intent, disk: self.progress.map(|progress| progress.disk.health) }
+    }
+
+    pub fn watermark(&self) -> Option<Timestamp> {
+        Some(self.progress?.watermark)
     }
 }
 
@@ -223,6 +231,7 @@ impl Heartbeats {
                 space: *self.space.lock(),
                 load: self.meter.load(),
                 slot_sizes: *self.slot_sizes.lock(),
+                last_commit: self.own_last_commit(),
                 intent: self.intent.get(),
             });
         }
@@ -341,6 +350,10 @@ impl Heartbeats {
         Some(self.delay_meter.lock().delays().clone()).filter(|all| is_wanted && !all.is_empty())
     }
 
+    fn own_last_commit(&self) -> Option<Timestamp> {
+        self.membership.version().has(Feature::SlowNodes).then(|| self.storage.changed_at())
+    }
+
     fn judge_delays(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let (own, nodes) = (self.membership.node_id(), self.membership.nodes());
         let region =
@@ -404,8 +417,17 @@ impl Heartbeats {
         let node = u32::try_from(node).ok()?;
         let (timeout, begun) = (self.timeout(node), Instant::now());
         let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
-        let (heartbeat, progress, space, load, slot_sizes, measurements, delays, intent) =
-            decode(&body)?;
+        let (
+            heartbeat,
+            progress,
+            space,
+            load,
+            slot_sizes,
+            measurements,
+            delays,
+            last_commit,
+            intent,
+        ) = decode(&body)?;
         let round_trip = begun.elapsed();
         self.reported_delays.lock().insert(node, delays.unwrap_or_default());
         match measurements {
@@ -425,6 +447,7 @@ impl Heartbeats {
                 space,
                 load,
                 slot_sizes,
+                last_commit,
                 intent: intent.unwrap_or_default(),
             },
         ))
@@ -515,14 +538,16 @@ impl Service for Heartbeats {
         let fields = (self.own(), Some(self.progress(caller.node)), space, load);
         let sizes = *self.slot_sizes.lock();
         let intent = Some(self.intent.get()).filter(|intent| *intent != Intent::default());
-        let body = match (sizes, self.own_measurements(), self.own_delays()) {
-            (sizes, measurements, delays) if intent.is_some() => {
-                wire::encode(&(fields, sizes, measurements, delays, intent))
+        let body = match (sizes, self.own_measurements(), self.own_last_commit()) {
+            (sizes, measurements, last_commit) if intent.is_some() => {
+                wire::encode(&(fields, sizes, measurements, self.own_delays(), last_commit, intent))
             }
             (None, None, None) => wire::encode(&fields),
             (sizes, None, None) => wire::encode(&(fields, sizes)),
             (sizes, measurements, None) => wire::encode(&(fields, sizes, measurements)),
-            (sizes, measurements, delays) => wire::encode(&(fields, sizes, measurements, delays)),
+            (sizes, measurements, last_commit) => {
+                wire::encode(&(fields, sizes, measurements, self.own_delays(), last_commit))
+            }
         };
         Box::pin(std::future::ready(Ok(body)))
     }
@@ -561,7 +586,7 @@ mod tests {
         let sizes = Some(SlotSizes::default());
         let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
         assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
-        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _, _)| (load, sizes));
+        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _, _, _)| (load, sizes));
         assert_eq!(decoded, Some((load, sizes)));
         let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
         let measured = Some(Measurements { round_trips, commits: 9 });
@@ -571,7 +596,7 @@ mod tests {
             [1, 1, 1, b'w', 1, 2, 9],
             "the encoding must not change"
         );
-        assert_eq!(decode(&all).map(|(.., measured, _, _)| measured), Some(measured));
+        assert_eq!(decode(&all).map(|(.., measured, _, _, _)| measured), Some(measured));
         let delays = Some(Delays::from([(3, Duration::new(0, 4))]));
         let with_delays = wire::encode(&(
             (heartbeat, Some(progress), space, load),
@@ -579,11 +604,14 @@ mod tests {
             None::<Measurements>,
             &delays,
         ));
-        assert_eq!(decode(&with_delays).map(|(.., delays, _)| delays), Some(delays));
+        let last_two = |body: &[u8]| decode(body).map(|(.., delays, commit, _)| (delays, commit));
+        assert_eq!(last_two(&with_delays), Some((delays.clone(), None)));
+        let with_commit = [&with_delays[..], &[1, 8]].concat();
+        assert_eq!(last_two(&with_commit), Some((delays, Some(Timestamp(8)))));
         let intent = Some(Intent { phase: Phase::Stopping, is_cleared: true, ..Intent::default() });
-        let with_intent = [&with_delays[..], &wire::encode(&intent)].concat();
+        let with_intent = [&with_commit[..], &wire::encode(&intent)].concat();
         assert_eq!(
-            with_intent[with_delays.len()..],
+            with_intent[with_commit.len()..],
             [1, 2, 0, 1, 0],
             "the encoding must not change"
         );

@@ -34,6 +34,7 @@ use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::health::disk::forwarding::DrainService;
 use crate::health::disk::monitor::DiskMonitor;
 use crate::health::heartbeat::Heartbeats;
+use crate::health::lag::LagMonitor;
 use crate::health::log_reports::LogReports;
 use crate::health::lost_commits;
 use crate::health::quorum::QuorumMonitor;
@@ -428,6 +429,7 @@ impl Startup {
             ),
             placer: Placer::new(context.clone(), changes.clone(), config.copy_after),
             quorum: QuorumMonitor::new(context.clone()),
+            lag: LagMonitor::new(context.clone()),
             disk: DiskMonitor::new(context.clone(), config.min_election_timeout),
             clock_sync: self.clock_sync.clone(),
             budget: config.budget,

@@ -40,6 +40,8 @@ pub fn update(status: &NodeStatus, document: &StatusDocument) {
     register_counters();
     crate::protections::record_metrics(&document.protection_warnings);
     gauge!("quorate_ready").set(f64::from(document.state == "ready"));
+    gauge!("quorate_lag_seconds").set(status.member.lag().time());
+    gauge!("quorate_lagging").set(f64::from(status.member.lag().is_lagging()));
     let tolerated = document.fault_tolerance.max_node_failures_without_losing_availability;
     gauge!("quorate_cluster_tolerated_failures").set(tolerated as f64);
     gauge!("quorate_cluster_missing_voters").set(document.redundancy.missing_voters() as f64);

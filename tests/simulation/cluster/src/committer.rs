@@ -77,6 +77,10 @@ impl commit::Node for View {
         Box::pin(std::future::ready(()))
     }
 
+    fn lag(&self) -> BoxFuture<Option<Duration>> {
+        Box::pin(std::future::ready(None))
+    }
+
     fn last_pending_write(
         &self,
         ranges: &[commit::uncertain_reads::KeyRange],

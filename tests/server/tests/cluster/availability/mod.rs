@@ -5,6 +5,7 @@ mod disk_faults;
 mod frozen_replicas;
 mod host_names;
 mod idle;
+mod lagging;
 mod long_pauses;
 mod preload;
 mod proxy;

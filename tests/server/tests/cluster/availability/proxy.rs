@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tests::Options;
 use tests::server::free_address;
@@ -20,7 +21,13 @@ pub enum Fault {
     SilentFrom(usize),
     /// Connections are closed.
     Reset,
+    /// A connection stops at its first large write, as on a path that drops large packets.
+    OnlySmall,
+    /// Each connection takes this long for a byte.
+    Slow(Duration),
 }
+
+const SMALL_BYTES_MAX: usize = 8 << 10;
 
 /// Sets up proxies for the traffic between two nodes, which must not have started yet. The returned
 /// sender selects the fault that the proxies inject.
@@ -75,7 +82,16 @@ async fn forward(
     let mut buffer = vec![0; 16 << 10];
     loop {
         let count = from.read(&mut buffer).await?;
-        let open = fault.wait_for(|now| ![Fault::Silent, Fault::SilentFrom(sender)].contains(now));
+        let current = *fault.borrow();
+        if let Fault::Slow(per_byte) = current {
+            tokio::time::sleep(per_byte * count as u32).await;
+        }
+        let open = fault.wait_for(|now| match *now {
+            Fault::None | Fault::Reset | Fault::Slow(_) => true,
+            Fault::Silent => false,
+            Fault::SilentFrom(silent) => silent != sender,
+            Fault::OnlySmall => count <= SMALL_BYTES_MAX,
+        });
         if !open.await.is_ok_and(|now| *now != Fault::Reset) || count == 0 {
             return Ok(());
         }

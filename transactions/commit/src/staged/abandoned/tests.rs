@@ -199,6 +199,10 @@ impl Node for FakeNode {
         unreachable!()
     }
 
+    fn lag(&self) -> BoxFuture<Option<Duration>> {
+        Box::pin(std::future::ready(None))
+    }
+
     fn last_write(&self, _: Vec<KeyRange>, _: (Timestamp, Timestamp)) -> BoxFuture<Timestamp> {
         unreachable!()
     }
