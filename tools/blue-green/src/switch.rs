@@ -7,7 +7,6 @@ use admin::http_client;
 use admin::rollout::{body, progress};
 use data_directory::Running;
 use exit::Exit;
-use protocol::{ClusterVersion, Feature};
 use replication::{Command, Operation, Outcome};
 
 use crate::guardrails::Direction;
@@ -87,12 +86,6 @@ pub async fn run(
     if !result.lost_slots.is_empty() {
         let slots = result.lost_slots.join(", ");
         message += &format!("; these replication slots cannot be read on {color}: {slots}");
-    }
-    let lacks_slots = |(active, _)| !ClusterVersion(active).has(Feature::SlotsOnStandbys);
-    if matches!(result.outcome, Outcome::Done | Outcome::DryRun)
-        && survey.blue.versions().is_some_and(lacks_slots)
-    {
-        message += "; below cluster version 6, no replication slot moves to a new primary";
     }
     let report = Report {
         write_gap_seconds: result.write_gap_seconds,
