@@ -76,7 +76,7 @@ impl Part {
             Part::CertificateNames => "Give every node a certificate with that name",
             Part::Authorities => "Copy ca.crt to every node",
             Part::Revocations => "Copy ca.crl to every node",
-            Part::AccessRules => "Give every node the same rules and proxies, and reload",
+            Part::AccessRules => "Load the same rules and --trusted-proxies on every node",
             Part::TokenKeys => "Copy the key files of pg_hba.conf to every node",
             Part::Audit => "Start every node with the same audit options",
             Part::Extensions => "Copy the files of --extension-dir to every node",

@@ -146,6 +146,9 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
     exit::files::write_json(&sibling(&green_dir, ".json"), &record)?;
     let (begun, timeout) = (Instant::now(), options.timeout);
     let mut waiter = Waiter { begun, timeout, spawned: Vec::new(), shown: None };
+    // A node can join only after the first has copied blue's rows, so each is ready before the next
+    // starts. But if others have joined in an earlier `create`, the first needs them for a quorum.
+    let has_formed = nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
     for node in &nodes {
         if process::lock_holder(&node.data_dir).is_none() {
             node.prepare(&local, authority.as_deref())?;
@@ -153,15 +156,12 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
             let spawned = node.launch.spawn(&binary.path).map_err(Exit::failure)?;
             waiter.spawned.push((node.id, spawned));
         }
-        // Wait for each node to become ready before starting the next. The other nodes can join
-        // only after the first has copied the old (blue) cluster's rows. Skip the wait if other
-        // nodes already joined during an earlier `create`. In that case the first node cannot
-        // become ready alone, because it needs a quorum.
-        let has_formed =
-            nodes[1..].iter().any(|other| other.data_dir.join("quorate.json").exists());
-        while !has_formed && !node.is_ready().await {
-            waiter.pause(format!("node {} of green is copying rows", node.id)).await?;
+        if !has_formed {
+            waiter.until_ready(node).await?;
         }
+    }
+    for node in &nodes {
+        waiter.until_ready(node).await?;
     }
     let survey = catch_up(deployment, &green_dir, &mut waiter).await?;
     if blue.secure {
@@ -320,6 +320,10 @@ fn green_nodes(
             if let Some(value) = option.value.as_ref().filter(|_| option.is_set)
                 && of_green.contains_key(name)
                 && rollout::options::is_copied(name)
+                && !provision
+                    .options
+                    .iter()
+                    .any(|(own, text)| own[2..] == **name && *text == **value)
             {
                 add(&format!("--{name}"), value.into());
             }
@@ -398,6 +402,13 @@ struct Waiter {
 }
 
 impl Waiter {
+    async fn until_ready(&mut self, node: &GreenNode) -> Result<(), Exit> {
+        while !node.is_ready().await {
+            self.pause(format!("node {} of green is copying rows", node.id)).await?;
+        }
+        Ok(())
+    }
+
     async fn pause(&mut self, reason: String) -> Result<(), Exit> {
         if let Some((id, log)) = self.spawned.iter().find_map(|(id, one)| Some((id, one.exit()?))) {
             return Err(Exit::failure(format!("node {id} of green exited: {log}")));
