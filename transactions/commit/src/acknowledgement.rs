@@ -23,7 +23,7 @@ enum State {
     /// Committed, and perhaps not visible yet.
     AwaitingVisibility(Timestamp, BoxFuture<Result<(), ReadError>>),
     Refused(CommitFailure),
-    /// The outcome has been returned.
+    /// The outcome has been returned, or the session has stopped waiting for it.
     Done,
 }
 
@@ -45,6 +45,11 @@ impl Acknowledgement {
     pub fn failed(failure: CommitFailure) -> Acknowledgement {
         Acknowledgement { state: Arc::new(Mutex::new(State::Refused(failure))) }
     }
+
+    /// Gives up on the outcome. The running attempt may still commit, but no other one begins.
+    pub(crate) fn abandon(self) {
+        *self.state.lock() = State::Done;
+    }
 }
 
 pub(crate) fn channel() -> (Decision, Acknowledgement) {
@@ -53,6 +58,11 @@ pub(crate) fn channel() -> (Decision, Acknowledgement) {
 }
 
 impl Decision {
+    /// See [`Acknowledgement::abandon`].
+    pub fn is_abandoned(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| matches!(*state.lock(), State::Done))
+    }
+
     /// Reports the commit's outcome. If `visibility_timeout` is given, the commit is acknowledged
     /// after that time even if local storage has not applied it.
     pub fn report(

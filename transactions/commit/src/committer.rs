@@ -132,8 +132,10 @@ impl Committer {
         let ((decision, acknowledgement), this) = (acknowledgement::channel(), Arc::clone(self));
         let task = Box::pin(async move {
             let revalidation = scope.map(|scope| Revalidation { committer: this.clone(), scope });
+            let (commit, revalidation) = (&*this.commit, revalidation.as_ref());
+            let is_abandoned = || decision.is_abandoned();
             let result =
-                submit::decide(&*this.commit, tries, session, request, revalidation.as_ref()).await;
+                submit::decide(commit, tries, session, request, revalidation, is_abandoned).await;
             drop(undecided);
             on_decided(&result);
             decision.report(result, &*this.storage, visibility_timeout);

@@ -36,7 +36,8 @@ pub async fn wait<T>(
 }
 
 /// Like [`wait`], but awaits the outcome of a submitted commit. If `check` reports an interrupt,
-/// the wait continues for at most `COMMIT_GRACE`. After that, the outcome is reported as unknown.
+/// the wait continues for at most `COMMIT_GRACE`. After that, the outcome is reported as unknown,
+/// and the commit is not retried.
 pub async fn commit(
     mut acknowledgement: Acknowledgement,
     check: impl Fn() -> SqlResult<()>,
@@ -45,9 +46,11 @@ pub async fn commit(
         Ok(outcome) => return outcome,
         Err(interrupt) => interrupt,
     };
-    let unknown =
-        CommitFailure::Unknown { attempt: None, reason: interrupt.fields().message.clone() };
-    Box::pin(timeout(COMMIT_GRACE, acknowledgement)).await.unwrap_or(Err(unknown))
+    if let Ok(outcome) = Box::pin(timeout(COMMIT_GRACE, &mut acknowledgement)).await {
+        return outcome;
+    }
+    acknowledgement.abandon();
+    Err(CommitFailure::Unknown { attempt: None, reason: interrupt.fields().message.clone() })
 }
 
 /// Fails if the statement that runs on this thread was interrupted.

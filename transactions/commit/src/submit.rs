@@ -8,6 +8,10 @@
 //!
 //! An attempt whose outcome is unknown may have committed, so it is the last one. The node's commit
 //! service has already done what it can to find the outcome.
+//!
+//! Nor does an attempt begin after an interrupted session has reported the outcome as unknown. Its
+//! client may have been told *not committed* since. A shard's next leader keeps that promise only by
+//! refusing the old snapshot, which revalidation would replace.
 
 use std::time::Duration;
 
@@ -106,6 +110,7 @@ pub(crate) async fn decide(
     session: Option<i32>,
     mut request: CommitRequest,
     revalidation: Option<&Revalidation>,
+    is_abandoned: impl Fn() -> bool,
 ) -> Result<Timestamp, CommitFailure> {
     let mut attempt = None;
     let (mut tries_made, begun) = (0, Instant::now());
@@ -155,6 +160,9 @@ pub(crate) async fn decide(
             again = Box::pin(revalidation.advance(again, &refusal, &mut probes))
                 .await
                 .map_err(CommitFailure::Refused)?;
+        }
+        if is_abandoned() {
+            return Err(CommitFailure::Refused(refusal));
         }
         attempt = Some(again.id);
         request = again;
@@ -233,7 +241,7 @@ mod tests {
             ranges: Vec::new(),
             schema: Vec::new(),
         };
-        let result = decide(&commit, TRIES, None, request, None).await;
+        let result = decide(&commit, TRIES, None, request, None, || false).await;
         (result, commit.attempts.into_inner())
     }
 
@@ -257,6 +265,27 @@ mod tests {
         let refusal = Refusal::TooOld { floor: Timestamp(9) };
         let (_, attempts) = run(0, Refusal::Expired, Outcome::Refused(refusal)).await;
         assert_eq!(attempts.len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_is_not_retried_after_its_session_has_reported_an_unknown_outcome() {
+        let commit = RefusingCommit {
+            refused: 1,
+            with: Refusal::Expired,
+            then: Outcome::Committed { tau_commit: Timestamp(7) },
+            delay: Duration::from_secs(5),
+            attempts: Mutex::default(),
+            calls: AtomicUsize::new(0),
+        };
+        let request = request_at(TransactionId(Uuid::now_v7()), Timestamp(1), Run::default());
+        let (decision, acknowledgement) = crate::acknowledgement::channel();
+        let (reported, decided) = tokio::join!(
+            crate::interruptible::commit(acknowledgement, || Err(crate::errors::rows_reclaimed())),
+            decide(&commit, TRIES, None, request, None, || decision.is_abandoned()),
+        );
+        assert!(matches!(reported, Err(CommitFailure::Unknown { .. })));
+        assert!(matches!(decided, Err(CommitFailure::Refused(Refusal::Expired))));
+        assert_eq!(commit.attempts.lock().len(), 1);
     }
 
     /// For example, DDL on one table briefly fences the whole catalog for reading.
