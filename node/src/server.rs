@@ -205,6 +205,7 @@ impl Server {
         let Some(seeding_run) = stops.interrupt(standby::prepare(self)).await.transpose()? else {
             return Ok(Ended::Stopped);
         };
+        crate::sql::flow_control::answer_probes(member, &self.rpc);
         let (mut sql, mut password) = (None, None);
         if !listeners.is_empty() {
             let (open, generated) = sql::start(self).await?;

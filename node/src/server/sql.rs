@@ -157,15 +157,15 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// Only the last layer can meet an unknown outcome, and only it tries to resolve one. The others pass
 /// outcomes up unchanged.
 fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) -> Arc<dyn Commit> {
-    let Server { options, member, client_writes, rpc, .. } = server;
+    let Server { options, member, client_writes, .. } = server;
     let own =
         PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
     let fence = WriteFence::new(member.commits().clone(), Arc::new(own))
         .covering_feed(member.membership().version().clone());
     let first_write =
         FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
-    let lease = options.transactions.large_commit_lease;
-    let flow_control = FlowControl::new(Arc::new(first_write), member, lease, rpc);
+    let lease = options.transactions.large_commit_lease();
+    let flow_control = FlowControl::new(Arc::new(first_write), member, lease);
     Arc::new(StagedConflictCheck {
         commit: Arc::new(flow_control),
         storage,

@@ -61,16 +61,8 @@ pub struct FlowControl {
 }
 
 impl FlowControl {
-    /// Wraps `commits` in flow control, and registers the RPC service through which other nodes
-    /// wait for this node's storage to catch up.
-    pub fn new(
-        commits: Arc<dyn Commit>,
-        member: &Arc<Member>,
-        lease: Duration,
-        rpc: &transport::Services,
-    ) -> FlowControl {
+    pub fn new(commits: Arc<dyn Commit>, member: &Arc<Member>, lease: Duration) -> FlowControl {
         let storage = member.storage().clone();
-        rpc.register(ServiceId::FlowControl, Arc::new(Server(storage.clone())));
         let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
         let (last_probe, pacer) = (Mutex::default(), Pacer::new(member.clone()));
         FlowControl { commits, membership, heartbeats, storage, last_probe, pacer, lease }
@@ -196,6 +188,12 @@ impl Commit for FlowControl {
     fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {
         self.commits.status(id)
     }
+}
+
+/// Lets other nodes wait for this node's storage. A node without SQL must answer too, because its
+/// heartbeats alone would confirm a load only once a second.
+pub fn answer_probes(member: &Member, rpc: &transport::Services) {
+    rpc.register(ServiceId::FlowControl, Arc::new(Server(member.storage().clone())));
 }
 
 struct Server(Arc<Storage>);
