@@ -52,6 +52,9 @@ const PROBES: usize = 2;
 /// A node exits if its peers' clocks have shown for this long that its own clock is off by more
 /// than `--max-clock-offset` allows.
 const OUTVOTED_NANOS: i64 = SECOND * 3 / 4;
+/// For this long after an election, the timestamp lead ignores the clocks' uncertainty. The commits
+/// that have waited for the new leader would otherwise wait another round trip.
+const RECENT_ELECTION_NANOS: i64 = 3 * SECOND;
 /// An upper bound on how far a stored watermark can be ahead of cluster time.
 const WATERMARK_MARGIN_NANOS: u64 = 60 * SECOND.unsigned_abs();
 /// The node's status shows a warning if a wall clock differs from cluster time by more than this.
@@ -75,7 +78,11 @@ pub struct ClockSync {
     chrony_bound: Mutex<Option<Result<Duration, NoBound>>>,
     is_loopback: bool,
     may_be_reference: bool,
+    /// Whether the cluster has several regions, and a node has a wide clock bound that no operator
+    /// has declared.
     is_uncertain_between_regions: AtomicBool,
+    /// The term of journal 0, and the hardware counter when this node first saw it.
+    term: Mutex<(u64, i64)>,
     /// The estimator of cluster time. `None` while the cluster has only this node.
     estimator: Mutex<Option<Estimator>>,
     wake: Notify,
@@ -132,6 +139,7 @@ impl ClockSync {
             is_loopback,
             may_be_reference,
             is_uncertain_between_regions: AtomicBool::new(false),
+            term: Mutex::default(),
             estimator: Mutex::new(None),
             wake: Notify::new(),
         };
@@ -160,18 +168,29 @@ impl ClockSync {
         if !is_measured || !regions::are_several(&self.membership) {
             return Duty::Promise;
         }
-        let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
-        let leader = status.and_then(|status| status.leader);
+        let leader = self.journal_status().and_then(|status| status.leader);
         let may_claim = self.may_be_reference
             && leader == Some(self.membership.node_id().into())
             && self.membership.version().has(Feature::SlowNodes);
         if may_claim { Duty::Claim } else { Duty::Grant }
     }
 
-    /// Whether the cluster has several regions, and a node has a wide clock bound that no operator
-    /// has declared.
-    pub fn is_uncertain_between_regions(&self) -> bool {
-        self.is_uncertain_between_regions.load(Ordering::Relaxed)
+    /// Whether commits should wait for the clocks' uncertainty, so that reads need not.
+    pub fn should_commits_wait(&self) -> bool {
+        self.is_uncertain_between_regions.load(Ordering::Relaxed) && !self.has_recent_election()
+    }
+
+    fn has_recent_election(&self) -> bool {
+        let (term, now) = (self.journal_status().map_or(0, |status| status.term), counter_nanos());
+        let mut known = self.term.lock();
+        if known.0 != term {
+            *known = (term, now);
+        }
+        now - known.1 < RECENT_ELECTION_NANOS
+    }
+
+    fn journal_status(&self) -> Option<journal::GroupStatus> {
+        self.journals.get()?.status(JournalId(0)).ok()
     }
 
     pub fn clock(&self) -> Arc<SystemClock> {
@@ -185,7 +204,7 @@ impl ClockSync {
     /// The voters of journal 0. A majority of them must answer clock probes. No transaction can
     /// begin without a majority of these voters anyway, so this requirement costs no availability.
     fn voters(&self) -> Vec<u32> {
-        let status = self.journals.get().and_then(|journals| journals.status(JournalId(0)).ok());
+        let status = self.journal_status();
         let members =
             status.iter().flat_map(|status| &status.members).filter(|member| member.is_voter);
         let voters: Vec<u32> =
@@ -230,6 +249,8 @@ impl ClockSync {
     async fn update(&self) {
         let daemon_error = self.daemon_error().await.map(nanos);
         let (voters, duty) = (self.voters(), self.duty());
+        // Note the term even while no leader asks for it.
+        self.has_recent_election();
         self.with_estimator(|estimator| {
             estimator.references.duty = duty;
             // Read the clock before recalibrating it, for the side effect: a read records the

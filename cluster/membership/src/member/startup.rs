@@ -409,7 +409,7 @@ impl Startup {
         );
         if let Some(sync) = self.clock_sync.as_ref().map(Arc::downgrade) {
             pusher.cover_uncertainty_if(move || {
-                sync.upgrade().is_some_and(|sync| sync.is_uncertain_between_regions())
+                sync.upgrade().is_some_and(|sync| sync.should_commits_wait())
             });
         }
         self.adjudicators.0.get_or_init(|| adjudicators.clone());
