@@ -28,8 +28,9 @@ FEWEST_DOCUMENTS = 2_200
 ID_RANGE = 100_000
 # How long a consumer may take for one step. Java can need minutes to start on a busy machine.
 PATIENCE_SECONDS = 600
-# Lost connections, conflicts, and nodes that are starting or lack a leader.
-EXPECTED_ERRORS = ("08", "40", "57")
+RETRIED = (psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
+# Lost connections, switchovers, conflicts, and nodes that are starting or lack a leader.
+EXPECTED_ERRORS = ("08", "25006", "40", "57")
 
 
 class Row(NamedTuple):
@@ -104,7 +105,7 @@ class Workload:
             try:
                 with psycopg.connect(self._url, autocommit=True) as connection:
                     return work(connection)
-            except psycopg.OperationalError as error:
+            except RETRIED as error:
                 if not (error.sqlstate or "08").startswith(EXPECTED_ERRORS):
                     raise
                 time.sleep(self._tick)
@@ -142,7 +143,7 @@ class Workload:
                 continue
             try:
                 self._bulk_round(connection)
-            except psycopg.OperationalError:
+            except RETRIED:
                 self._rounds.release()
                 raise
 
