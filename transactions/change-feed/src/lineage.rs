@@ -87,17 +87,21 @@ impl Lineage {
     /// The feed time after which a failover has lost the transactions, if a consumer at `time` has
     /// read beyond it. Its slot was last read in `read_epoch`, so no later primary has given it `time`.
     pub fn lost_after(&self, time: Timestamp, read_epoch: u64) -> Option<Timestamp> {
-        let mut fork = Timestamp::ZERO;
-        for (index, term) in self.0.iter().enumerate() {
-            // If the earliest terms are forgotten, any of them may have ended in a failover.
-            let may_lose = term.is_forced || index == 0 && term.start > Timestamp::ZERO;
-            let is_foreign = time <= term.start.plus_nanos(term.offset) || read_epoch < term.epoch;
-            if may_lose && time > fork && is_foreign {
-                return Some(fork);
-            }
-            fork = term.end.plus_nanos(term.offset);
+        // If the earliest terms are forgotten, any of them may have ended in a failover.
+        if self.0.first().is_some_and(|first| read_epoch < first.epoch) {
+            return Some(Timestamp::ZERO);
         }
-        None
+        self.0.iter().zip(self.0.iter().skip(1)).find_map(|(previous, term)| {
+            let fork = previous.end.plus_nanos(previous.offset);
+            let is_foreign = time < term.start.plus_nanos(term.offset) || read_epoch < term.epoch;
+            (term.is_forced && time > fork && is_foreign).then_some(fork)
+        })
+    }
+
+    /// `time`, or the start of the failover's gap in which it lies. No transaction is between the two,
+    /// but only the result may be given to a consumer.
+    pub fn before_gap(&self, time: Timestamp) -> Timestamp {
+        self.lost_after(time, u64::MAX).unwrap_or(time)
     }
 
     /// Fails if the consumer of `slot` has read beyond a failover; see [`Lineage::lost_after`].
@@ -114,5 +118,33 @@ impl Lineage {
         Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .detail(detail)
             .hint("Drop the slot, create a new one, and copy the tables again."))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_position_beyond_the_fork_that_no_later_primary_gave_is_lost() {
+        let (fork, start) = (Timestamp(500), Timestamp(100));
+        let first = Term { end: fork, is_own: false, ..Lineage::default().0[0] };
+        let offset = next_offset(0, fork, start, true);
+        let second = Term { epoch: 2, is_forced: true, start, offset, ..Lineage::default().0[0] };
+        let lineage = Lineage(vec![first, second]);
+        let (began, later) = (lineage.present(start), lineage.present(start.next()));
+        for (time, read_epoch, lost) in [
+            (fork, 1, None),
+            (fork.next(), 2, Some(fork)),
+            (began, 2, None),
+            (later, 2, None),
+            (later, 1, Some(fork)),
+        ] {
+            assert_eq!(lineage.lost_after(time, read_epoch), lost, "{time:?} {read_epoch}");
+        }
+        assert_eq!([began.previous(), later].map(|time| lineage.before_gap(time)), [fork, later]);
+        assert_eq!([fork, later].map(|time| lineage.timestamp(time)), [None, Some(start.next())]);
+        let forgotten = Lineage(vec![second]);
+        assert_eq!([1, 2].map(|epoch| forgotten.lost_after(fork, epoch).is_some()), [true, false]);
     }
 }

@@ -119,7 +119,7 @@ fn open(
     let acquire = HeldSlot::acquire(services, consumer, (name, claimed), None);
     let (held, slot) = block_on(services, acquire)?;
     let limit = match arguments.get(1) {
-        Some(Datum::Unsigned(limit @ 1..)) => lsn::before(Lsn(*limit)),
+        Some(Datum::Unsigned(limit @ 1..)) => held.lineage.before_gap(lsn::before(Lsn(*limit))),
         _ => Timestamp::MAX,
     };
     let cursor = Cursor::new(services, held, &slot, Timestamp::ZERO);

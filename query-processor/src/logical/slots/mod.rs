@@ -265,6 +265,7 @@ impl HeldSlot {
                 held.lineage.check_not_lost(name, slot.progress.confirmed, *epoch)?;
                 held.lineage.check_not_lost(name, claimed, *epoch)?;
                 *epoch = held.lineage.epoch();
+                slot.time = held.lineage.before_gap(slot.time);
             }
             Ok(Some(Slot { owner: Some(held.owner(consumer, sender)), ..slot }))
         };
