@@ -264,13 +264,13 @@ impl World {
                 0..45 => self.write(),
                 45..65 => self.send(),
                 65..77 => self.apply(),
-                77..92 => self.consume(3)?,
-                92..95 => self.switch_over(),
-                95..99 if self.primary.slots.slots.is_empty() => {
-                    self.write();
+                77..86 => self.consume(5)?,
+                86..92 => self.switch_over(),
+                92..98 if self.primary.slots.slots.is_empty() => {
+                    self.send();
                     self.create_slot();
                 }
-                95..99 => {}
+                92..98 => {}
                 _ => self.primary.slots.slots.clear(),
             }
         }

@@ -91,7 +91,7 @@ async fn lagging_slot_sends_the_same_changes_after_each_change_of_primary() {
     assert!(run(&west, PEEK).await == unread);
     run(&west, "update t set v = 'last' where id = 0").await;
     assert_eq!(run(&west, &get_changes("s")).await.len(), unread.len() + 3);
-    run(&west, "update t set v = 'more' where id = 0").await;
+    run(&west, "insert into t values (1, 'more', 1)").await;
     assert_eq!(check_lsns(&connect(&west).await, "s").await, 1);
 }
 
