@@ -24,6 +24,8 @@ const TICK: i64 = 10 * MILLISECOND;
 const ROUND_TIMEOUT: i64 = 200 * MILLISECOND;
 const PROBE_TIMEOUT: i64 = 4 * SECOND;
 const FAULTS: usize = 30;
+/// The last rate at which the slowest counter sees the fastest within the assumed limit.
+const RATE_PPM_MAX: i64 = OSCILLATOR_PPM / 2 - 1;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
@@ -97,7 +99,7 @@ impl World {
             estimator: World::estimator(node, bug),
             calibration: Calibration::default(),
             uptime: random.random_range(SECOND..1_000 * HOUR),
-            rate_ppm: random.random_range(-1..=1) * OSCILLATOR_PPM / 2,
+            rate_ppm: random.random_range(-1..=1) * RATE_PPM_MAX,
             wall_error: random.random_range(-1..=1) * 75 * MILLISECOND,
             latest: 0,
             paused_until: 0,
@@ -293,6 +295,15 @@ fn restart_of_the_only_link(world: &mut World) -> Result<(), String> {
     world.run(30 * SECOND)
 }
 
+/// Two other voters become the reference in turn, while the old leader keeps its last calibration.
+fn pause_of_the_leader(world: &mut World) -> Result<(), String> {
+    world.machines[0].paused_until = world.now + 30 * SECOND;
+    [1, 2].into_iter().try_for_each(|leader| {
+        world.elect(leader, true);
+        world.run(20 * SECOND)
+    })
+}
+
 /// All wall clocks jump. The probes cannot tell a small step of a clock from the delay of a link.
 fn steps(world: &mut World) -> Result<(), String> {
     [150 * MILLISECOND, 150 * MILLISECOND, HOUR, -HOUR].into_iter().try_for_each(|jump| {
@@ -301,7 +312,8 @@ fn steps(world: &mut World) -> Result<(), String> {
     })
 }
 
-const SCENARIOS: [Scenario; 3] = [random_faults, restart_of_the_only_link, steps];
+const SCENARIOS: [Scenario; 4] =
+    [random_faults, restart_of_the_only_link, steps, pause_of_the_leader];
 
 /// Runs every scenario with each seed, after node 0 has become the reference, and yields the failures.
 fn failures(bug: Bug) -> impl Iterator<Item = String> {
