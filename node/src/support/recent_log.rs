@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | the statement log; the levels `debug` and `trace` | nothing |
 //! | the crates of [`WITHOUT_SQL`] | the text after [`without_values`], except the fields of [`SECRET_WORDS`] |
-//! | any other crate, such as the query processor or a library | the place in the source, numbers and the SQLSTATE |
+//! | any other crate, such as the query processor or a library | of warnings and errors, the place in the source, numbers and the SQLSTATE |
 //!
 //! So the text of a new crate stays out until the crate is listed here.
 
@@ -78,11 +78,13 @@ impl<S: Subscriber> Layer<S> for RecentLog {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
         let (level, target) = (*metadata.level(), metadata.target());
-        if level > Level::INFO || target == "statements" {
+        let keeps_text = WITHOUT_SQL.contains(&target.split("::").next().unwrap_or_default());
+        // Without their text, the many `info` lines of a library would only evict useful ones.
+        let most_verbose = if keeps_text { Level::INFO } else { Level::WARN };
+        if level > most_verbose || target == "statements" {
             return;
         }
-        let origin = target.split("::").next().unwrap_or_default();
-        let mut fields = Fields { keeps_text: WITHOUT_SQL.contains(&origin), kept: Map::new() };
+        let mut fields = Fields { keeps_text, kept: Map::new() };
         event.record(&mut fields);
         let source = metadata.file().zip(metadata.line());
         let line = json!({
@@ -158,6 +160,7 @@ mod tests {
         tracing::debug!(target: "storage", "hush");
         tracing::warn!(target: "query_processor::jobs", job = 7, error, sqlstate = "23505", "{error}");
         tracing::warn!(target: "new_crate", "hush");
+        tracing::info!(target: "new_crate", "hush");
         tracing::error!(target: "membership::report", keys = "hush", reason = ?key, "replicas differ");
         tracing::warn!(target: "tokens", "could not fetch https://u:hush@idp/keys?hush");
         let kept = text();
