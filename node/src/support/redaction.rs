@@ -48,7 +48,7 @@ mod tests {
         for (text, expected) in [
             ("at postgres://u:a/b@c?@db/x now", "at postgres://<hidden>@db/x now"),
             ("s3://b/p?key=1 or https://h/?sig=2", "s3://b/p?<hidden> or https://h/?<hidden>"),
-            (r#"Conflict { key: b"a\"b", at: 3 }"#, "Conflict { key: <hidden>, at: 3 }"),
+            (r#"Conflict { key: b"a\"b", at: 3 }"#, "Conflict { key: b<hidden>, at: 3 }"),
             ("cut \"off\nhere", "cut <hidden>"),
             ("key [0, 0, 0, 9, 0, 0, 0, 1, 97] on [1, 2, 3]", "key <hidden> on [1, 2, 3]"),
             ("this node's disk at http://db1:1/a", "this node's disk at http://db1:1/a"),

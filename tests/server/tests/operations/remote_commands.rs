@@ -8,7 +8,10 @@ use tests::audit::AuditLog;
 use tests::command::Finished;
 use tests::connect::{connect, rows};
 use tests::server::program;
+use tests::wait::poll_with_backoff;
 use tests::{Options, Server, forming, global};
+
+use crate::LIMIT;
 
 /// A working directory with only the CA's certificate.
 pub struct Laptop(TempDir);
@@ -68,8 +71,8 @@ pub fn with_authority(folder: &Path) -> Options {
 async fn superuser_operates_a_cluster_from_elsewhere_and_other_roles_are_refused() {
     let (files, mut audit) = (TempDir::new().expect("a directory"), AuditLog::default());
     let options = with_authority(files.path());
-    let nodes = forming::nodes_of(vec![audit.of(options.clone()), options.clone()], None);
-    let (first, second) = (&nodes[0], &nodes[1]);
+    let first = &Server::start(audit.of(options.clone()));
+    let second = &forming::join(first, vec![options.clone()]).remove(0);
     let roles = "create role ann login createrole createdb replication password 'of ann';
                  grant pg_monitor, pg_signal_backend to ann;
                  create role boss login superuser password 'of:boss'";
@@ -101,7 +104,12 @@ async fn superuser_operates_a_cluster_from_elsewhere_and_other_roles_are_refused
 
     // The second node hands over the commands that it could not see through.
     only_superuser(second, "node drain 2");
-    assert_fails(&laptop.run(second, boss, "node compact"), 4, "cannot check a role");
+    // The drain is done before the node has closed its gateway.
+    let refused = poll_with_backoff(LIMIT, || {
+        let finished = laptop.run(second, boss, "node compact");
+        finished.stderr.contains("cannot check a role").then_some(finished.code)
+    });
+    assert_eq!(refused, Some(Some(4)));
     only_superuser(second, "node undrain 2");
     assert!(only_superuser(second, "node decommission 2 --force").ends_with("done\n"));
     assert_eq!(forming::status(first)["nodes"].as_array().map(Vec::len), Some(1));

@@ -6,10 +6,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::connect::{connect, failure, rows};
-use tests::wait::poll;
 use tests::{Server, command, forming};
 
-use crate::LIMIT;
 use crate::remote_commands::{Laptop, assert_fails, with_authority};
 
 /// Every planted secret, constant and row value contains this word or this number.
@@ -41,6 +39,8 @@ fn tar(folder: &Path, arguments: &[&str]) -> String {
 
 /// Writes rows, and makes statements fail, conflict and be slow.
 async fn plant_values(nodes: &[Server]) {
+    let password = |node: &Server| node.data_directory().join("admin-password");
+    std::fs::copy(password(&nodes[0]), password(&nodes[1])).expect("copied");
     let (one, other) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
     for client in [&one, &other] {
         rows(client, "set log_statement = 'all'; set log_min_error_statement = error").await;
@@ -104,7 +104,6 @@ async fn support_bundle_covers_every_node_and_has_no_rows_constants_or_secrets()
     }
 
     nodes[2].kill();
-    poll(LIMIT, || forming::leaders(&nodes[1]).iter().all(|id| [1, 2].contains(id)).then_some(()));
     let path = laptop.path().join("down.tar.gz");
     let local =
         command::run(&nodes[1].data_directory(), &["support-bundle", &path.to_string_lossy()]);
