@@ -38,8 +38,10 @@ fn has_wide_bounds(server: &Server) -> Vec<bool> {
 }
 
 fn start(options: &[&str]) -> Regions {
-    let options = Options::adjudicators(1).with(&["--measure-clocks"]).with(options);
-    let mut regions = Regions::start(&["east", "west", "south"], &forming::stall_tolerant(options));
+    let options = Options::adjudicators(1)
+        .with(&["--measure-clocks", "--min-election-timeout=3s"])
+        .with(options);
+    let mut regions = Regions::start(&["east", "west", "south"], &options);
     regions
         .session(0, "optimistic")
         .run("create table pages (hits int); insert into pages values (0)");
