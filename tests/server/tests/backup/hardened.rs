@@ -147,6 +147,12 @@ struct Clients {
 }
 
 impl Clients {
+    async fn catch_up(&mut self) {
+        let written = self.acknowledged.load(Ordering::SeqCst);
+        assert!((self.consumer.received.len() as u64) < written, "the consumer lags");
+        self.consumer.read(&self.admin.connect().await.expect("a login"), "null").await;
+    }
+
     /// Checks every protection of the primary on `data_dir`.
     async fn check(&mut self, data_dir: &Path, step: &str) {
         let wanted = self.acknowledged.load(Ordering::SeqCst) + WRITES_PER_STEP;
@@ -297,6 +303,8 @@ async fn change_the_primary_in_every_way(store: Store) {
     restart(&green);
     clients.check(&green.0, "without_blue").await;
 
+    // A new standby cannot get the unread changes of earlier primaries.
+    clients.catch_up().await;
     succeeded(blue_green(&green.0, &third.0, &create));
     switch(&green.0, &third.0, &["switch", "--dry-run"]);
     green.kill();
@@ -310,8 +318,7 @@ async fn change_the_primary_in_every_way(store: Store) {
     let last = clients.acknowledged.load(Ordering::SeqCst);
     let surviving =
         rows(&client, &format!("select id from t where id <= {last} order by id")).await;
-    assert!(clients.consumer.received.len() < surviving.len() / 2, "the consumer lags");
-    clients.consumer.read(&client, "null").await;
+    clients.catch_up().await;
     // The writer's last insert may have committed unacknowledged.
     clients.consumer.received.retain(|id| *id != (last + 1).to_string());
     assert_eq!(clients.consumer.received, surviving);
