@@ -212,6 +212,10 @@ impl Link {
         }
     }
 
+    pub fn is_saturated(&self) -> bool {
+        self.progress.lock().is_saturated()
+    }
+
     pub fn is_moving(&self) -> bool {
         self.progress.lock().is_moving()
     }

@@ -245,6 +245,12 @@ impl Network {
         of_node.filter_map(|peer| peer.round_trip()).min()
     }
 
+    /// Whether long messages from `node` have filled its link within the last second.
+    pub fn is_saturated(&self, node: u64) -> bool {
+        let classes = [Class::Journal, Class::Reads, Class::Bulk];
+        classes.into_iter().any(|class| self.inner.any_link(node, class, Link::is_saturated))
+    }
+
     /// Why there is no connection to a node; `None` if there is one or no attempt has failed.
     pub fn connection_error(&self, node: u64, class: Class) -> Option<String> {
         let peer = self.inner.peers.lock().get(&(node, class)).cloned()?;
@@ -414,6 +420,16 @@ impl Inner {
         peers.entry((node, class)).or_insert_with(|| Peer::start(self.clone(), node, class)).clone()
     }
 
+    /// Whether `holds` for a connection to or from `node`.
+    fn any_link(&self, node: u64, class: Class, holds: fn(&Link) -> bool) -> bool {
+        let dialed = self.peers.lock().get(&(node, class)).cloned();
+        if dialed.and_then(|peer| peer.try_send(|link, _| Ok(holds(link)))) == Some(Ok(true)) {
+            return true;
+        }
+        let accepted = self.accepted.lock();
+        accepted.get(&(node, class)).is_some_and(|links| links.iter().any(|link| holds(link)))
+    }
+
     fn may_relay(&self) -> bool {
         self.may_relay.get().is_some_and(|allowed| allowed())
     }
@@ -476,12 +492,7 @@ impl Transport for Network {
     }
 
     fn is_moving(&self, node: u64, class: Class) -> bool {
-        let dialed = self.inner.peers.lock().get(&(node, class)).cloned();
-        if dialed.and_then(|peer| peer.try_send(|link, _| Ok(link.is_moving()))) == Some(Ok(true)) {
-            return true;
-        }
-        let accepted = self.inner.accepted.lock();
-        accepted.get(&(node, class)).is_some_and(|links| links.iter().any(|link| link.is_moving()))
+        self.inner.any_link(node, class, Link::is_moving)
     }
 
     fn notify(&self, route: Route, body: Bytes) -> Result<(), CallError> {

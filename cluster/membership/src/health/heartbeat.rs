@@ -363,6 +363,10 @@ impl Heartbeats {
             time: response.round_trip,
             is_in_region: region(*node) == region(own),
         });
+        // A leader whose rows fill the links to other regions is not slow: its successor's would too.
+        let round_trips: Vec<RoundTrip> = round_trips
+            .filter(|one| one.is_in_region || !self.network.is_saturated(one.node.into()))
+            .collect();
         self.delay_meter.lock().record_round(round_trips, |node| region(node).is_some());
         let mut reports = std::mem::take(&mut *self.reported_delays.lock());
         reports.insert(own, self.own_delays().unwrap_or_default());

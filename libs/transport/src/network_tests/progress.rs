@@ -65,9 +65,13 @@ async fn request_outlasts_its_timeout_while_it_or_its_response_is_moving() {
     let (long, behind, ()) =
         tokio::join!(call(&link, vec![0; 2 << 20]), call(&link, "x"), watching);
     assert_eq!((long, behind), (Ok(2 << 20), Ok(1)));
+    assert!(link.is_saturated());
     link.ping();
     sleep(TIMEOUT / 2).await;
     assert!(!link.is_moving(), "the answer to a ping is no progress");
+    sleep(TIMEOUT).await;
+    assert_eq!(call(&link, "x").await, Ok(1));
+    assert!(!link.is_saturated());
 }
 
 #[tokio::test(start_paused = true)]
