@@ -64,7 +64,7 @@ pub fn install(plan: &Plan, trace: Trace) {
         panic!("fault injection needs debug assertions: build with `--profile simulation`");
     }
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
-    let may = plan.mix != "calm";
+    let may = !["calm", "transit"].contains(&plan.mix.as_str());
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
     let injector = SeededInjector { random: Mutex::new(random), on, trace };
     // Ignore the error if an injector is already installed. That happens only in tests that create

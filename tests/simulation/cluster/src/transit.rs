@@ -1,8 +1,8 @@
 //! The workload of the `transit` plan: commits whose rows need seconds on a link, beside small ones.
 //!
-//! No fault is injected and no two sessions share a key. So while no leader moves, every commit must succeed
-//! at its first attempt, and its rows must leave its node once. While the leaders are on several nodes, that
-//! is required only of a lone large commit.
+//! No fault is injected and no two sessions share a key. So while one node leads all journals, every commit
+//! must succeed at its first attempt, and its rows must leave its node once. While the leaders are on several
+//! nodes, one session goes on committing, and its votes may expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,7 @@ use crate::large::Stage;
 use crate::node::{Node, Setup};
 
 /// The events that a campaign of the `transit` plan must reach.
-pub const MARKS: [&str; 3] = [
-    "transit: large commit from another region",
-    "transit: large commit with leaders on several nodes",
-    "transit: small commit",
-];
+pub const MARKS: [&str; 2] = ["transit: large commit from another region", "transit: small commit"];
 
 const TABLE: u32 = 91_000;
 const LARGE_ROWS: usize = 300;
@@ -33,6 +29,8 @@ const SMALL_ROWS: usize = 3;
 const LARGE_KEY_BYTES: usize = 400;
 const VALUE_BYTES: usize = 200;
 const PAUSE: Duration = Duration::from_millis(300);
+/// Every node has heard of a new leader after this time.
+const NEWS_DELAY: Duration = Duration::from_secs(1);
 
 struct Session {
     node: Arc<Node>,
@@ -61,14 +59,16 @@ impl Session {
         writes
     }
 
-    fn leaders(&self) -> Option<Vec<u64>> {
-        let leader = |journal| self.node.member.journals().leader(JournalId(journal));
-        (0..self.node.plan.shards).map(leader).collect()
+    /// The leader and the term of each journal.
+    fn leaders(&self) -> Option<Vec<(u64, u64)>> {
+        let journals = self.node.member.journals();
+        let leader = |journal| Some((journals.leader(journal)?, journals.local_term(journal)));
+        (0..self.node.plan.shards).map(JournalId).map(leader).collect()
     }
 
     fn transact(&mut self) -> Option<()> {
         let leaders = self.leaders()?;
-        let are_together = leaders.iter().all(|leader| *leader == leaders[0]);
+        let are_together = leaders.iter().all(|(leader, _)| *leader == leaders[0].0);
         let is_lone_writer = self.is_large && self.node.number == 1 + self.node.plan.seed % 3;
         if !are_together && !is_lone_writer {
             return None;
@@ -83,8 +83,16 @@ impl Session {
             "node {number}, large: {}, {leaders:?}: {outcome:?}",
             self.is_large
         ));
+        let is_committed = matches!(outcome, Outcome::Committed { .. });
+        if !is_committed {
+            block_on(tokio::time::sleep(NEWS_DELAY));
+        }
         if self.leaders()? != leaders {
             return None;
+        }
+        if !are_together {
+            return is_committed
+                .then(|| trace.mark("transit: large commit with leaders on several nodes"));
         }
         match outcome {
             Outcome::Committed { .. } => {}
@@ -95,10 +103,8 @@ impl Session {
             }
         }
         if !self.is_large {
-            trace.mark(MARKS[2]);
-        } else if !are_together {
             trace.mark(MARKS[1]);
-        } else if leaders[0] != self.node.id() {
+        } else if leaders[0].0 != self.node.id() {
             trace.mark(MARKS[0]);
             // A prepare repeats its keys.
             let copy = (LARGE_ROWS * (2 * LARGE_KEY_BYTES + VALUE_BYTES)) as u64;
