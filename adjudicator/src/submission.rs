@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use protocol::adjudication::ShardMessage;
-use protocol::transaction::{Outcome, Refusal};
+use protocol::transaction::{Outcome, Refusal, Unavailability};
 use protocol::{ShardId, TransactionId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -50,6 +50,15 @@ const ROOM_ROUNDS: usize = 8;
 
 /// The time that a large commit leaves to the small ones that have waited with it.
 const HEAD_START: Duration = Duration::from_millis(2);
+
+/// How a wait for ceilings with room has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room {
+    AtOnce,
+    Awaited,
+    /// A shard could not append its ceiling, and has stepped down.
+    LeadershipLost,
+}
 
 /// The message for a transaction's deciding shard, with the prepares for the other participants.
 #[derive(Clone)]
@@ -142,15 +151,23 @@ impl Router {
         let is_elsewhere = |(to, _): &mut Addressed| self.leader(*to) != ShardLeader::Local;
         let elsewhere: Vec<Addressed> = prepares.extract_if(.., is_elsewhere).collect();
         let shards = || prepares.iter().map(|(to, _)| *to).chain([shard]);
+        // Not *not leader*, on which the rows would be sent again at once to a leader without a quorum.
+        let lost = || Refusal::Unavailable { reason: Unavailability::LeadershipLost };
         if is_large && !elsewhere.is_empty() && self.forwards_prepares() {
-            self.until_vote_room(shards()).await;
+            if self.until_vote_room(shards()).await == Room::LeadershipLost {
+                return Outcome::Refused(lost());
+            }
             Box::pin(self.prepare_other_nodes(elsewhere)).await;
         } else {
             self.send_prepares(elsewhere).await;
         }
-        let needs_room = is_large || matches!(message, ShardMessage::Prepare(_));
-        if needs_room && self.until_vote_room(shards()).await && is_large {
-            sleep(HEAD_START).await;
+        if is_large || matches!(message, ShardMessage::Prepare(_)) {
+            let room = self.until_vote_room(shards()).await;
+            match room {
+                Room::Awaited if is_large => sleep(HEAD_START).await,
+                Room::AtOnce | Room::Awaited => {}
+                Room::LeadershipLost => return Outcome::Refused(lost()),
+            }
         }
         let decided = timeout(DECIDE_TIMEOUT, self.decide_local(shard, message, id, prepares));
         let late = |_| Outcome::Unknown { reason: "the adjudicator did not answer".to_owned() };
@@ -181,9 +198,8 @@ impl Router {
         self.send_prepares(prepares).await;
     }
 
-    /// Waits until all of `shards` that this node leads can vote without raising their ceilings. Returns
-    /// whether it had to wait.
-    async fn until_vote_room(&self, shards: impl Iterator<Item = ShardId> + Clone) -> bool {
+    /// Waits until all of `shards` that this node leads can vote without raising their ceilings.
+    async fn until_vote_room(&self, shards: impl Iterator<Item = ShardId> + Clone) -> Room {
         let mut deadline = None;
         for _ in 0..ROOM_ROUNDS {
             let now = self.clock.now();
@@ -209,11 +225,12 @@ impl Router {
                 answers.push(answer);
             }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROOM_TIMEOUT);
-            if timeout_at(deadline, join_all(answers)).await.is_err() {
-                break;
+            let Ok(answers) = timeout_at(deadline, join_all(answers)).await else { break };
+            if answers.iter().any(Result::is_ok) {
+                return Room::LeadershipLost;
             }
         }
-        deadline.is_some()
+        if deadline.is_some() { Room::Awaited } else { Room::AtOnce }
     }
 
     async fn send_prepares(self: &Arc<Self>, prepares: Vec<Addressed>) {

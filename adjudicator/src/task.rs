@@ -92,7 +92,7 @@ pub(crate) enum Request {
     /// A one-way message: a vote, a decision, or a prepare for a participant.
     Message(ShardMessage),
     /// See [`Input::MakeVoteRoom`]. Dropping `reply` answers it, as soon as the shard can vote or has no
-    /// ceiling in flight.
+    /// ceiling in flight. A message on it means that the journal has rejected the ceiling.
     MakeVoteRoom {
         at_least: Timestamp,
         reply: oneshot::Sender<()>,
@@ -272,6 +272,11 @@ impl ShardTask {
     fn answer_room_requests(&mut self) {
         if !self.room_requests.is_empty() {
             let (now, machine) = (self.clock.now(), self.published.machine());
+            if self.deposed && !machine.is_leading() {
+                for (_, reply) in self.room_requests.drain(..) {
+                    let _ = reply.send(());
+                }
+            }
             self.room_requests.retain(|(at_least, _)| machine.awaits_vote_room(now, *at_least));
         }
     }
@@ -361,7 +366,7 @@ impl ShardTask {
             }
             Request::MakeVoteRoom { at_least, reply } => {
                 // A request that cannot wait is answered at once.
-                if self.room_requests.len() < INBOX {
+                if self.room_requests.len() < INBOX && self.machine().is_leading() {
                     self.room_requests.push((at_least, reply));
                 }
                 self.step(Input::MakeVoteRoom { at_least });
