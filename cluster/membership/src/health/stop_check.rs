@@ -42,21 +42,30 @@ struct State {
     askers: usize,
     shutdown_waiters: usize,
     cleared_at: Option<Instant>,
+    /// Whether the clearance was for a shutdown of all nodes. The others must still see that afterwards.
+    is_shutdown: bool,
 }
 
 impl OwnIntent {
     pub fn new() -> OwnIntent {
         let phase = Phase::Starting;
-        OwnIntent(Mutex::new(State { phase, askers: 0, shutdown_waiters: 0, cleared_at: None }))
+        OwnIntent(Mutex::new(State {
+            phase,
+            askers: 0,
+            shutdown_waiters: 0,
+            cleared_at: None,
+            is_shutdown: false,
+        }))
     }
 
     pub fn get(&self) -> Intent {
         let state = self.0.lock();
+        let is_cleared = state.cleared_at.is_some_and(|at| at.elapsed() < CLEARANCE);
         Intent {
             phase: state.phase,
             is_asking: state.askers > 0,
-            is_cleared: state.cleared_at.is_some_and(|at| at.elapsed() < CLEARANCE),
-            awaits_shutdown: state.shutdown_waiters > 0,
+            is_cleared,
+            awaits_shutdown: state.shutdown_waiters > 0 || is_cleared && state.is_shutdown,
         }
     }
 
@@ -232,9 +241,12 @@ async fn ask(member: &Member, allows_shutdown: bool) -> Result<(), String> {
     let (intent, begun) = (&member.heartbeats().intent, Instant::now());
     let _asking = intent.announce(|state| &mut state.askers);
     loop {
-        match look(member).await?.verdict(allows_shutdown) {
+        let view = look(member).await?;
+        match view.verdict(allows_shutdown) {
             Verdict::Safe => {
-                intent.0.lock().cleared_at = Some(Instant::now());
+                let mut state = intent.0.lock();
+                state.cleared_at = Some(Instant::now());
+                state.is_shutdown = allows_shutdown && view.is_shutting_down();
                 return Ok(());
             }
             Verdict::Tied(_) if begun.elapsed() < TIE_TIMEOUT => tokio::time::sleep(TIE_POLL).await,
