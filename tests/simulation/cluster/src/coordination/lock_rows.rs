@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use commit::Committer;
 use coordination::lock_rows::{Host, LockChanges, LockIndex};
 use parking_lot::Mutex;
-use protocol::Timestamp;
 use protocol::journal::BoxFuture;
 use protocol::storage::ReadStorage;
+use protocol::{ClockReading, Timestamp};
 use runtime::Clock;
+use runtime::clock::ClockState;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -26,6 +29,8 @@ pub struct SimulatedHost {
     runtime: Handle,
     /// While the background tasks are frozen, those that are ready to run.
     frozen: Arc<Mutex<Option<Vec<Waker>>>>,
+    /// By how many nanoseconds the lower bound of the clock is lower than that of the node.
+    pub clock_slack: AtomicU64,
     pub terminated: Mutex<BTreeSet<i32>>,
     pub has_terminated: Notify,
 }
@@ -40,6 +45,7 @@ impl SimulatedHost {
             changes,
             runtime: Handle::current(),
             frozen: Arc::default(),
+            clock_slack: AtomicU64::new(0),
             terminated: Mutex::default(),
             has_terminated: Notify::new(),
         })
@@ -54,6 +60,30 @@ impl SimulatedHost {
     }
 }
 
+impl Clock for SimulatedHost {
+    fn now(&self) -> ClockReading {
+        let ClockReading { earliest, latest } = self.node.member.clock().now();
+        let earliest = earliest.minus_nanos(self.clock_slack.load(Ordering::Relaxed));
+        ClockReading { earliest, latest }
+    }
+
+    fn is_synchronized(&self) -> bool {
+        self.node.member.clock().is_synchronized()
+    }
+
+    fn time_of_day(&self) -> Timestamp {
+        self.node.member.clock().time_of_day()
+    }
+
+    fn ahead_of_wall(&self) -> Duration {
+        self.node.member.clock().ahead_of_wall()
+    }
+
+    fn export(&self) -> ClockState {
+        self.node.member.clock().export()
+    }
+}
+
 impl Host for SimulatedHost {
     fn storage(&self) -> &dyn ReadStorage {
         &*self.node.rows
@@ -64,7 +94,7 @@ impl Host for SimulatedHost {
     }
 
     fn clock(&self) -> &dyn Clock {
-        &**self.node.member.clock()
+        self
     }
 
     fn node(&self) -> &dyn commit::Node {

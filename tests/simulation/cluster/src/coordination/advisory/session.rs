@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use commit::pending_reads::range_of_prefix;
@@ -272,6 +273,8 @@ impl Session {
         if freezes && has_short_lead {
             let revoked = self.host.freeze(async { timeout(FREEZE, self.revocation()).await });
             snapshot = revoked.map_or(snapshot, |later| later.max(snapshot));
+            // The node's own clock must not show that the lease has expired.
+            self.host.clock_slack.store(FREEZE.as_nanos() as u64 / 4, Ordering::Relaxed);
         } else if freezes {
             self.host.freeze(sleep(FREEZE));
             // Under READ COMMITTED, the snapshot moves past the revocation.
@@ -292,6 +295,9 @@ impl Session {
             class: None,
         };
         self.commit(request_at(id, snapshot, Vec::from_iter(written.iter().map(write))));
+        if freezes {
+            self.host.clock_slack.store(0, Ordering::Relaxed);
+        }
     }
 
     fn reads_above_watermark(&self) -> bool {
