@@ -166,7 +166,7 @@ impl ClockSync {
     fn duty(&self) -> Duty {
         let is_measured = !self.is_loopback && self.declared_error.is_none();
         if !is_measured || !regions::are_several(&self.membership) {
-            return Duty::Promise;
+            return Duty::Pledge;
         }
         let leader = self.journal_status().and_then(|status| status.leader);
         let may_claim = self.may_be_reference
@@ -258,7 +258,7 @@ impl ClockSync {
             // Peers rely on the upper bound that this node has reported.
             self.clock.now();
             self.clock.calibrate(estimator.update(Local { daemon_error, ..local() }, &voters));
-            let is_uncertain = duty != Duty::Promise && estimator.has_wide_bounds();
+            let is_uncertain = duty != Duty::Pledge && estimator.has_wide_bounds();
             self.is_uncertain_between_regions.store(is_uncertain, Ordering::Relaxed);
         });
     }

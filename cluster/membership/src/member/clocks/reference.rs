@@ -6,14 +6,14 @@
 //! the bounds of two nodes need not contain the median. Any common point will do, such as the leader's own
 //! clock, which the leader knows exactly and the others know about as well as the median.
 //!
-//! 1. The leader's probes *claim* its clock as a reference. A node that gets a claim *promises* that clock
-//!    for [`PROMISE`], and lists it in all its answers.
-//! 2. A node's bounds include every clock that it or a peer has promised.
-//! 3. A voter *grants* a claim once it has promised the clock for [`PROMISE`] without a gap. The grants of
+//! 1. The leader's probes *claim* its clock as a reference. A node that gets a claim *pledges* that clock
+//!    for [`PLEDGE`], and lists it in all its answers.
+//! 2. A node's bounds include every clock that it or a peer has pledged.
+//! 3. A voter *grants* a claim once it has pledged the clock for [`PLEDGE`] without a gap. The grants of
 //!    a majority are a lease for [`LEASE`].
 //! 4. While a node knows of such a lease, its bounds need not include the median.
 //! 5. That narrows the bounds of the median by at most [`SHIFT_MAX`]. So a node that cannot measure a
-//!    promised clock, or may not have heard of one, widens the median's bounds by that much.
+//!    pledged clock, or may not have heard of one, widens the median's bounds by that much.
 //!
 //! A synchronized node has heard from a majority within [`LEASE`]. That majority shares a voter with the one
 //! that has granted a lease, so the node includes the leased clock. Nothing requires that only one node
@@ -22,15 +22,15 @@
 //!
 //! | event | rule |
 //! | --- | --- |
-//! | a clock steps, or its node restarts | it gets a new [`ClockId`]; the old clock is extrapolated while it is promised |
-//! | a voter restarts | it says that it may have forgotten a promise; rule 5 applies unless all voters answer |
+//! | a clock steps, or its node restarts | it gets a new [`ClockId`]; the old clock is extrapolated while it is pledged |
+//! | a voter restarts | it says that it may have forgotten a pledge; rule 5 applies unless all voters answer |
 //! | a node is no longer synchronized | its `earliest` falls back by [`Calibration::EXPIRY_MARGIN_NANOS`] |
 //!
 //! # A failover, step by step
 //!
 //! Leader A has a lease, and is cut off at 0 s. It reads its own clock until 5 s at most. B is elected at
 //! 2 s, claims its clock, and serves at once, with bounds that include the median and both clocks. The
-//! promises of A's clock end at 6 s. B's claim is granted at 8 s, and from then on B reads only its own clock.
+//! pledges of A's clock end at 6 s. B's claim is granted at 8 s, and from then on B reads only its own clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,25 +42,25 @@ use super::peer::{Bounds, MILLISECOND, OSCILLATOR_PPM, Peer, Report, SECOND, SLE
 
 /// The most by which a lease narrows each of a node's bounds. A round trip of twice this is fully covered.
 const SHIFT_MAX: i64 = 250 * MILLISECOND;
-/// How long a promise lasts, and how long it must have lasted for a grant. It exceeds a lease, so that time
+/// How long a pledge lasts, and how long it must have lasted for a grant. It exceeds a lease, so that time
 /// has made up for a shift before a node that does not know the reference reads its clock.
-const PROMISE: i64 = LEASE + SECOND;
+const PLEDGE: i64 = LEASE + SECOND;
 /// A lease is used only if it lasts this much longer, which is well beyond the next calibration.
 const LEASE_LEFT_MIN: i64 = 2 * SECOND;
 /// A clock is claimed only at this age, when the other nodes have measured it.
 const CLAIM_AGE: i64 = LEASE / 2;
-/// A clock is extrapolated for this long after it was measured, which outlasts the promises to a dead leader.
+/// A clock is extrapolated for this long after it was measured, which outlasts the pledges to a dead leader.
 const MEASUREMENT_EXPIRY: i64 = 3 * LEASE;
 
-const _: () = assert!(PROMISE - LEASE > 2 * SHIFT_MAX);
+const _: () = assert!(PLEDGE - LEASE > 2 * SHIFT_MAX);
 const _: () = assert!(Calibration::EXPIRY_MARGIN_NANOS >= 2 * SHIFT_MAX);
 
 /// Deliberate bugs, each of which leaves out one rule. They show that the simulation would notice a real one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
     GrantAtOnce,
-    ShortPromise,
-    IgnorePromisesOfPeers,
+    ShortPledge,
+    IgnorePledgesOfPeers,
     IgnoreUnmeasuredClocks,
     IgnoreRestarts,
     KeepIdAfterStep,
@@ -81,18 +81,18 @@ pub struct ReferenceReport {
     clock: Option<(ClockId, i64)>,
     /// How much longer the lease of that clock lasts.
     lease_left: i64,
-    promised: Vec<ClockId>,
+    pledged: Vec<ClockId>,
     may_have_forgotten: bool,
     /// The probe's claim, if the sender grants it.
     granted: Option<ClockId>,
 }
 
-/// What a node may do. Every node promises the clocks that are claimed.
+/// What a node may do. Every node pledges the clocks that are claimed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Duty {
     /// The node grants nothing, and so has nothing to forget.
     #[default]
-    Promise,
+    Pledge,
     Grant,
     /// The node also claims its clock, if its voters are far away.
     Claim,
@@ -115,8 +115,8 @@ pub struct References {
     is_claiming: bool,
     /// When this process first had a clock.
     started: Option<i64>,
-    /// From when until when this node has promised each clock.
-    promises: BTreeMap<ClockId, Bounds>,
+    /// From when until when this node has pledged each clock.
+    pledges: BTreeMap<ClockId, Bounds>,
     /// The last report of each peer, and when its probe was sent.
     reports: BTreeMap<u32, (i64, ReferenceReport)>,
     clocks: BTreeMap<ClockId, Measurement>,
@@ -127,43 +127,43 @@ impl References {
         cfg!(test) && self.mutation == Some(mutation)
     }
 
-    fn promise(&mut self, id: ClockId, now: i64) {
-        let length = if self.is_mutated(Mutation::ShortPromise) { 2 * SECOND } else { PROMISE };
-        let running = self.promises.get(&id).filter(|promise| now < promise.high);
-        let low = running.map_or(now, |promise| promise.low);
-        self.promises.insert(id, Bounds { low, high: now + length });
+    fn pledge(&mut self, id: ClockId, now: i64) {
+        let length = if self.is_mutated(Mutation::ShortPledge) { 2 * SECOND } else { PLEDGE };
+        let running = self.pledges.get(&id).filter(|pledge| now < pledge.high);
+        let low = running.map_or(now, |pledge| pledge.low);
+        self.pledges.insert(id, Bounds { low, high: now + length });
     }
 
-    /// Whether the running promise of `id` had lasted long enough for a grant at the time `at`.
+    /// Whether the running pledge of `id` had lasted long enough for a grant at the time `at`.
     fn is_mature(&self, id: ClockId, at: i64) -> bool {
-        let is_old = |promise: &Bounds| (promise.low + PROMISE..promise.high).contains(&at);
-        self.promises.get(&id).is_some_and(is_old) || self.is_mutated(Mutation::GrantAtOnce)
+        let is_old = |pledge: &Bounds| (pledge.low + PLEDGE..pledge.high).contains(&at);
+        self.pledges.get(&id).is_some_and(is_old) || self.is_mutated(Mutation::GrantAtOnce)
     }
 
     fn may_have_forgotten(&self, now: i64) -> bool {
-        self.duty != Duty::Promise && self.started.is_none_or(|started| now - started < PROMISE)
+        self.duty != Duty::Pledge && self.started.is_none_or(|started| now - started < PLEDGE)
     }
 
     /// The claim for a probe that is sent now.
     pub fn claim(&mut self, now: i64) -> Option<ClockId> {
         let id = self.own.filter(|_| self.is_claiming)?;
-        self.promise(id, now);
+        self.pledge(id, now);
         Some(id)
     }
 
     /// Answers a probe.
     pub fn answer(&mut self, claim: Option<ClockId>, now: i64) -> ReferenceReport {
         if let Some(id) = claim {
-            self.promise(id, now);
+            self.pledge(id, now);
         }
         let own = self.own.and_then(|id| Some((id, *self.clocks.get(&id)?)));
-        let running = self.promises.iter().filter(|(_, promise)| now < promise.high);
+        let running = self.pledges.iter().filter(|(_, pledge)| now < pledge.high);
         ReferenceReport {
             clock: own.map(|(id, clock)| (id, clock.offset.low)),
             lease_left: own.map_or(0, |(_, clock)| (clock.lease_end - now).max(0)),
-            promised: running.map(|(id, _)| *id).collect(),
+            pledged: running.map(|(id, _)| *id).collect(),
             may_have_forgotten: self.may_have_forgotten(now),
-            granted: claim.filter(|id| self.duty != Duty::Promise && self.is_mature(*id, now)),
+            granted: claim.filter(|id| self.duty != Duty::Pledge && self.is_mature(*id, now)),
         }
     }
 
@@ -182,7 +182,7 @@ impl References {
     /// Takes the offset of this node's clock. `is_far` tells whether its bounds on the median are wide.
     pub fn update(&mut self, node: u32, clock: i64, is_far: bool, voters: &[u32], now: i64) {
         self.started.get_or_insert(now);
-        self.promises.retain(|_, promise| now < promise.high);
+        self.pledges.retain(|_, pledge| now < pledge.high);
         self.reports.retain(|_, (sent, _)| now - *sent < PEER_EXPIRY);
         let has_only_slewed = |id: &ClockId| {
             let is_near = |last: &Measurement| {
@@ -210,15 +210,15 @@ impl References {
         majority.filter(|_| voters.contains(&id.node)).map(|times| times.low)
     }
 
-    fn promised(&self) -> BTreeSet<ClockId> {
-        let of_peers = self.reports.values().flat_map(|(_, report)| &report.promised);
-        let of_peers = of_peers.filter(|_| !self.is_mutated(Mutation::IgnorePromisesOfPeers));
-        self.promises.keys().chain(of_peers).copied().collect()
+    fn pledged(&self) -> BTreeSet<ClockId> {
+        let of_peers = self.reports.values().flat_map(|(_, report)| &report.pledged);
+        let of_peers = of_peers.filter(|_| !self.is_mutated(Mutation::IgnorePledgesOfPeers));
+        self.pledges.keys().chain(of_peers).copied().collect()
     }
 
-    /// Whether a voter may have a lease that rests on a promise which another voter has lost in a restart.
+    /// Whether a voter may have a lease that rests on a pledge which another voter has lost in a restart.
     /// A voter that answers lists its own claim.
-    fn may_miss_promise(&self, voters: &[u32], now: i64) -> bool {
+    fn may_miss_pledge(&self, voters: &[u32], now: i64) -> bool {
         let has_forgotten = |voter: &u32| match self.own {
             Some(own) if own.node == *voter => Some(self.may_have_forgotten(now)),
             Some(_) | None => {
@@ -232,9 +232,9 @@ impl References {
             && !self.is_mutated(Mutation::IgnoreRestarts)
     }
 
-    /// Widens `bounds` to include the promised clocks, and `unmeasured` if one has no measurement.
-    fn include_promised(&self, bounds: Bounds, unmeasured: Bounds, now: i64) -> Bounds {
-        self.promised().iter().fold(bounds, |bounds, id| {
+    /// Widens `bounds` to include the pledged clocks, and `unmeasured` if one has no measurement.
+    fn include_pledged(&self, bounds: Bounds, unmeasured: Bounds, now: i64) -> Bounds {
+        self.pledged().iter().fold(bounds, |bounds, id| {
             let clock = match self.clocks.get(id) {
                 Some(last) => last.offset.widened(drift(now - last.at, OSCILLATOR_PPM + SLEW_PPM)),
                 None if self.is_mutated(Mutation::IgnoreUnmeasuredClocks) => bounds,
@@ -246,20 +246,20 @@ impl References {
 
     /// The bounds of a node that relies on a trusted wall clock, or has no majority.
     pub fn adjust_other(&self, bounds: Bounds, now: i64) -> Bounds {
-        self.include_promised(bounds, bounds.widened(SHIFT_MAX), now)
+        self.include_pledged(bounds, bounds.widened(SHIFT_MAX), now)
     }
 
     /// The bounds of a node that has measured `median`, and the end of the lease that they rely on.
     pub fn adjust_median(&self, median: Bounds, voters: &[u32], now: i64) -> (Bounds, Option<i64>) {
         let limit = median.widened(SHIFT_MAX);
-        if self.may_miss_promise(voters, now) {
-            return (self.include_promised(limit, limit, now), None);
+        if self.may_miss_pledge(voters, now) {
+            return (self.include_pledged(limit, limit, now), None);
         }
-        let leases = self.promised().into_iter().filter_map(|id| self.clocks.get(&id));
+        let leases = self.pledged().into_iter().filter_map(|id| self.clocks.get(&id));
         let lease_end = leases.map(|clock| clock.lease_end).max();
         let lease_end = lease_end.filter(|end| end - now >= LEASE_LEFT_MIN);
         // These narrowed bounds may be inverted, until they include the leased clock.
         let least = if lease_end.is_some() { median.widened(-SHIFT_MAX) } else { median };
-        (self.include_promised(least, limit, now), lease_end)
+        (self.include_pledged(least, limit, now), lease_end)
     }
 }

@@ -341,8 +341,8 @@ fn no_snapshot_misses_a_commit_through_changes_of_the_reference_clock() {
 fn simulation_detects_each_missing_rule_of_reference_clocks() {
     let rules = [
         Mutation::GrantAtOnce,
-        Mutation::ShortPromise,
-        Mutation::IgnorePromisesOfPeers,
+        Mutation::ShortPledge,
+        Mutation::IgnorePledgesOfPeers,
         Mutation::IgnoreUnmeasuredClocks,
         Mutation::IgnoreRestarts,
         Mutation::KeepIdAfterStep,
