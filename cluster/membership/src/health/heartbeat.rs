@@ -613,7 +613,7 @@ mod tests {
         let with_commit = [&with_delays[..], &[1, 8]].concat();
         assert_eq!(last_two(&with_commit), Some((delays, Some(Timestamp(8)))));
         let intent = Some(Intent { phase: Phase::Stopping, is_cleared: true, ..Intent::default() });
-        let with_intent = [&with_commit[..], &wire::encode(&intent)].concat();
+        let with_intent = [&with_commit[..], &wire::encode(&intent)[1..]].concat();
         assert_eq!(
             with_intent[with_commit.len()..],
             [1, 2, 0, 1, 0],

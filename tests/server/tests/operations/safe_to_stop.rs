@@ -37,7 +37,9 @@ fn ask_together(servers: &[Server], wait: &str, environment: &[(&str, &str)]) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_or_stopping_voter_does_not_count() {
     let mut nodes = forming::nodes(3, &Options::adjudicators(1));
-    let spare = forming::join(&nodes[0], vec![Options::default()]);
+    // In a zone that already has a voter, it takes no vote.
+    let spare = Options::default().with(&["--locality", "region=here,zone=z0"]);
+    let spare = forming::join(&nodes[0], vec![spare]);
     let voters = forming::voters(&nodes[0]);
     assert_eq!(voters, [1, 2, 3]);
     nodes[2].signal(Signal::STOP);
