@@ -9,7 +9,7 @@ use std::time::Duration;
 use membership::Member;
 use membership::table::record::NodeState;
 use parking_lot::Mutex;
-use protocol::{Feature, Timestamp};
+use protocol::Timestamp;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -81,13 +81,10 @@ impl Pacer {
 
     fn is_open(&self) -> bool {
         let (membership, heartbeats) = (self.member.membership(), self.member.heartbeats());
-        // In earlier releases, only a node that serves SQL answers probes.
-        let all_answer = membership.version().has(Feature::SlowNodes);
         let mut peers = membership.nodes();
         peers.retain(|one| {
             one.node != membership.node_id()
                 && matches!(one.state, NodeState::Member | NodeState::Drained)
-                && (all_answer || one.role.serves_sql())
                 && membership.is_reachable(one.node)
         });
         let round_trip = |node: u32| self.member.network().round_trip(node.into());
