@@ -37,6 +37,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "libs/transport/",
             // The code under these paths may read tokio's clock, because the simulator controls
             // that clock.
+            "adjudicator/src/submission.rs",
             "cluster/membership/",
             "journal/src/group/early_commit.rs",
             "journal/src/group/forwarding.rs",
@@ -65,6 +66,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tests/simulation/cluster/src/main.rs",
             // These files may read the tokio runtime's clock, which shows simulated time.
             "tests/simulation/cluster/src/clock.rs",
+            "tests/simulation/cluster/src/transit.rs",
             "tests/simulation/cluster/src/world.rs",
             // The fuzzer may read the clock, because it limits the time that a decoder may take.
             "tests/simulation/fuzz/src/lib.rs",

@@ -164,7 +164,10 @@ async fn slot_names_the_way_past_a_commit_into_a_lost_range() {
         let hint = error.hint().expect("a hint");
         let lsn = hint.split(' ').find(|word| word.contains('/')).expect("a position");
         rows(&client, &format!("select pg_replication_slot_advance('feed', '{lsn}')")).await;
-        assert_eq!(rows(&client, inserts).await, ["table public.other: INSERT: id[integer]:-1000000"]);
+        assert_eq!(
+            rows(&client, inserts).await,
+            ["table public.other: INSERT: id[integer]:-1000000"]
+        );
     }
 }
 
