@@ -170,22 +170,43 @@ fn is_from_subscription(commit: &DecidedTransaction) -> bool {
     commit.writes.system_writes().any(|write| table_of(write.key) == Some(SUBSCRIPTION_TABLE))
 }
 
+/// The catalog from which decoding begins, and the transactions after it that were read to find it.
+/// On a former standby, a slot's journal position can be from before its database was created.
+fn starting_catalog(
+    cursor: &mut Cursor,
+    database: Oid,
+) -> SqlResult<(Arc<Catalog>, VecDeque<FeedTransaction>)> {
+    let services = Arc::clone(&cursor.services);
+    let (start, tau) = (cursor.time(), cursor.end().local.watermark);
+    interruptible::block_on(&services, services.committer.wait_for_storage(tau))?;
+    let mut catalog = services.catalog_of(database, tau);
+    let mut waiting = VecDeque::<FeedTransaction>::new();
+    while catalog.as_ref().is_err_and(|error| error.sqlstate() == sqlstate::INVALID_CATALOG_NAME) {
+        match waiting.pop_front() {
+            Some(next) if next.time > start => break,
+            Some(next) if written_descriptors(&next.commits).is_empty() => {}
+            Some(next) => catalog = services.catalog_of(database, next.stored_at),
+            None => {
+                let Some(transactions) = cursor.read()? else { break };
+                waiting = transactions.into();
+            }
+        }
+    }
+    Ok((catalog?, waiting))
+}
+
 impl Decoder {
     pub fn new(
-        cursor: Cursor,
+        mut cursor: Cursor,
         slot: &Slot,
         options: &Options,
         session: (Arc<SessionCell>, SessionHandle),
     ) -> SqlResult<Decoder> {
-        let (services, decoded, tau) =
-            (&cursor.services, cursor.time(), cursor.end().local.watermark);
-        let output = plugin::open(slot.plugin, options)?;
-        interruptible::block_on(services, services.committer.wait_for_storage(tau))?;
-        let catalog = services.catalog_of(slot.database, tau)?;
-        let mut tables = Tables::new(services, output.selection(), catalog);
+        let (output, decoded) = (plugin::open(slot.plugin, options)?, cursor.time());
+        let (catalog, waiting) = starting_catalog(&mut cursor, slot.database)?;
+        let mut tables = Tables::new(&cursor.services, output.selection(), catalog);
         tables.publications()?;
         tables.missing.clear();
-        let waiting = VecDeque::new();
         Ok(Decoder {
             cursor,
             session,

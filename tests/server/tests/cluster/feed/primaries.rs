@@ -2,7 +2,7 @@
 
 use pgoutput::{Lsn, SenderMessage};
 use serde_json::json;
-use tests::connect::{connect, failure, rows};
+use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::wire::frontend;
 use tests::{Options, Server, global};
 
@@ -93,6 +93,29 @@ async fn lagging_slot_sends_the_same_changes_after_each_change_of_primary() {
     assert_eq!(run(&west, &get_changes("s")).await.len(), unread.len() + 3);
     run(&west, "insert into t values (1, 'more', 1)").await;
     assert_eq!(check_lsns(&connect(&west).await, "s").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slot_survives_if_the_standby_hears_of_it_before_its_database() {
+    let east = Server::start(Options::default());
+    let mut west = global::standby(&east, Options::default());
+    run(&east, "create table t (id int primary key)").await;
+    global::converge(&east, &west, "select count(*) from t").await;
+    west.kill();
+    run(&east, "create database shop").await;
+    let client = connect_as(&east, config(&east).dbname("shop")).await.expect("connected");
+    rows(&client, "create table orders (id int primary key)").await;
+    rows(&client, "insert into orders values (1)").await;
+    create_slot(&client, "s").await;
+    rows(&client, "insert into orders values (2)").await;
+    run(&east, "insert into t values (1)").await;
+    west.restart();
+    global::converge(&east, &west, "select count(*) from t").await;
+    assert_eq!(global::switchover(&west)["lost_slots"], json!([]));
+    global::wait_role(&west, "primary", 2);
+    let client = connect_as(&west, config(&west).dbname("shop")).await.expect("connected");
+    let expected = ["BEGIN", "table public.orders: INSERT: id[integer]:2", "COMMIT"];
+    assert_eq!(rows(&client, &get_changes("s")).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
