@@ -113,6 +113,7 @@ pub async fn open_directory(
         secure: !options.insecure,
     };
     let lock = DirectoryLock::take(&options.data_dir)?;
+    let was_initialized = lock.is_init_pending();
     let admission = join_if_new(options, request, listener, &lock).await?;
     let mut directory = match &admission {
         Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
@@ -121,7 +122,7 @@ pub async fn open_directory(
             lock.open(&config, || identity)?
         }
         None => {
-            apply_options_after_init(options, &config, &lock).await?;
+            apply_options_after_init(options, &config, &lock, was_initialized).await?;
             lock.open(&config, || Identity::new_cluster(&config))?
         }
     };
@@ -153,13 +154,20 @@ async fn first_identity(options: &StartOptions, config: &ClusterConfig) -> Resul
 
 /// `quorate init` does not know the node's options. So the node creates the cluster that it was started
 /// for, and takes from the command only the cluster's id and what its own options leave open.
+///
+/// `was_initialized` says that the command ran before this start. `--insecure` then does not undo its choice
+/// of TLS and passwords, and opening the directory fails.
 async fn apply_options_after_init(
     options: &StartOptions,
     config: &ClusterConfig,
     lock: &DirectoryLock,
+    was_initialized: bool,
 ) -> Result<(), Exit> {
     let pending = lock.identity()?.filter(|one| lock.is_init_pending() && one.standby_of.is_none());
     let Some(pending) = pending else { return Ok(()) };
+    if was_initialized && pending.secure && !config.secure {
+        return Ok(());
+    }
     let mut config = config.clone();
     config.adjudicators.get_or_insert(pending.adjudicators);
     let is_standby = !options.standby.addresses().is_empty();

@@ -157,3 +157,15 @@ async fn init_creates_the_cluster_that_the_waiting_node_was_started_for() {
     let standby = initialized(Options::adjudicators(1).with(&["--standby-of", &address]));
     assert_eq!(status(&standby)["replication"]["role"], "standby");
 }
+
+#[test]
+fn insecure_start_is_refused_on_a_directory_that_was_initialized_with_tls() {
+    let parent = tempfile::tempdir().expect("a directory");
+    let directory = parent.path().join("data");
+    assert_eq!(run(&directory, &["init"]).code, Some(0));
+    let addresses =
+        ["--sql-addr=127.0.0.1:0", "--http-addr=127.0.0.1:0", "--node-addr=127.0.0.1:0"];
+    let refused = run(&directory, &[&["start", "--insecure"][..], &addresses[..]].concat());
+    assert_eq!(refused.code, Some(6), "{refused:?}");
+    assert!(refused.stderr.contains("start it without --insecure"), "{refused:?}");
+}
