@@ -23,7 +23,7 @@
 //! | --- | --- | --- |
 //! | outcome records | COMMIT, `pg_xact_status`, `pg_current_snapshot` | |
 //! | sequences | `last_value`, a copy of a database | `nextval`: the epoch, and the counter if it is ordered |
-//! | notifications | | a listener's mailbox, at the end of a transaction |
+//! | notifications | | a listener's mailbox, at COMMIT; after a rollback they may follow the reply |
 //! | advisory locks | COMMIT: the node's lease | a request for a lock, `pg_locks`, `pg_blocking_pids` |
 //! | the lock log | validation | |
 //!
