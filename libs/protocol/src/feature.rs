@@ -150,6 +150,7 @@ features! {
         SlowNodes: "Nodes report how late their peers answer, and leadership leaves a slow node.",
         ReusedIds: "OIDs, storage ids and index ids are reused, and large and temporary objects have their own OIDs.",
         ForwardedPrepares: "The prepares of a commit travel with its rows, and the deciding shard's node passes them on.",
+        ReferenceClock: "Between regions, the leader takes a lease under which every node's clock bounds include its clock.",
         CommitLimits: "The membership table has the size of the largest commit that each node can apply.",
     }
 }

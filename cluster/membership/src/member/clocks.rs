@@ -171,7 +171,7 @@ impl ClockSync {
         let leader = self.journal_status().and_then(|status| status.leader);
         let may_claim = self.may_be_reference
             && leader == Some(self.membership.node_id().into())
-            && self.membership.version().has(Feature::SlowNodes);
+            && self.membership.version().has(Feature::ReferenceClock);
         if may_claim { Duty::Claim } else { Duty::Grant }
     }
 
