@@ -151,6 +151,8 @@ features! {
         ReusedIds: "OIDs, storage ids and index ids are reused, and large and temporary objects have their own OIDs.",
         ForwardedPrepares: "The prepares of a commit travel with its rows, and the deciding shard's node passes them on.",
         ReferenceClock: "Between regions, the leader takes a lease under which every node's clock bounds include its clock.",
+        LagReports: "Heartbeats carry the timestamp of a node's last commit, by which its peers measure their lag.",
+        Inventories: "A primary records its files and settings for its standbys, which name what they lack.",
         CommitLimits: "The membership table has the size of the largest commit that each node can apply.",
     }
 }

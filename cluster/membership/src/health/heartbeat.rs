@@ -351,7 +351,7 @@ impl Heartbeats {
     }
 
     fn own_last_commit(&self) -> Option<Timestamp> {
-        self.membership.version().has(Feature::SlowNodes).then(|| self.storage.changed_at())
+        self.membership.version().has(Feature::LagReports).then(|| self.storage.changed_at())
     }
 
     fn judge_delays(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
