@@ -28,7 +28,7 @@ pub struct NodeInventory {
     /// `None` until the node serves SQL.
     of_files: Mutex<Option<Vec<Item>>>,
     /// Keeps requests from occupying more than one thread.
-    requests: tokio::sync::Mutex<()>,
+    requests: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl NodeInventory {
@@ -38,7 +38,7 @@ impl NodeInventory {
             options: options.carried.clone(),
             describer: Mutex::default(),
             of_files: Mutex::default(),
-            requests: tokio::sync::Mutex::default(),
+            requests: Arc::default(),
         }
     }
 
@@ -100,14 +100,12 @@ pub fn current(node: &NodeStatus) -> Option<Inventory> {
 pub async fn show(
     State(node): State<Arc<NodeStatus>>,
 ) -> Result<Json<Inventory>, (StatusCode, &'static str)> {
-    // The task holds the lock, because a client that disconnects would release it early.
-    let examined = runtime::spawn(async move {
-        let (_turn, node) = (node.inventory.requests.lock().await, Arc::clone(&node));
-        let examined = runtime::spawn_blocking(move || {
-            refresh(&node);
-            current(&node)
-        });
-        examined.await.ok().flatten()
+    // The thread holds the lock, because a client that disconnects would release it early.
+    let turn = Arc::clone(&node.inventory.requests).lock_owned().await;
+    let examined = runtime::spawn_blocking(move || {
+        let _turn = turn;
+        refresh(&node);
+        current(&node)
     });
     let unknown = (StatusCode::SERVICE_UNAVAILABLE, "the node does not serve SQL");
     examined.await.ok().flatten().map(Json).ok_or(unknown)

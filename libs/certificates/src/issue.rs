@@ -137,7 +137,7 @@ impl Authority {
                 std::io::ErrorKind::NotFound if directory.join("ca.crt").exists() => Exit::new(
                     Code::Usage,
                     format!(
-                        "{} not found; if it is lost, replace the CA with `quorate cert rotate --authority`",
+                        "{} not found; use the directory that has it, or if it is lost, replace the CA with `quorate cert rotate --authority`",
                         file.display()
                     ),
                 ),
