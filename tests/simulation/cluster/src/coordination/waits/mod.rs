@@ -78,8 +78,8 @@ const BUGS: &[Bug] = &[
     },
     Bug {
         description: "a node does not verify that its waiters are still queued",
-        plan: "waits:processes",
-        seed: 8,
+        plan: "waits:network",
+        seed: 0,
         fault: "Liveness: the workload `waits`",
         inject: || locks::Mutation::TrustWakes.inject(),
     },
