@@ -1,8 +1,12 @@
 //! Decides when a leader uses the *short lead*, without I/O or a clock.
 //!
-//! With the normal timestamp lead, a commit from a distant voter is durable half a round trip before its
-//! timestamp is past. The short lead covers only the way to the readers, and so ends that wait. But then the
-//! leader's own watermark lags the clock, and its reads must wait for the pending writes that they touch.
+//! A leader assigns commit timestamps ahead of its clock, so that every node has a commit by the time a snapshot
+//! can include it. That distance is the *lead*. The normal lead allows time to replicate the commit and to
+//! deliver it to the other nodes. A commit from a distant voter is then durable half a round trip before its
+//! timestamp has passed, and its client waits for the rest.
+//!
+//! The short lead allows only for the delivery, which removes that wait. The cost is that the leader's own
+//! watermark lags the clock, so its reads must wait for the pending writes that they touch.
 //!
 //! | condition | lead |
 //! | --- | --- |

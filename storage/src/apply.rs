@@ -190,7 +190,9 @@ impl<'a> SliceMerge<'a> {
         self.superseded_bytes >= BATCH_BYTES.get() && self.times.start() < self.times.end()
     }
 
-    /// Versions in `History` are never written early, because a read finds them by their key alone.
+    /// Whether parts of this commit are [written before its atomic batch](early). That needs undo
+    /// records, which no read finds until the batch is written. A read would find a version in
+    /// `History` at once, by its key.
     fn writes_early(&self) -> bool {
         self.uses_undo && self.superseded_bytes >= BATCH_BYTES.get() && !self.is_too_large()
     }
@@ -235,7 +237,8 @@ impl<'a> SliceMerge<'a> {
             newest = self.apply_version(key, newest, version)?;
         }
         let Some(Newest { tau, value, is_new: true, .. }) = newest else { return Ok(()) };
-        // An early result can be reverted only to a stored version that has an undo record at `tau`.
+        // If a crash loses the batch, a row that was written before it must be restored from its undo
+        // record at `tau`. That record is certain to hold the stored row only if all changes are deltas.
         let is_early = self.writes_early()
             && self.early.accepts_delta_results
             && versions.iter().all(|version| matches!(version.change, Change::Deltas(_)));

@@ -19,7 +19,7 @@ use crate::storage::Storage;
 pub const END: Bytes = Bytes::from_static(&[0xFF; 8]);
 /// The largest size that a request may ask for.
 const BYTES_MAX: usize = 16 << 20;
-/// What a row costs besides its key and value, also if it is deleted.
+/// Counted against a request's size for each row that is visited, so that deleted rows also end a request.
 const ROW_BYTES: usize = 32;
 /// How many rows are read between two checks of the size.
 const STEP: usize = 64;

@@ -238,7 +238,7 @@ pub fn is_isolated(session: &Session) -> bool {
     session.reporter.is_some()
 }
 
-/// Since when a session that has moved here has waited for its client.
+/// The time at which the session became idle in its previous query processor, if it was moved while idle.
 pub fn restored_idle_since(session: &Session) -> Option<i64> {
     session.initial_state.idle_since
 }

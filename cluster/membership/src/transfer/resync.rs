@@ -120,7 +120,8 @@ impl Resync {
         let platform = &*self.platform;
         let (files, directory) = platform.journal_files();
         let config = journal_config(directory, &self.identity, Duration::ZERO, Duration::ZERO);
-        // The next start deals with a damaged WAL, and copies again if this copy is then too old.
+        // The copy must reach the positions up to which the WAL is trimmed. If the WAL is unreadable, any
+        // copy is accepted: the next start repairs the WAL, and copies again if this one is too old.
         let trimmed = move || trimmed_positions(&*files, &config).unwrap_or_default();
         let required = blocking(platform, trimmed).await.map_err(NodeError::Failed)?;
         // Storage that opens may have the only intact copy of some rows.
