@@ -154,6 +154,7 @@ features! {
         LagReports: "Heartbeats carry the timestamp of a node's last commit, by which its peers measure their lag.",
         Inventories: "A primary records its files and settings for its standbys, which name what they lack.",
         CommitLimits: "The membership table has the size of the largest commit that each node can apply.",
+        TableHorizons: "A replication slot holds the old row versions only of the tables that it may send.",
     }
 }
 
