@@ -59,6 +59,8 @@ define_shortcuts! {
     LiveRowCopies "live_row_copies";
     /// Between regions, the leader's clock is the reference for cluster time.
     ReferenceClock "reference_clock";
+    /// In a cluster, the commits of a load wait for the slowest node that is making progress.
+    LoadPacing "load_pacing";
 }
 
 impl Shortcut {

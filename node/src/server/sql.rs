@@ -22,7 +22,7 @@ use super::serving::OpenGateway;
 use super::{Server, lost_commits, restart, standby};
 use crate::cli::StartOptions;
 use crate::server::access::Access;
-use crate::sql::flow_control::FlowControl;
+use crate::sql::flow_control::{FlowControl, Pacer};
 use crate::sql::node_view::View;
 use crate::sql::processors::{self, Isolation, Processors};
 use crate::sql::{bootstrap, peers};
@@ -88,6 +88,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         heartbeats: member.heartbeats().clone(),
         quorum: member.quorum().clone(),
         lag: member.lag().clone(),
+        pacer: Pacer::new(member.clone()),
         versions: member.versions().clone(),
         membership: member.membership().clone(),
         journals: member.journals().clone(),
@@ -149,7 +150,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// | layer | job | refuses a commit that |
 /// | --- | --- | --- |
 /// | [`StagedConflictCheck`] | adds the lock log and the checks against large transactions; resolves their blocks | conflicts with a prepared one |
-/// | [`FlowControl`] | delays the commits of a load while storage or a peer lags | |
+/// | [`FlowControl`] | counts the bytes of loads; delays an internal one while storage or a peer lags | |
 /// | [`FirstWriteCheck`] | notes the first write of a client | arrives while a new cluster is abandoned |
 /// | [`WriteFence`] | the write fence of a standby; adds its check | writes to a read-only cluster |
 /// | the member's commit service | batches and routes to the adjudicators | has too long a key, or finds the disk full |
@@ -165,7 +166,7 @@ fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) ->
     let first_write =
         FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
     let lease = options.transactions.large_commit_lease();
-    let flow_control = FlowControl::new(Arc::new(first_write), member, lease);
+    let flow_control = FlowControl::new(Arc::new(first_write), member, node.pacer.clone(), lease);
     Arc::new(StagedConflictCheck {
         commit: Arc::new(flow_control),
         storage,

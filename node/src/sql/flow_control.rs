@@ -8,6 +8,9 @@
 //! | of a load, by a session or internal | it is not too far ahead of any peer that makes progress: see [`pacer`] and [`window`] |
 //! | large and internal | no node is *congested*: behind with compaction, or with merging its write buffer |
 //!
+//! A session [waits](Pacer::admit_session) before it submits its commit, so that an interrupt can still abort
+//! the transaction. This layer only counts that commit.
+//!
 //! Each wait is limited, because leases and the claims on background jobs are renewed only by commits,
 //! and could expire during a long wait.
 
@@ -33,7 +36,8 @@ use protocol::{ServiceId, Timestamp, TransactionId};
 use storage::Storage;
 use transport::{Caller, Class, Route, Service};
 
-use self::pacer::{Admitted, Pacer};
+use self::pacer::Admitted;
+pub use self::pacer::Pacer;
 
 /// The longest waits for the peers. A job loses its claim after ten seconds without a commit.
 const INTERNAL_PACING_MAX: Duration = Duration::from_secs(5);
@@ -61,10 +65,15 @@ pub struct FlowControl {
 }
 
 impl FlowControl {
-    pub fn new(commits: Arc<dyn Commit>, member: &Arc<Member>, lease: Duration) -> FlowControl {
+    pub fn new(
+        commits: Arc<dyn Commit>,
+        member: &Member,
+        pacer: Arc<Pacer>,
+        lease: Duration,
+    ) -> FlowControl {
         let storage = member.storage().clone();
         let (membership, heartbeats) = (member.membership().clone(), member.heartbeats().clone());
-        let (last_probe, pacer) = (Mutex::default(), Pacer::new(member.clone()));
+        let last_probe = Mutex::default();
         FlowControl { commits, membership, heartbeats, storage, last_probe, pacer, lease }
     }
 
@@ -107,20 +116,10 @@ impl FlowControl {
         asking.map(|answer| answer.unwrap_or(false)).boxed().shared()
     }
 
-    /// If `request` is part of a load, returns the wait for its admission.
-    fn pace(
-        &self,
-        session: Option<i32>,
-        request: &CommitRequest,
-    ) -> Option<impl Future<Output = Admitted> + use<>> {
-        let bytes = request.writes.size_bytes();
-        self.pacer.is_load(session, bytes).then(|| {
-            let limit = match session {
-                Some(_) => SESSION_PACING_MAX.min(self.lease / 2),
-                None => INTERNAL_PACING_MAX.min(self.lease / 4),
-            };
-            self.pacer.clone().admit(bytes, limit)
-        })
+    /// If the internal commit `request` is part of a load, returns the wait for its admission.
+    fn pace(&self, request: &CommitRequest) -> Option<impl Future<Output = Admitted> + use<>> {
+        let (bytes, limit) = (request.writes.size_bytes(), INTERNAL_PACING_MAX.min(self.lease / 4));
+        self.pacer.note_submitted(None, bytes).then(|| self.pacer.clone().admit(bytes, limit))
     }
 }
 
@@ -157,7 +156,7 @@ impl Commit for FlowControl {
         let bytes = request.writes.iter().filter_map(|write| write.value.map(<[u8]>::len));
         let is_large =
             request.writes.len() >= LARGE_WRITES.get() || bytes.sum::<usize>() >= LARGE_BYTES.get();
-        let admission = self.pace(None, &request);
+        let admission = self.pace(&request);
         if !is_large && admission.is_none() {
             return self.commits.commit(request);
         }
@@ -175,14 +174,12 @@ impl Commit for FlowControl {
     }
 
     fn commit_for(&self, session: i32, request: CommitRequest) -> BoxFuture<'static, Outcome> {
-        let Some(admission) = self.pace(Some(session), &request) else {
-            return self.commits.commit_for(session, request);
-        };
-        let commits = self.commits.clone();
-        Box::pin(async move {
-            let admitted = admission.await;
-            report(Some(admitted), commits.commit_for(session, request).await)
-        })
+        let admitted = self.pacer.take_admission(session, request.writes.size_bytes());
+        let outcome = self.commits.commit_for(session, request);
+        match admitted {
+            Some(admitted) => Box::pin(outcome.map(|outcome| report(Some(admitted), outcome))),
+            None => outcome,
+        }
     }
 
     fn status(&self, id: TransactionId) -> BoxFuture<'static, TransactionStatus> {

@@ -34,6 +34,7 @@ use storage::repair::Repair;
 use types::{Array, Datum, SqlError, SqlResult, oid, sqlstate};
 
 use crate::server::access::Access;
+use crate::sql::flow_control::Pacer;
 use crate::sql::slots::SlotKeeper;
 
 const _: () = assert!(CommitLimit::LEAST_BYTES <= COMMIT_BYTES_MIN);
@@ -50,6 +51,7 @@ pub struct View {
     pub heartbeats: Arc<Heartbeats>,
     pub quorum: Arc<QuorumMonitor>,
     pub lag: Arc<LagMonitor>,
+    pub pacer: Arc<Pacer>,
     pub versions: Arc<Versions>,
     pub journals: Arc<journal::Node>,
     pub wal_directory: PathBuf,
@@ -333,6 +335,10 @@ impl NodeView for View {
 
     fn commits_are_paused(&self) -> bool {
         self.replication.is_paused()
+    }
+
+    fn pace(&self, session: i32, bytes: usize) -> BoxFuture<()> {
+        Box::pin(self.pacer.clone().admit_session(session, bytes))
     }
 
     fn commit_limit(&self) -> SqlResult<Option<CommitLimit>> {

@@ -37,7 +37,7 @@ use crate::statistics::trace::Origin;
 use crate::statistics::usage::Counted;
 
 /// The version of the messages in this file.
-const NUMBER: u32 = 24;
+const NUMBER: u32 = 25;
 /// The maximum size of a message. It leaves room to commit a row of the maximum size, or to read
 /// several such rows.
 pub const MAXIMUM_MESSAGE_BYTES: usize = 1 << 30;
@@ -502,6 +502,8 @@ pub enum AsyncRequest {
     Locks { target: locks::Target, request: locks::Request },
     /// See [`commit::Node::lag`]. Response: `Option<Duration>`.
     Lag,
+    /// See [`crate::services::node::NodeView::pace`]. Closing the socket ends the wait. Response: `()`.
+    Pace { session: i32, bytes: usize },
 }
 
 impl AsyncRequest {

@@ -182,6 +182,14 @@ impl NodeView for RemoteNodeView {
         self.rpc.known.commits_are_paused()
     }
 
+    fn pace(&self, session: i32, bytes: usize) -> BoxFuture<()> {
+        let rpc = Arc::clone(&self.rpc);
+        // If the node is unreachable, the commit fails next.
+        Box::pin(async move {
+            rpc.call_async(&AsyncRequest::Pace { session, bytes }).await.unwrap_or(())
+        })
+    }
+
     fn commit_position(&self) -> SqlResult<CommitPosition> {
         let answer: Result<_, WireError> = self.rpc.call(&Request::CommitPosition)?;
         Ok(answer?)

@@ -300,7 +300,12 @@ pub async fn serve_async(child: Arc<Child>, (mut reader, mut writer): (Reader, W
                 | AsyncRequest::RegionRoundTrip => {}
                 _ => others.increment(1),
             }
-            let answer = answer_async(&child, request).await?;
+            let ends_with_socket = matches!(request, AsyncRequest::Pace { .. });
+            let answer = tokio::select! {
+                biased;
+                answer = answer_async(&child, request) => answer?,
+                _ = receive(&mut reader), if ends_with_socket => return Ok(false),
+            };
             tokio::io::AsyncWriteExt::write_all(&mut writer, &answer).await?;
             io::Result::Ok(true)
         };
@@ -333,6 +338,10 @@ async fn answer_async(child: &Child, request: AsyncRequest) -> io::Result<Vec<u8
         }
         AsyncRequest::RegionRoundTrip => respond(services, &services.diagnosis.region_round_trip()),
         AsyncRequest::Lag => respond(services, &services.node.lag().await),
+        AsyncRequest::Pace { session, bytes } => {
+            services.node.pace(session, bytes).await;
+            respond(services, &())
+        }
         AsyncRequest::Status { id } => respond(services, &services.committer.status(id).await),
         AsyncRequest::AskCluster { request } => {
             respond(services, &services.ask_cluster(request).await.map_err(io::Error::other)?)

@@ -109,6 +109,9 @@ impl CommitLimit {
     pub const LEAST_BYTES: u64 = 8 << 20;
 }
 
+/// A smaller commit is never part of a load, and so is never [paced](NodeView::pace).
+pub const PACED_BYTES_MIN: usize = 16 << 10;
+
 /// The query processor's interface to its node.
 pub trait NodeView: commit::Node {
     /// Returns the node's id and a number that changes each time the node's process restarts.
@@ -144,6 +147,10 @@ pub trait NodeView: commit::Node {
     /// Whether sessions must wait before they commit writes, because all standbys lag by more than
     /// the RPO limit.
     fn commits_are_paused(&self) -> bool;
+
+    /// Waits until `session` may submit a commit with `bytes` of writes: a load must not run too far ahead of
+    /// a slow node. Dropping the future gives up the session's place in the queue.
+    fn pace(&self, session: i32, bytes: usize) -> BoxFuture<()>;
 
     /// `None` if all nodes can hold any commit.
     fn commit_limit(&self) -> SqlResult<Option<CommitLimit>>;

@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | 1. [`finish_statements`] | deferred checks, WITH HOLD cursors, ON COMMIT actions, the validation of READ COMMITTED | nothing was submitted |
 //! | 2. [`build_request`] | the commit request; a large transaction stages its writes first | the same |
-//! | 3. [`wait_for_turn`] | all waits: lagging standbys, DDL leases, reservations | the same |
+//! | 3. [`wait_for_turn`] | all waits: slow nodes, lagging standbys, DDL leases, reservations | the same |
 //! | 4. [`decide`] | submits; after a refusal it may merge DDL, and return to stage 3 | the outcome may be unknown |
 //! | 5. [`finish`] | resolves or aborts the staged writes, and reports the outcome | a background job completes it |
 
@@ -26,6 +26,7 @@ use crate::execution::ddl::conflict_errors::describe_relation_conflict;
 use crate::execution::environment::describe_key;
 use crate::services::commit::check_size;
 use crate::services::commit::reservations::Admitted;
+use crate::services::node::PACED_BYTES_MIN;
 use crate::services::{Services, advisory, interruptible};
 use crate::session::Session;
 use crate::session::admission::count_temporary_objects;
@@ -215,11 +216,23 @@ async fn wait_for_turn(
     is_staged: bool,
 ) -> SqlResult<Turn> {
     if !is_staged {
+        let bytes = request.writes.size_bytes();
+        if bytes >= PACED_BYTES_MIN && session.services.node.others_commit() {
+            Box::pin(wait_for_slow_nodes(session, bytes)).await?;
+        }
         wait_for_standbys_and_ddl(session, transaction, request).await?;
     }
     let (began, reservations) = (Instant::now(), &session.services.reservations);
     let admitted = reservations.admit(session.process_id(), request, || session.governor.check());
     Ok(Turn { _admitted: admitted.await?, began })
+}
+
+/// Nothing has been submitted yet, so an interrupt or a disconnect aborts the transaction.
+async fn wait_for_slow_nodes(session: &mut Session, bytes: usize) -> SqlResult<()> {
+    let admission = session.services.node.pace(session.process_id(), bytes);
+    let governor = &session.governor;
+    session.client.wait_for_lock(interruptible::wait(admission, || governor.check())).await?;
+    governor.check()
 }
 
 async fn wait_for_standbys_and_ddl(

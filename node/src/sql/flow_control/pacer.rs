@@ -7,20 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::Member;
-use membership::table::record::NodeState;
+use membership::table::record::{NodeRecord, NodeState};
 use parking_lot::Mutex;
-use protocol::Timestamp;
+use protocol::{ClusterVersion, Feature, Timestamp};
+use query_processor::Shortcut;
+use query_processor::services::node::PACED_BYTES_MIN;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::window::Window;
-use super::{LARGE_BYTES, WAIT_MAX, probe};
+use super::{LARGE_BYTES, SESSION_PACING_MAX, WAIT_MAX, probe};
 
-/// A smaller commit is never counted or delayed.
-const COUNTED_BYTES: usize = 16 << 10;
 /// A session runs a load once its counted commits in such a period add up to [`LARGE_BYTES`]. The
 /// node's internal commits count as one session.
 const LOAD_PERIOD: Duration = Duration::from_secs(10);
+/// An admission lapses if its session has not submitted the commit within this time.
+const SUBMIT_WITHIN: Duration = Duration::from_secs(2);
 /// How often the first waiter looks at the heartbeats and the time.
 const RECHECK: Duration = Duration::from_millis(50);
 
@@ -29,6 +31,8 @@ pub struct Pacer {
     window: Mutex<Window>,
     /// When the current period began, and the bytes of each session in it.
     sessions: Mutex<(Instant, HashMap<Option<i32>, usize>)>,
+    /// The sessions that have been admitted and have not submitted yet. Locked before `window`.
+    unsubmitted: Mutex<HashMap<i32, (Instant, Admitted)>>,
     /// Held by the first waiter.
     turn: tokio::sync::Mutex<()>,
     window_changed: Notify,
@@ -43,28 +47,63 @@ pub struct Admitted {
 
 impl Pacer {
     pub fn new(member: Arc<Member>) -> Arc<Pacer> {
-        let (window, turn, window_changed) = Default::default();
+        let (window, unsubmitted, turn, window_changed) = Default::default();
         let sessions = Mutex::new((Instant::now(), HashMap::new()));
-        Arc::new(Pacer { member, window, sessions, turn, window_changed })
+        Arc::new(Pacer { member, window, sessions, unsubmitted, turn, window_changed })
     }
 
-    /// Notes that `session` submits a commit of this size, and returns whether it is part of a load.
-    pub fn is_load(&self, session: Option<i32>, bytes: usize) -> bool {
-        if bytes < COUNTED_BYTES || !self.member.membership().is_multi_node() {
-            return false;
-        }
+    fn counts(&self, bytes: usize) -> bool {
+        bytes >= PACED_BYTES_MIN
+            && Shortcut::LoadPacing.is_on()
+            && self.member.membership().is_multi_node()
+    }
+
+    /// Adds `bytes` to those of `session` in the current period, and returns their sum.
+    fn add_to_period(&self, session: Option<i32>, bytes: usize) -> usize {
         let mut sessions = self.sessions.lock();
         if sessions.0.elapsed() >= LOAD_PERIOD {
             *sessions = (Instant::now(), HashMap::new());
         }
         let total = sessions.1.entry(session).or_default();
         *total += bytes;
-        *total >= LARGE_BYTES.get()
+        *total
+    }
+
+    /// Notes that `session` submits a commit of this size, and returns whether it is part of a load.
+    pub fn note_submitted(&self, session: Option<i32>, bytes: usize) -> bool {
+        self.counts(bytes) && self.add_to_period(session, bytes) >= LARGE_BYTES.get()
+    }
+
+    /// Waits until `session` may submit a commit of this size. The window counts the commit from then on,
+    /// or all waiting sessions would pass at once.
+    pub async fn admit_session(self: Arc<Self>, session: i32, bytes: usize) {
+        self.unsubmitted.lock().remove(&session);
+        if self.counts(bytes) && self.add_to_period(Some(session), 0) + bytes >= LARGE_BYTES.get() {
+            let admitted = self.clone().admit(bytes, SESSION_PACING_MAX).await;
+            self.unsubmitted.lock().insert(session, (Instant::now(), admitted));
+        }
+    }
+
+    /// Called when `session` submits a commit. One of a load that has no admission, such as a second attempt,
+    /// gets it at once.
+    pub fn take_admission(self: &Arc<Self>, session: i32, bytes: usize) -> Option<Admitted> {
+        if !self.counts(bytes) {
+            return None;
+        }
+        let is_load = self.note_submitted(Some(session), bytes);
+        let earlier = self.unsubmitted.lock().remove(&session).map(|(_, admitted)| admitted);
+        earlier.or_else(|| is_load.then(|| self.admit_at_once(bytes)))
+    }
+
+    fn admit_at_once(self: &Arc<Self>, bytes: usize) -> Admitted {
+        let bytes = bytes as u64;
+        self.window.lock().admit(bytes, Instant::now());
+        Admitted { pacer: self.clone(), bytes, tau_commit: None }
     }
 
     /// Waits until the window is open, for at most `limit`.
     pub async fn admit(self: Arc<Self>, bytes: usize, limit: Duration) -> Admitted {
-        let (begun, bytes) = (Instant::now(), bytes as u64);
+        let begun = Instant::now();
         let opening = async {
             let turn = self.turn.lock().await;
             while !self.is_open() {
@@ -73,13 +112,14 @@ impl Pacer {
             turn
         };
         let turn = timeout(limit, opening).await;
-        self.window.lock().admit(bytes, Instant::now());
+        let admitted = self.admit_at_once(bytes);
         drop(turn);
         metrics::histogram!("quorate_txn_flow_control_seconds").record(begun.elapsed());
-        Admitted { pacer: self, bytes, tau_commit: None }
+        admitted
     }
 
     fn is_open(&self) -> bool {
+        self.unsubmitted.lock().retain(|_, (since, _)| since.elapsed() < SUBMIT_WITHIN);
         let (membership, heartbeats) = (self.member.membership(), self.member.heartbeats());
         let mut peers = membership.nodes();
         peers.retain(|one| {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tests::connect::{connect, rows};
 use tests::server::{http_get, metric};
+use tests::wire::{Wire, errors, frontend, values};
 use tests::{Options, Server, command, forming};
 use tokio::sync::watch;
 use tokio_postgres::Client;
@@ -11,13 +12,15 @@ use tokio_postgres::Client;
 use super::proxy::{self, Fault};
 use super::{retry, until};
 
-/// Starts three nodes, of which the first leads. Returns them with the links of the third.
+/// Starts three nodes, of which the first leads and the second paces no load. Returns them with the links of
+/// the third.
 async fn cluster(isolation: &str) -> (Vec<Server>, [watch::Sender<Fault>; 2]) {
     let [mut east, mut west, mut north] = ["east", "west", "north"].map(|region| {
         let locality = format!("region={region},zone=a");
         let options = Options::adjudicators(2);
         options.with(&["--locality", &locality, "--qp-isolation", isolation])
     });
+    west = west.with(&["--disable-shortcuts=load_pacing"]);
     let links =
         [proxy::link([&mut east, &mut north]).await, proxy::link([&mut west, &mut north]).await];
     let servers = forming::nodes_of(vec![east, west, north], None);
@@ -35,24 +38,63 @@ fn set(links: &[watch::Sender<Fault>], fault: Fault) {
     }
 }
 
-/// Commits 400 KB that do not compress.
-async fn upload(client: &Client, id: u32) {
-    let sql = format!(
+/// Inserts 400 KB that do not compress.
+fn insert(id: u32) -> String {
+    format!(
         "insert into upload select {id}, string_agg(sha256(({id} * 100000 + n)::text::bytea), '') \
          from generate_series(1, 12500) n on conflict do nothing"
-    );
-    retry(client, &sql).await;
+    )
+}
+
+async fn upload(client: &Client, id: u32) {
+    retry(client, &insert(id)).await;
+}
+
+/// Commits the rows 1 and 2, which the stuck node does not confirm, so that later commits of a load wait for
+/// ten seconds. Three of those are interrupted.
+fn interrupt_waiting_commits(server: &Server) {
+    let [(mut timed_out, first), (mut cancelled, second), (mut gone, third)] =
+        [3, 4, 5].map(|id| {
+            let mut session = Wire::start(server);
+            session.run("begin");
+            session.run(&insert(id));
+            let xid = values(&session.run("select pg_current_xact_id()")).remove(0);
+            (session, xid)
+        });
+    let mut other = Wire::start(server);
+    other.run(&insert(1));
+    other.run(&insert(2));
+    timed_out.run("set statement_timeout = '500ms'");
+    // The window narrows once a confirmation is overdue.
+    std::thread::sleep(Duration::from_millis(500));
+    for session in [&mut cancelled, &mut gone] {
+        session.send(&frontend::query("commit"));
+    }
+    assert_eq!(errors(&timed_out.query("commit")), "57014");
+    assert!(!gone.has_answer(Duration::from_millis(1)));
+    gone.close();
+    cancelled.cancel(server);
+    assert_eq!(errors(&cancelled.until_ready()), "57014");
+    for xid in [first, second, third] {
+        let mut status = || values(&other.run(&format!("select pg_xact_status('{xid}')")));
+        until("the transaction has ended", || status() != ["in progress"]);
+        assert_eq!(status(), ["aborted"]);
+    }
 }
 
 fn readiness(server: &Server) -> (u16, String) {
     http_get(server.http_address(), "/readyz").unwrap_or_default()
 }
 
-/// The node has no client until it is unready, and none when it becomes ready again.
+/// The node has no client until it is unready, and none when it becomes ready again. The time until it is
+/// unready also serves to test the commits that wait for it.
 async fn lag_and_recover(isolation: &str) {
     let (servers, links) = cluster(isolation).await;
     set(&links, Fault::OnlySmall);
-    upload(&connect(&servers[0]).await, 1).await;
+    tokio::task::block_in_place(|| interrupt_waiting_commits(&servers[0]));
+    upload(&connect(&servers[1]).await, 6).await;
+    let waits = |node: usize| metric(&servers[node], "quorate_txn_flow_control_seconds_count");
+    assert!(waits(0) >= Some(2.0) && waits(1) < Some(1.0), "{:?}", [0, 1].map(waits));
     until("the north lags", || readiness(&servers[2]).1.contains(r#""reason":"lagging""#));
     assert_eq!(metric(&servers[2], "quorate_lagging"), Some(1.0));
     assert!(metric(&servers[2], "quorate_lag_seconds") >= Some(7.0));
@@ -68,7 +110,10 @@ async fn lag_and_recover(isolation: &str) {
 
     set(&links, Fault::None);
     until("the north is ready", || readiness(&servers[2]).0 == 200);
-    assert_eq!(rows(&connect(&servers[2]).await, "select id from upload").await, ["1"]);
+    // This commit would queue behind the interrupted ones.
+    upload(&connect(&servers[0]).await, 7).await;
+    let ids = rows(&connect(&servers[2]).await, "select id from upload order by id").await;
+    assert_eq!(ids, ["1", "2", "6", "7"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
