@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::Member;
-use membership::table::record::{NodeRecord, NodeState};
+use membership::table::record::NodeRecord;
 use parking_lot::Mutex;
 use protocol::{ClusterVersion, Feature, Timestamp};
 use query_processor::Shortcut;
@@ -124,7 +124,7 @@ impl Pacer {
         let mut peers = membership.nodes();
         peers.retain(|one| {
             one.node != membership.node_id()
-                && matches!(one.state, NodeState::Member | NodeState::Drained)
+                && sets_pace(one, membership.version().get())
                 && membership.is_reachable(one.node)
         });
         let round_trip = |node: u32| self.member.network().round_trip(node.into());
@@ -154,6 +154,12 @@ impl Pacer {
     }
 }
 
+/// Whether loads wait for this node. In earlier releases, only a node that serves SQL answers probes. Any other
+/// would confirm a load once a second, and so look slow.
+fn sets_pace(node: &NodeRecord, version: ClusterVersion) -> bool {
+    node.state.is_established() && (node.role.serves_sql() || version.has(Feature::LagReports))
+}
+
 impl Admitted {
     pub fn committed_at(mut self, tau_commit: Timestamp) {
         self.tau_commit = Some(tau_commit);
@@ -172,6 +178,28 @@ impl Drop for Admitted {
         let Some(tau) = mark else { return };
         for node in peers {
             runtime::spawn(pacer.clone().await_confirmation(node, tau));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::table::record::{NodeState, Role};
+
+    use super::*;
+
+    #[test]
+    fn node_without_sql_sets_the_pace_only_once_all_nodes_answer_probes() {
+        let paces = |role, state| {
+            let node = NodeRecord { role, state, ..NodeRecord::default() };
+            [ClusterVersion::V5, ClusterVersion::V6].map(|version| sets_pace(&node, version))
+        };
+        for role in [Role::Witness, Role::Storage] {
+            assert_eq!(paces(role, NodeState::Member), [false, true]);
+        }
+        for role in [Role::Full, Role::Reader, Role::Gateway] {
+            assert_eq!(paces(role, NodeState::Member), [true, true]);
+            assert_eq!(paces(role, NodeState::Joining), [false, false]);
         }
     }
 }
