@@ -15,7 +15,11 @@ async fn run(client: &Client, sql: &str) {
 }
 
 async fn start() -> (Server, Client, Client) {
-    let server = Server::start(Options::default());
+    start_with(Options::default()).await
+}
+
+async fn start_with(options: Options) -> (Server, Client, Client) {
+    let server = Server::start(options);
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(
         &one,
@@ -92,7 +96,9 @@ async fn transaction_sees_its_own_deltas_on_top_of_its_snapshot() {
 
 #[tokio::test]
 async fn deltas_conflict_with_whole_row_writes() {
-    let (_server, one, two) = start().await;
+    // `two` keeps losing conflicts, so its reservations would delay each commit by a second.
+    let options = Options::default().with(&["--disable-shortcuts=reservations"]);
+    let (_server, one, two) = start_with(options).await;
     let mut row = 10;
     for whole in [
         "update c set n = 7 where id = 1",

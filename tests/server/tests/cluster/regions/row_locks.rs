@@ -46,14 +46,19 @@ const ATTEMPTS: usize = 12;
 fn far_session_sends_one_lock_request_for_each_statement() {
     let regions = Regions::apart(&["east", "west", "witness"], Options::default(), SCHEMA);
     assert_statements_take_one_request(&regions);
-    assert_locks_without_waiting_take_one_request(&regions);
-    assert_join_skips_rows_that_are_locked_in_any_table(&regions);
-    assert_nowait_fails_only_at_the_locked_row(&regions);
     assert_exclusion_constraint_takes_one_request(&regions);
     assert_optimistic_lock_is_not_awaited(&regions);
     assert_committed_locks_block_nobody(&regions);
     assert_child_that_arrives_before_the_lock_is_seen(&regions);
     assert_far_worker_gets_jobs(&regions);
+}
+
+#[test]
+fn skip_locked_and_nowait_send_one_request_from_a_far_session() {
+    let regions = Regions::apart(&["east", "west", "witness"], Options::default(), SCHEMA);
+    assert_locks_without_waiting_take_one_request(&regions);
+    assert_join_skips_rows_that_are_locked_in_any_table(&regions);
+    assert_nowait_fails_only_at_the_locked_row(&regions);
 }
 
 /// Asserts that the far node counts `expected` waits for another region during an attempt of `work`. A

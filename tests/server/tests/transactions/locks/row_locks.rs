@@ -62,7 +62,8 @@ const REFUSED: [(&str, &str); 10] = [
 async fn select_for_update_or_share_conflicts_only_on_the_rows_that_it_locks() {
     let mut wrong = Vec::new();
     for table in [PLAIN, PARTITIONED] {
-        let server = Server::start(Options::default());
+        // `locker` keeps losing conflicts, so its reservations would delay each write by a second.
+        let server = Server::start(Options::default().with(&["--disable-shortcuts=reservations"]));
         let (locker, writer) = (connect(&server).await, connect(&server).await);
         run(&writer, &format!("{table}; {REST}")).await;
         for (sql, expected) in LOCKED {
