@@ -155,6 +155,7 @@ features! {
         Inventories: "A primary records its files and settings for its standbys, which name what they lack.",
         CommitLimits: "The membership table has the size of the largest commit that each node can apply.",
         TableHorizons: "A replication slot holds the old row versions only of the tables that it may send.",
+        UpdateLocks: "A row lock shows that its holder has updated the row, and ON CONFLICT DO NOTHING waits for it.",
     }
 }
 
