@@ -191,4 +191,8 @@ pub enum Mutation {
     PrepareWithoutRoom,
     /// Injected bug: the coordinator's timeouts run while a large request is in transit.
     ResendLargeRequest,
+    /// Injected bug: the participants vote although the deciding shard's new leader has not taken over yet.
+    PrepareBeforeTakeover,
+    /// Injected bug: a large commit relies on the room that its shards had before it let small ones go first.
+    TrustRoomAfterHeadStart,
 }

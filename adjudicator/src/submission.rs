@@ -8,6 +8,7 @@
 //! | to the deciding shard | The prepares of a *large* commit travel with its rows, and the deciding shard's node passes them on. Those of a small commit do so if that node leads their shards. |
 //! | to a participant on another node | That node votes first. The deciding shard's node prepares its own shards once all others have received their keys. |
 //! | from a leader to its followers | A new ceiling waits behind them. So a node prepares its shards only when each has a ceiling with room for a vote. |
+//! | ahead of a new leader's first entry | The shard takes over only when that is durable. No participant is asked before, because it would repeat its first vote to every retry. |
 //!
 //! A large commit of one shard also waits for that room, because a stream of them would otherwise keep
 //! every ceiling late. Small commits that have waited with a large one go first, because a commit with a
@@ -31,6 +32,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::config::Mutation;
+use crate::machine::VoteRange;
 use crate::published::Addressed;
 use crate::remote::{
     DECIDE_TIMEOUT, RpcError, SMALL_BYTES, ShardLeader, ShardRequest, ShardResponse,
@@ -47,12 +49,14 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(12);
 /// How often a commit asks its shards for room. A ceiling that has waited behind rows is too low when
 /// it is durable, so one round is not enough. If a journal refuses appends, all rounds fail at once.
 const ROOM_ROUNDS: usize = 8;
+/// How long a large commit waits for its shards to take over, because a refusal would have its rows sent again.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time that a large commit leaves to the small ones that have waited with it.
 const HEAD_START: Duration = Duration::from_millis(2);
 
 /// How a wait for ceilings with room has ended.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
     AtOnce,
     Awaited,
@@ -148,6 +152,12 @@ impl Router {
     /// Prepares the participants and has the transaction decided, on the node that leads its deciding shard.
     pub async fn decide_here(self: &Arc<Self>, submission: Submission) -> Outcome {
         let Submission { id, shard, message, mut prepares, is_large } = submission;
+        if is_large {
+            self.until_taken_over(prepares.iter().map(|(to, _)| *to).chain([shard])).await;
+        }
+        if !prepares.is_empty() && !self.is_deciding(shard) {
+            return Outcome::Refused(Refusal::NOT_LEADER);
+        }
         let is_elsewhere = |(to, _): &mut Addressed| self.leader(*to) != ShardLeader::Local;
         let elsewhere: Vec<Addressed> = prepares.extract_if(.., is_elsewhere).collect();
         let shards = || prepares.iter().map(|(to, _)| *to).chain([shard]);
@@ -162,16 +172,49 @@ impl Router {
             self.send_prepares(elsewhere).await;
         }
         if is_large || matches!(message, ShardMessage::Prepare(_)) {
-            let room = self.until_vote_room(shards()).await;
-            match room {
-                Room::Awaited if is_large => sleep(HEAD_START).await,
-                Room::AtOnce | Room::Awaited => {}
-                Room::LeadershipLost => return Outcome::Refused(lost()),
+            let mut room = self.until_vote_room(shards()).await;
+            if is_large && room == Room::Awaited {
+                sleep(HEAD_START).await;
+                if !self.config.is_mutated(Mutation::TrustRoomAfterHeadStart) {
+                    room = self.until_vote_room(shards()).await;
+                }
             }
+            if room == Room::LeadershipLost {
+                return Outcome::Refused(lost());
+            }
+            tracing::trace!(
+                %id, is_large, ?room, now = ?self.clock.now(),
+                ranges = ?shards().map(|shard| (shard, self.vote_range(shard))).collect::<Vec<_>>(),
+                "preparing the local shards"
+            );
         }
         let decided = timeout(DECIDE_TIMEOUT, self.decide_local(shard, message, id, prepares));
         let late = |_| Outcome::Unknown { reason: "the adjudicator did not answer".to_owned() };
         decided.await.unwrap_or_else(late)
+    }
+
+    fn vote_range(&self, shard: ShardId) -> Option<VoteRange> {
+        *self.shards.get(shard.0 as usize)?.published.vote_range.lock()
+    }
+
+    /// Whether this node leads the journal of `shard`, but its adjudicator has not taken over yet, or is handing over.
+    fn is_changing_leader(&self, shard: ShardId) -> bool {
+        self.vote_range(shard).is_none()
+            && self.leader(shard) == ShardLeader::Local
+            && !self.config.is_mutated(Mutation::PrepareBeforeTakeover)
+    }
+
+    fn is_deciding(&self, shard: ShardId) -> bool {
+        self.vote_range(shard).is_some() || self.config.is_mutated(Mutation::PrepareBeforeTakeover)
+    }
+
+    async fn until_taken_over(&self, shards: impl Iterator<Item = ShardId> + Clone) {
+        let deadline = Instant::now() + TAKEOVER_TIMEOUT;
+        while shards.clone().any(|shard| self.is_changing_leader(shard))
+            && Instant::now() < deadline
+        {
+            sleep(LEADER_POLL).await;
+        }
     }
 
     /// Sends each node the prepares for its shards, and waits until all have passed them on.
@@ -203,9 +246,7 @@ impl Router {
         let mut deadline = None;
         for _ in 0..ROOM_ROUNDS {
             let now = self.clock.now();
-            let ranges = shards.clone().filter_map(|shard| {
-                *self.shards.get(shard.0 as usize)?.published.vote_range.lock()
-            });
+            let ranges = shards.clone().filter_map(|shard| self.vote_range(shard));
             // A shard whose appends were slow has a longer lead, and the other votes must reach that far.
             // A small difference fits into their room.
             let highest = ranges.clone().map(|range| range.expected(now)).max().unwrap_or_default();

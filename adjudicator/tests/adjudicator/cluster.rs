@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use adjudicator::Cluster;
 use adjudicator::push::ClosedTimestampPusher;
 use adjudicator::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse};
+use adjudicator::{Cluster, Mutation};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::adjudication::{
@@ -35,6 +35,8 @@ struct MemoryJournal {
     resumed: Notify,
     fail: Mutex<Option<JournalError>>,
     terms: AtomicUsize,
+    /// How long a new leader needs to take over.
+    takeover: Mutex<Option<Duration>>,
 }
 
 impl MemoryJournal {
@@ -46,6 +48,7 @@ impl MemoryJournal {
             resumed: Notify::new(),
             fail: Mutex::new(None),
             terms: AtomicUsize::new(0),
+            takeover: Mutex::new(None),
         })
     }
 
@@ -111,7 +114,13 @@ impl Journal for Handle {
                 }
             }
         }
-        Box::pin(std::future::ready(Ok(leadership)))
+        let takeover = *self.0.takeover.lock();
+        Box::pin(async move {
+            if let Some(takeover) = takeover {
+                tokio::time::sleep(takeover).await;
+            }
+            Ok(leadership)
+        })
     }
 }
 
@@ -582,6 +591,26 @@ async fn refusal_by_a_leader_without_quorum_is_not_retried() {
         assert!(matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. })), "{outcome:?}");
         assert_eq!(other.asked.load(Ordering::SeqCst), 1, "shard {deposed} was deposed");
     }
+}
+
+/// The deciding shard takes over after a vote would have expired, and before the coordinator's first timeout.
+#[tokio::test]
+async fn participant_votes_only_once_the_deciding_shard_has_taken_over() {
+    let commit = async |mutation| {
+        let journals = [0, 1].map(MemoryJournal::new);
+        *journals[0].takeover.lock() = Some(Duration::from_millis(1_500));
+        let handles = journals.map(|one| Arc::new(Handle(one)) as Arc<dyn Journal>).to_vec();
+        let (leaders, asked) = (Mutex::new(vec![ShardLeader::Local]), AtomicUsize::new(0));
+        let other = fixture(2);
+        let request = other.request(&[other.key(0, 0), other.key(0, 1), other.key(1, 0)]);
+        let Fixture { cluster, map, clock, .. } = other;
+        let remote = Arc::new(OtherNode { cluster, leaders, asked });
+        let config = adjudicator::Config { mutation, ..adjudicator::Config::default() };
+        Cluster::start_with(map, handles, clock, config, Some(remote)).commit(request).await
+    };
+    let (right, wrong) = tokio::join!(commit(None), commit(Some(Mutation::PrepareBeforeTakeover)));
+    committed(&right);
+    assert_eq!(wrong, Outcome::Refused(Refusal::Expired));
 }
 
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! The workload of the `transit` plan: commits whose rows need seconds on a link, beside small ones.
 //!
-//! No fault is injected and no two sessions share a key. So once one node has led all journals for a while, every commit
+//! No fault is injected and no two sessions share a key. So while one node leads all journals, every commit
 //! must succeed at its first attempt, and its rows must leave its node once. While the leaders are on several
 //! nodes, one session goes on committing, and its votes may expire.
 
@@ -14,7 +14,6 @@ use protocol::transaction::{ConflictClass, Outcome, Refusal, Write};
 use protocol::{JournalId, Timestamp};
 use simulation_core::random::Random;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 
 use crate::fibers::{self, block_on};
 use crate::large::Stage;
@@ -32,16 +31,12 @@ const VALUE_BYTES: usize = 200;
 const PAUSE: Duration = Duration::from_millis(300);
 /// Every node has heard of a new leader after this time.
 const NEWS_DELAY: Duration = Duration::from_secs(1);
-/// A vote may expire for this long after a leader change.
-const SETTLING: Duration = Duration::from_secs(2);
 
 struct Session {
     node: Arc<Node>,
     setup: Setup,
     random: Random,
     is_large: bool,
-    /// The leaders that the session last saw, and when it first saw them.
-    known: Option<(Vec<(u64, u64)>, Instant)>,
 }
 
 impl Session {
@@ -73,9 +68,6 @@ impl Session {
 
     fn transact(&mut self) -> Option<()> {
         let leaders = self.leaders()?;
-        self.known.take_if(|(known, _)| *known != leaders);
-        let (_, since) = self.known.get_or_insert_with(|| (leaders.clone(), Instant::now()));
-        let is_settled = since.elapsed() >= SETTLING;
         let are_together = leaders.iter().all(|(leader, _)| *leader == leaders[0].0);
         let is_lone_writer = self.is_large && self.node.number == 1 + self.node.plan.seed % 3;
         if !are_together && !is_lone_writer {
@@ -88,7 +80,7 @@ impl Session {
         let outcome = block_on(self.node.member.commits().commit(request));
         let trace = &self.node.trace;
         trace.line(format_args!(
-            "node {number}, large: {}, {leaders:?}: {outcome:?}",
+            "node {number}, {id}, large: {}, {leaders:?}: {outcome:?}",
             self.is_large
         ));
         let is_committed = matches!(outcome, Outcome::Committed { .. });
@@ -103,7 +95,6 @@ impl Session {
                 .then(|| trace.mark("transit: large commit with leaders on several nodes"));
         }
         match outcome {
-            Outcome::Refused(Refusal::Expired) if !is_settled => return None,
             Outcome::Committed { .. } => {}
             // A transfer that has failed, or has just ended, also causes these.
             Outcome::Refused(Refusal::TooOld { .. } | Refusal::Unavailable { .. }) => return None,
@@ -130,8 +121,7 @@ impl Session {
 pub fn start(node: &Arc<Node>, setup: &Setup) {
     for is_large in [false, true] {
         let random = setup.random(4 + u64::from(is_large));
-        let mut session =
-            Session { node: node.clone(), setup: setup.clone(), random, is_large, known: None };
+        let mut session = Session { node: node.clone(), setup: setup.clone(), random, is_large };
         fibers::spawn(&Handle::current(), move || {
             loop {
                 block_on(tokio::time::sleep(PAUSE));
