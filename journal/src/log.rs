@@ -645,6 +645,9 @@ impl Log {
 
     /// Stops the WAL because storage has applied other entries. Returns the error for openraft.
     pub(crate) fn stop_for(&self, mismatch: Mismatch) -> io::Error {
+        if crate::Mutation::IgnoreReplacedCommits.is_active() {
+            return io::Error::other(mismatch.to_string());
+        }
         self.stop(LogFailure::Mismatch(mismatch.clone()));
         io::Error::other(mismatch)
     }

@@ -1,5 +1,5 @@
-//! Deliberate bugs, with which the cluster simulator shows that it needs each rule of recovery and
-//! of early commit.
+//! Deliberate bugs, with which the cluster simulator and this crate's tests show that each rule of
+//! recovery, of early commit and of the memory limits is needed.
 
 use std::cell::Cell;
 
@@ -30,6 +30,9 @@ pub enum Mutation {
     ForgetPeerEntries,
     AllowAnyReversion,
     LeadAsOldCopy,
+    IgnoreReplacedCommits,
+    DeliverLargeEntriesEarly,
+    IgnoreUnwrittenBytes,
 }
 
 thread_local! {

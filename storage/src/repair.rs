@@ -101,7 +101,7 @@ impl RangePart {
     }
 }
 
-/// A deliberate bug, to show that the tests of holes catch it.
+/// A deliberate bug, to show that the tests of bad blocks catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutation {
     ScansLostHoles,
@@ -111,6 +111,9 @@ pub(crate) enum Mutation {
     KeepsHolesNarrow,
     KeepsVacatedPairs,
     ReadsBeforeVacating,
+    MakesNoHoles,
+    MergesUnverified,
+    SendsUnverified,
 }
 
 thread_local! {

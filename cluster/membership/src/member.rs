@@ -49,7 +49,7 @@ use crate::health::{lost_commits, stale_data_check};
 use crate::member::budget::CommitBudget;
 use crate::member::clocks::{ClockStatus, ClockSync};
 use crate::member::cluster_version::Versions;
-use crate::member::hooks::Hooks;
+use crate::member::hooks::{Hooks, Mutation};
 use crate::member::platform::blocking;
 use crate::placement::placer::{self, Placer};
 use crate::placement::replicas::succession::successor_at_stop;
@@ -62,8 +62,8 @@ use crate::transfer::moves::{self, Mover};
 use crate::transfer::repair::{Missing, RepairState};
 use crate::transfer::resync::{Cause, Resync};
 use crate::{
-    ChangeError, Divide, FailureSignal, Identity, Locality, Membership, NodeError, NodeState,
-    Platform,
+    ChangeError, Command, Divide, FailureSignal, Identity, Locality, Membership, NodeError,
+    NodeState, Platform,
 };
 
 /// How long the node of a single-node cluster may take to replay its journals at startup.
@@ -400,7 +400,11 @@ impl Member {
         own.is_ephemeral =
             self.is_ephemeral && self.membership().version().has(Feature::EphemeralNodes);
         let has_limits = self.membership().version().has(Feature::CommitLimits);
-        own.commit_bytes = self.budget.commit_bytes.filter(|_| has_limits);
+        let mutation = self.context.hooks.mutation();
+        own.commit_bytes = self
+            .budget
+            .commit_bytes
+            .filter(|_| has_limits && mutation != Some(Mutation::HideCommitLimit));
         // If the node was started without `--locality`, keep the locality in its membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
@@ -418,6 +422,9 @@ impl Member {
             tracing::warn!(reason = %error, "not ready yet: catching up, or waiting for a quorum");
             tokio::time::sleep(REGISTER_RETRY).await;
         };
+        if mutation == Some(Mutation::ClearLossAtStart) {
+            drop(self.changes.execute(&Command::ClearLostCommits).await);
+        }
         self.heartbeats().set_in_service(true);
         self.mover_started.call_once(|| {
             runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
@@ -471,6 +478,7 @@ impl Member {
         // Other roles may have noticed first that the journals have stopped.
         let failure = self.journals().failure().borrow().clone();
         match failure {
+            _ if self.context.hooks.mutation() == Some(Mutation::RejoinWithLostCommits) => error,
             Some(journal::LogFailure::Mismatch(proof)) if !self.membership().peers().is_empty() => {
                 lost_commits::keep(platform, own, &proof)
             }
@@ -541,6 +549,7 @@ impl Member {
             network: self.network.clone(),
             platform: self.context.platform.clone(),
             cause: Cause::Damaged { reason, repairer: None },
+            mutation: self.context.hooks.mutation(),
         }
     }
 

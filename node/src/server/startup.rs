@@ -170,7 +170,8 @@ async fn prepare_storage(
     rpc: &transport::Services,
 ) -> Result<Arc<Recovery>, Exit> {
     if let Some(admission) = admission {
-        directory.identity = admission.fetch_snapshot(network, platform).await?;
+        directory.identity =
+            admission.fetch_snapshot(network, platform, &thresholds::ThresholdHooks).await?;
     }
     Recovery::resume(directory, network, rpc).await
 }

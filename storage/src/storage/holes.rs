@@ -13,7 +13,7 @@ use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
 use crate::layout::{
     EARLY_DELTAS_KEY, HORIZON_KEY, decode_timestamp, encode_timestamp, latest_header,
 };
-use crate::repair::deltas;
+use crate::repair::{Mutation, deltas};
 
 /// The other key spaces are restored without a donor, or not at all.
 const SPACES: [Space; 3] = [Space::Latest, Space::Undo, Space::Outcomes];
@@ -30,6 +30,9 @@ pub(super) fn vacant_since(holes: &[(KeyRange, Contents)]) -> Timestamp {
 impl Repair<'_> {
     /// Lets the ranges of the last [`Repair::lost_ranges`] take writes. Their reads go on failing.
     pub fn set_aside(&self) -> Result<(), EngineError> {
+        if Mutation::MakesNoHoles.is_active() {
+            return Ok(());
+        }
         let (storage, _writer) = (self.storage, self.storage.writer.lock());
         let early = self.pages.get(Space::Meta, EARLY_DELTAS_KEY)?;
         let early = early.map(|bytes| decode_timestamp(&bytes)).transpose()?.unwrap_or_default();

@@ -37,7 +37,7 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 use super::log_reports::LogReports;
 use super::lost_commits::{self, HasLostCommits};
 use crate::member::Context;
-use crate::member::hooks::Event;
+use crate::member::hooks::{Event, Mutation};
 use crate::member::platform::{Mark, blocking};
 use crate::table::changes::MembershipChanges;
 use crate::table::view;
@@ -75,6 +75,9 @@ pub(crate) struct StaleDataService {
 impl Service for StaleDataService {
     fn request(&self, caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         if wire::decode::<HasLostCommits>(&body) == Ok(true) {
+            if self.context.hooks.mutation() == Some(Mutation::SkipLossRecord) {
+                return Box::pin(std::future::ready(Ok(wire::encode(&()))));
+            }
             let changes = self.changes.clone();
             let may_record = self.context.membership.version().has(Feature::LogReports);
             return Box::pin(async move {
@@ -200,6 +203,7 @@ pub async fn exit_if_unknown_member_calls(context: Arc<Context>, failure: Failur
         // A node that was declared lost may have gone on as a cluster, and have admitted others.
         if !context.journal_ids().all(votes_alone)
             || membership.all().iter().any(|record| record.state == NodeState::Gone)
+            || context.hooks.mutation() == Some(Mutation::IgnoreUnknownMembers)
         {
             continue;
         }

@@ -68,6 +68,36 @@ pub enum Mutation {
     IgnoreLogReports,
     /// Injected bug: a node that is to wait for all voters does not.
     SkipWaitForVoters,
+    /// Injected bug: the only voter ignores a member that it has never admitted.
+    IgnoreUnknownMembers,
+    /// Injected bug: a directory that is marked as an old copy starts.
+    IgnoreOutdatedMark,
+    /// Injected bug: a node whose commits were replaced takes itself for corrupt, and so joins again.
+    RejoinWithLostCommits,
+    /// Injected bug: a directory that is marked as having lost commits starts.
+    IgnoreLostCommitsMark,
+    /// Injected bug: a peer acknowledges the report of lost commits, but does not commit it.
+    SkipLossRecord,
+    /// Injected bug: a node's start ends the alert about lost commits.
+    ClearLossAtStart,
+    /// Injected bug: storage is set aside before its replacement is fetched.
+    SetAsideBeforeCopy,
+    /// Injected bug: a copy replaces storage without having been read back.
+    SkipReadBack,
+    /// Injected bug: a copy replaces storage although no source has supplied some of the slots.
+    IgnoreUnreadSlots,
+    /// Injected bug: a copy replaces storage although it does not reach the log.
+    AcceptOldCopy,
+    /// Injected bug: a node that copies its rows trims the entries that follow the copy.
+    TrimDuringCopy,
+    /// Injected bug: a node with a bad block trims its log past an absent donor.
+    TrimPastDonor,
+    /// Injected bug: a node that waits for a copy supplies no ranges to its peers' repairs.
+    WithholdRanges,
+    /// Injected bug: a node that joins again deletes its rows, and fetches new ones.
+    DeleteRowsAtRejoin,
+    /// Injected bug: a node does not publish the largest commit that it can hold.
+    HideCommitLimit,
 }
 
 /// The simulator's hooks. The default implementations leave the node unchanged.
@@ -107,6 +137,11 @@ pub trait Hooks: Send + Sync {
     /// The peers that the start check reaches.
     fn peers_at_start(&self, all: Vec<u64>) -> Vec<u64> {
         all
+    }
+
+    /// Whether storage has a bad block. Only storage in files can have `found` one.
+    fn has_bad_block(&self, found: bool) -> bool {
+        found
     }
 
     fn mutation(&self) -> Option<Mutation> {

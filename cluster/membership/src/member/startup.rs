@@ -95,11 +95,16 @@ struct Startup {
 type Unusable = (NodeError, Option<Arc<Storage>>);
 
 pub(super) async fn open(config: MemberConfig) -> Result<Opened, NodeError> {
-    if let Some(reason) = config.platform.load_mark(Mark::LostCommits) {
+    let mutation = config.hooks.mutation();
+    if let Some(reason) = config.platform.load_mark(Mark::LostCommits)
+        && mutation != Some(Mutation::IgnoreLostCommitsMark)
+    {
         let membership = open_membership(&config, MembershipSnapshot::default());
         return Err(lost_commits::report(&membership, &reason).await);
     }
-    stale_data_check::check_not_outdated(&*config.platform)?;
+    if mutation != Some(Mutation::IgnoreOutdatedMark) {
+        stale_data_check::check_not_outdated(&*config.platform)?;
+    }
     resync::install_snapshot(&*config.platform)?;
     let mut opened = open_rows(&config).await;
     if matches!(opened, Err((NodeError::Corrupt(_), _))) {
@@ -143,7 +148,7 @@ fn open_damaged(
     if membership.peers().is_empty() {
         return Err(NodeError::Corrupt(reason));
     }
-    let MemberConfig { identity, platform, network, services, .. } = config;
+    let MemberConfig { identity, platform, network, services, hooks, .. } = config;
     let repairer = storage.map(|storage| {
         services.register(
             ServiceId::Repair,
@@ -160,7 +165,9 @@ fn open_damaged(
         })
     });
     let cause = Cause::Damaged { reason, repairer };
-    Ok(Opened::Behind(Box::new(Resync { identity, membership, network, platform, cause })))
+    let resync =
+        Resync { identity, membership, network, platform, cause, mutation: hooks.mutation() };
+    Ok(Opened::Behind(Box::new(resync)))
 }
 
 impl Startup {
@@ -349,14 +356,16 @@ impl Startup {
     }
 
     fn into_resync(self, journal: JournalId, trimmed: Position) -> Resync {
-        let MemberConfig { identity, platform, network, services, .. } = self.config;
+        let MemberConfig { identity, platform, network, services, hooks, .. } = self.config;
         // This node is about to copy another node's storage, and casts no Raft votes during the
         // copy. Stop answering heartbeats and clock probes, so that peers neither count this node
         // towards their quorum nor wait for its clock.
         services.remove(ServiceId::Heartbeat);
         services.remove(ServiceId::Clock);
-        let repairs = RepairService(self.storage, platform.clone());
-        services.register(ServiceId::Repair, Arc::new(repairs));
+        if hooks.mutation() != Some(Mutation::WithholdRanges) {
+            let repairs = RepairService(self.storage, platform.clone());
+            services.register(ServiceId::Repair, Arc::new(repairs));
+        }
         let mut required = self.positions;
         required.insert(journal, trimmed);
         Resync {
@@ -365,6 +374,7 @@ impl Startup {
             network,
             platform,
             cause: Cause::Behind(required),
+            mutation: hooks.mutation(),
         }
     }
 

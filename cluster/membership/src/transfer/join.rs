@@ -30,6 +30,7 @@ use transport::{Network, Security, Sockets, TransportConfig, call_before_join_ov
 use self::messages::Reply;
 pub use self::messages::{JoinRequest, JoinResponse};
 pub(crate) use self::service::JoinService;
+use crate::member::hooks::{Hooks, Mutation};
 use crate::member::identity::{ClusterConfig, JoinProgress};
 use crate::member::platform::Folder;
 use crate::table::view;
@@ -140,11 +141,15 @@ impl Admission {
         mut self,
         network: &Network,
         platform: &Arc<dyn Platform>,
+        hooks: &dyn Hooks,
     ) -> Result<Identity, NodeError> {
         for record in &self.nodes {
             network.set_address(record.node.into(), record.node_addr.clone());
         }
         platform.remove(Folder::Journal)?;
+        if hooks.mutation() == Some(Mutation::DeleteRowsAtRejoin) {
+            platform.remove(Folder::CompleteSnapshot)?;
+        }
         let complete = |identity: &mut Identity| {
             identity.joined = Some(JoinProgress::Complete);
             identity.may_lack_slots = may_gain(identity);

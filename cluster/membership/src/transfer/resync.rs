@@ -41,6 +41,7 @@ use storage::StorageOptions;
 use transport::Network;
 
 use crate::member::Context;
+use crate::member::hooks::Mutation;
 use crate::member::platform::{Folder, blocking, open_storage};
 use crate::member::startup::journal_config;
 use crate::table::view;
@@ -78,6 +79,7 @@ pub struct Resync {
     pub(crate) network: Network,
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) cause: Cause,
+    pub(crate) mutation: Option<Mutation>,
 }
 
 impl Resync {
@@ -187,6 +189,11 @@ impl Resync {
         mut unread: SlotSet,
     ) -> Result<bool, NodeError> {
         let Resync { identity, network, platform, .. } = self;
+        match self.mutation {
+            Some(Mutation::SetAsideBeforeCopy) => self.set_aside()?,
+            Some(Mutation::IgnoreUnreadSlots) => unread = SlotSet::NONE,
+            Some(_) | None => {}
+        }
         let partial = Folder::PartialSnapshot;
         let fetcher = Fetcher { network, platform, folder: partial, identity };
         let mut sources = self.sources();
@@ -204,7 +211,9 @@ impl Resync {
                     unread -= slots;
                     if !unread.is_empty() {
                         tracing::warn!(slots = unread.len(), "other nodes must supply more slots");
-                    } else if is_recent(&positions) {
+                    } else if is_recent(&positions)
+                        || self.mutation == Some(Mutation::AcceptOldCopy)
+                    {
                         platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
                         return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
                     } else {
@@ -252,8 +261,9 @@ impl Resync {
     /// Reads a copy back from the disk, and returns its positions and its slots.
     async fn verify(&self, folder: Folder) -> Result<(Positions, SlotSet), NodeError> {
         let storage = open_storage(&self.platform, folder, StorageOptions::default()).await?;
+        let reads_back = self.mutation != Some(Mutation::SkipReadBack);
         let verify = move || {
-            storage.verify(&mut |_| true).map_err(|error| {
+            storage.verify(&mut |_| reads_back).map_err(|error| {
                 NodeError::Corrupt(format!("the copied rows cannot be read back: {error}"))
             })?;
             // A copy with which the start fails would be followed by another one.

@@ -130,12 +130,14 @@ impl Trimmer {
         // the entries that it needs are trimmed.
         let may_limit = self.context.membership.is_multi_node()
             && self.context.membership.version().has(Feature::JournalSizeLimit);
-        let needs_donor = Repair::of(&self.context.storage).is_some_and(|it| it.damage().is_some());
+        let Context { storage, hooks, .. } = &*self.context;
+        let found = Repair::of(storage).is_some_and(|it| it.damage().is_some());
+        let needs_donor =
+            hooks.has_bad_block(found) && hooks.mutation() != Some(Mutation::TrimPastDonor);
         if !may_limit || needs_donor && !self.is_low_on_space() {
             return Positions::new();
         }
-        let limit =
-            retention::limit_bytes(self.retention_bytes, self.context.storage.approximate_bytes());
+        let limit = retention::limit_bytes(self.retention_bytes, storage.approximate_bytes());
         self.context.journals.positions_to_keep(limit)
     }
 
@@ -256,7 +258,9 @@ impl MaintenanceEvents for StorageEvents {
         let _entered = trimmer.runtime.enter();
         trimmer.context.journals.note_checkpoint();
         // The copy will take the place of this checkpoint, and may be older.
-        if trimmer.context.repair.is_copying.load(Ordering::Relaxed) {
+        if trimmer.context.repair.is_copying.load(Ordering::Relaxed)
+            && trimmer.context.hooks.mutation() != Some(Mutation::TrimDuringCopy)
+        {
             return;
         }
         let mut sent = trimmer.sent.lock();

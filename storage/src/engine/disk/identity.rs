@@ -14,6 +14,7 @@ use super::table_file::{check_identity, checksum_of};
 use super::tree::first_key;
 use super::{DiskEngine, guarded, spaced};
 use crate::engine::{EngineError, Space};
+use crate::repair::Mutation;
 
 /// A transfer reads a file in many parts, and verifies it once in this time.
 const VERIFIED_FOR: Duration = Duration::from_secs(600);
@@ -25,6 +26,7 @@ pub(super) type Verified = BTreeMap<TableId, Instant>;
 pub(super) fn verify(file: &Table) -> lsm_tree::Result<()> {
     if checksum_of(&file.path).map_err(|error| in_file(file, error.into()))?
         == file.checksum().into_u128()
+        || Mutation::MergesUnverified.is_active()
     {
         return Ok(());
     }
@@ -45,7 +47,9 @@ impl DiskEngine {
         for run in &self.store.tree().runs {
             let before = |key: &[u8]| run.files.partition_point(|file| first_key(file) < key);
             for file in &run.files[before(&start).saturating_sub(1)..before(&end)] {
-                if self.verified.lock().contains_key(&file.id()) {
+                if self.verified.lock().contains_key(&file.id())
+                    || Mutation::SendsUnverified.is_active()
+                {
                     continue;
                 }
                 if let Err(EngineError::Corrupt(reason)) = guarded(|| check_identity(file)) {

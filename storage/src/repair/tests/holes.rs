@@ -240,13 +240,18 @@ fn is_caught(mutation: Mutation, test: impl FnOnce()) -> bool {
 #[test]
 fn each_mutation_of_holes_is_caught() {
     use Mutation::*;
-    for mutation in [ScansLostHoles, HidesLostVersions, ForgetsRemovals, AddsDeltasTwice] {
+    for mutation in
+        [ScansLostHoles, HidesLostVersions, ForgetsRemovals, AddsDeltasTwice, MakesNoHoles]
+    {
         let catches = |seed| is_caught(mutation, || drop(Alone::new(seed).run()));
         assert!((0..LONG_SEEDS).any(catches), "{mutation:?}");
     }
     assert!(is_caught(KeepsHolesNarrow, hole_grows_when_the_next_leaves_become_empty));
     for mutation in [KeepsVacatedPairs, ReadsBeforeVacating] {
         assert!(is_caught(mutation, dropped_rows_need_no_donor_and_never_return), "{mutation:?}");
+    }
+    for mutation in [MergesUnverified, SendsUnverified] {
+        assert!(is_caught(mutation, outdated_block_is_neither_merged_nor_sent), "{mutation:?}");
     }
 }
 

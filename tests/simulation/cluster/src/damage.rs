@@ -24,7 +24,7 @@ use runtime::files::{Files, SimulatedFiles};
 use simulation_core::plan::MILLI;
 use simulation_core::random::Random;
 
-pub(crate) use self::old_copy::is_refused;
+pub(crate) use self::old_copy::{Directory, is_refused};
 use crate::faults::Action;
 use crate::platform::JOURNAL;
 use crate::world::World;

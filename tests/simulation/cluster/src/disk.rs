@@ -23,6 +23,8 @@ use storage::{Storage, StorageOptions};
 pub struct SimulatedEngine {
     memory: MemoryEngine,
     saved: Arc<Mutex<Saved>>,
+    /// Whether its contents do not match their checksums. Reads do not notice that.
+    is_damaged: bool,
 }
 
 #[derive(Default)]
@@ -49,6 +51,10 @@ impl Saved {
 }
 
 impl SimulatedEngine {
+    pub fn new(is_damaged: bool) -> SimulatedEngine {
+        SimulatedEngine { is_damaged, ..SimulatedEngine::default() }
+    }
+
     /// The number of batches that a power loss may discard.
     pub fn unsaved(&self) -> usize {
         self.saved.lock().pending.len()
@@ -65,7 +71,8 @@ impl SimulatedEngine {
         }
         let memory = MemoryEngine::new();
         memory.write(&batch).expect("memory takes every batch");
-        SimulatedEngine { memory, saved: Arc::new(Mutex::new(Saved { rows, ..Saved::default() })) }
+        let saved = Arc::new(Mutex::new(Saved { rows, ..Saved::default() }));
+        SimulatedEngine { memory, saved, is_damaged: self.is_damaged }
     }
 
     /// The slots that storage would hold after a power loss that keeps no unpersisted batch.
@@ -136,7 +143,20 @@ impl KvEngine for SimulatedEngine {
         "simulated"
     }
 
-    storage::engine_without_files!();
+    fn check_space(&self, _: u64) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    fn corruption(&self) -> Option<String> {
+        None
+    }
+
+    fn verify(&self, proceed: &mut dyn FnMut(u64) -> bool) -> Result<(), EngineError> {
+        match proceed(self.approximate_bytes()) && self.is_damaged {
+            true => Err(EngineError::Corrupt("a checksum does not match".to_owned())),
+            false => Ok(()),
+        }
+    }
 }
 
 /// A deliberate bug: files whose `sync_data` reports success without syncing.

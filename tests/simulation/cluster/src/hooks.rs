@@ -63,6 +63,10 @@ impl Hooks for Setup {
         if std::mem::take(&mut self.directory.lock().skips_start_check) { Vec::new() } else { all }
     }
 
+    fn has_bad_block(&self, _found: bool) -> bool {
+        self.directory.lock().has_bad_block
+    }
+
     fn mutation(&self) -> Option<Mutation> {
         match self.plan.mutant {
             Some(Mutant::Membership(mutation)) => Some(mutation),

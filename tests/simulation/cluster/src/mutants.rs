@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use adjudicator::Mutation;
 use commit::Mutation as Rule;
+use membership::member::hooks::Mutation as Member;
 use simulation_core::request::Omission;
 
 use crate::coordination;
@@ -59,6 +60,29 @@ impl Mutant {
             Mutant::Membership(IgnoreLogReports | SkipWaitForVoters)
             | Mutant::Journal(IgnorePeerEntries | ForgetPeerEntries | AllowAnyReversion) => {
                 Some("old-copies")
+            }
+            Mutant::Membership(
+                Member::SetAsideBeforeCopy
+                | Member::SkipReadBack
+                | Member::IgnoreUnreadSlots
+                | Member::TrimDuringCopy,
+            ) => Some("replace-storage"),
+            Mutant::Membership(
+                Member::HideCommitLimit
+                | Member::TrimPastDonor
+                | Member::AcceptOldCopy
+                | Member::WithholdRanges,
+            ) => Some("lagging-donor"),
+            Mutant::Membership(Member::DeleteRowsAtRejoin) => Some("rejoin"),
+            Mutant::Membership(
+                Member::RejoinWithLostCommits
+                | Member::IgnoreLostCommitsMark
+                | Member::SkipLossRecord
+                | Member::ClearLossAtStart,
+            )
+            | Mutant::Journal(journal::Mutation::IgnoreReplacedCommits) => Some("lost-commits"),
+            Mutant::Membership(Member::IgnoreUnknownMembers | Member::IgnoreOutdatedMark) => {
+                Some("first-copy")
             }
             Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
             Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
@@ -318,4 +342,32 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
     ("index ranges ignore unchecked entries", Mutant::Adjudicator(Mutation::IgnoreIndexEntries)),
     ("index ranges ignore forgotten entries", Mutant::Adjudicator(Mutation::IgnoreEntryFloor)),
     ("index ranges ignore staged entries", Mutant::Commit(Rule::IgnoreStagedEntries)),
+    ("storage is set aside before it is copied", Mutant::Membership(Member::SetAsideBeforeCopy)),
+    ("a copy of storage is not read back", Mutant::Membership(Member::SkipReadBack)),
+    (
+        "storage is replaced although some slots were not supplied",
+        Mutant::Membership(Member::IgnoreUnreadSlots),
+    ),
+    ("the log is trimmed past a copy in progress", Mutant::Membership(Member::TrimDuringCopy)),
+    ("a node's limit on commits is not published", Mutant::Membership(Member::HideCommitLimit)),
+    (
+        "a node with a bad block trims past an absent donor",
+        Mutant::Membership(Member::TrimPastDonor),
+    ),
+    (
+        "storage is replaced by a copy that does not reach the log",
+        Mutant::Membership(Member::AcceptOldCopy),
+    ),
+    ("a node that waits for a copy supplies no ranges", Mutant::Membership(Member::WithholdRanges)),
+    ("a node that joins again deletes its rows", Mutant::Membership(Member::DeleteRowsAtRejoin)),
+    ("the holder of lost commits joins again", Mutant::Membership(Member::RejoinWithLostCommits)),
+    ("the holder of lost commits starts again", Mutant::Membership(Member::IgnoreLostCommitsMark)),
+    ("lost commits are not recorded", Mutant::Membership(Member::SkipLossRecord)),
+    ("a restart ends the alert about lost commits", Mutant::Membership(Member::ClearLossAtStart)),
+    ("the only voter ignores an unknown member", Mutant::Membership(Member::IgnoreUnknownMembers)),
+    ("an old copy that was noticed starts again", Mutant::Membership(Member::IgnoreOutdatedMark)),
+    (
+        "a node ignores that its commits were replaced",
+        Mutant::Journal(journal::Mutation::IgnoreReplacedCommits),
+    ),
 ];

@@ -31,9 +31,11 @@ use crate::plan::Plan;
 use crate::platform::DataDirectory;
 use crate::streams::{self, Omissions};
 use crate::trace::Trace;
+use crate::world::scenarios::Scenario;
 use crate::{committer, fibers, large, session};
 
 pub const ZONES: u64 = 3;
+pub const AWAITS_COPY: &str = "membership: waits for a copy of its rows";
 const LEAVE_POLL: Duration = Duration::from_millis(100);
 
 /// The environment of one simulated process.
@@ -109,7 +111,10 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
     let services = Services::default();
     let member = match open(&setup, services.clone()).await {
         Ok(Opened::Running(member)) => member,
-        Ok(Opened::Behind(resync)) => return resync.run().await.into(),
+        Ok(Opened::Behind(resync)) => {
+            setup.trace.mark(AWAITS_COPY);
+            return resync.run().await.into();
+        }
         Err(exit) => return exit,
     };
     setup.omissions.storage.get_or_init(|| member.storage().clone());
@@ -136,7 +141,10 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
 fn describe(setup: &Setup) -> JoinRequest {
     let (role, share) = setup.plan.roles[setup.node as usize - 1];
     // In half of the simulations, nodes choose their own ids, as real nodes with certificates do.
-    let certified = setup.plan.seed.is_multiple_of(2).then_some(setup.node as u32);
+    // Their successor ids need TLS.
+    let has_own_id =
+        setup.plan.seed.is_multiple_of(2) && setup.plan.scenario != Some(Scenario::Rejoin);
+    let certified = has_own_id.then_some(setup.node as u32);
     let assigned = setup.directory.lock().identity.as_ref().map(|identity| identity.node_id);
     let region = setup.plan.regions.as_ref().map(|regions| regions.of(setup.node).to_string());
     JoinRequest {
@@ -196,7 +204,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     let platform: Arc<dyn Platform> = setup.clone();
     if let Some(admission) = admission {
         identity = admission
-            .fetch_snapshot(&network, &platform)
+            .fetch_snapshot(&network, &platform, &**setup)
             .await
             .map_err(|_| Exit::JoinInterrupted)?;
     }
@@ -208,6 +216,10 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     // In a quarter of the seeds, some entries are large and followers wait for their WAL.
     let ample = CommitBudget::new(identity.role, u64::MAX, 0);
     let budget = match setup.plan.seed % 4 {
+        // The last node is the smallest.
+        _ if setup.plan.scenario.is_some() => {
+            CommitBudget { commit_bytes: Some((1 << 30) >> setup.node), ..ample }
+        }
         3 => CommitBudget {
             unwritten_bytes: 256,
             large_bytes: 256,

@@ -15,6 +15,7 @@ use crate::coordination;
 pub use crate::mutants::{MUTANTS, Mutant};
 use crate::operator::Operation;
 use crate::regions::Regions;
+use crate::world::scenarios::Scenario;
 
 /// The built-in fault mixes (named sets of fault rates). Unless `--plan` selects one, consecutive
 /// seeds cycle through them.
@@ -62,6 +63,14 @@ const TRANSIT: (&str, &str) = ("transit", include_str!("../../plans/transit.toml
 pub const SCALING: [(&str, &str); 2] = [
     ("grow", include_str!("../../plans/grow.toml")),
     ("moves", include_str!("../../plans/moves.toml")),
+];
+/// The plans that run one [scenario of recovery](crate::world::scenarios) each, and inject no other faults.
+pub const SCENARIOS: [(&str, &str); 5] = [
+    ("replace-storage", include_str!("../../plans/replace-storage.toml")),
+    ("lagging-donor", include_str!("../../plans/lagging-donor.toml")),
+    ("rejoin", include_str!("../../plans/rejoin.toml")),
+    ("lost-commits", include_str!("../../plans/lost-commits.toml")),
+    ("first-copy", include_str!("../../plans/first-copy.toml")),
 ];
 
 /// The plan `large` adds the [large workload](crate::large) to these mixes in turn, and `large:NAME`
@@ -156,6 +165,7 @@ pub struct Mix {
     pub damages_wal: bool,
     /// Whether the rounds of that damage put back an old copy of a data directory.
     pub restores_copies: bool,
+    pub scenario: Option<Scenario>,
     /// The number of regions. With regions, every clock is always at one edge of its bound.
     pub regions: Option<Range>,
     /// The delay from one region to another, in addition to `delay_ms`.
@@ -212,6 +222,7 @@ impl Default for Mix {
             changes_placement: false,
             damages_wal: false,
             restores_copies: false,
+            scenario: None,
             regions: None,
             distance_ms: never,
             kilobits: None,
@@ -304,6 +315,7 @@ pub struct Plan {
     pub changes_placement: bool,
     pub damages_wal: bool,
     pub restores_copies: bool,
+    pub scenario: Option<Scenario>,
     pub regions: Option<Regions>,
     pub rates: Rates,
     pub segment_bytes: u64,
@@ -360,6 +372,7 @@ impl Plan {
                     .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
                     .chain([&OLD_COPIES, &LINKS, &TRANSIT])
                     .chain(&SCALING)
+                    .chain(&SCENARIOS)
                     .find(|(name, _)| *name == wanted)
                 {
                     Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
@@ -460,6 +473,7 @@ impl Plan {
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
             restores_copies: mix.restores_copies,
+            scenario: mix.scenario,
             regions: Regions::draw(seed, mix),
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
@@ -509,6 +523,11 @@ impl Plan {
         [DISTANT.0, LINKS.0].contains(&self.mix.as_str())
     }
 
+    /// Whether all nodes must agree on the commits.
+    pub fn has_one_history(&self) -> bool {
+        !self.has_standbys && !self.scenario.is_some_and(Scenario::splits_history)
+    }
+
     pub fn is(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
     }
@@ -533,7 +552,7 @@ mod tests {
 
     #[test]
     fn every_fault_mix_yields_valid_simulation_parameters() {
-        for (name, _) in MIXES.into_iter().chain(SCALING) {
+        for (name, _) in MIXES.into_iter().chain(SCALING).chain(SCENARIOS) {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");
                 assert!((1..=9).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");

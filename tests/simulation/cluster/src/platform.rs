@@ -41,6 +41,12 @@ pub struct DataDirectory {
     pub has_lost_entries: bool,
     /// Whether storage has just been replaced for that reason.
     pub has_skipped: bool,
+    /// Whether the node takes its storage for one with a bad block.
+    pub has_bad_block: bool,
+    /// Whether new folders of storage do not match their checksums.
+    pub damages_copies: bool,
+    /// The extra time of each piece of blocking work, such as a step of a copy.
+    pub blocking_delay: Duration,
 }
 
 impl Platform for Setup {
@@ -77,7 +83,9 @@ impl Platform for Setup {
     }
 
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
-        let engine = self.directory.lock().engines.entry(folder).or_default().open();
+        let directory = &mut *self.directory.lock();
+        let new = || SimulatedEngine::new(directory.damages_copies);
+        let engine = directory.engines.entry(folder).or_insert_with(new).open();
         Ok(engine.map_err(|error| NodeError::Corrupt(error.to_string()))?)
     }
 
@@ -132,7 +140,7 @@ impl Platform for Setup {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         // Delay the work, so that a simulated crash can happen between two pieces of blocking work.
-        let delay = (self.disk_latency.0)();
+        let delay = (self.disk_latency.0)() + self.directory.lock().blocking_delay;
         tokio::spawn(async move {
             tokio::time::sleep(delay).await;
             work();

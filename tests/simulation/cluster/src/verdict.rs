@@ -65,6 +65,9 @@ pub fn run(plan: Plan, print: bool) -> Outcome {
         return outcome(&world, seed, mix, &Counters::default());
     }
     world.run();
+    if !world.plan.has_one_history() {
+        return outcome(&world, seed, mix, &Counters::default());
+    }
     let mut faults: Vec<Fault> = Vec::new();
     let mut counters = Counters::default();
     // The clients number their transactions, and all others have UUIDs.

@@ -5,6 +5,7 @@
 //! milliseconds. In each tick, the network first delivers its messages. Then each process in turn
 //! runs every task that is due by the end of the tick. Nothing runs concurrently.
 
+pub mod scenarios;
 mod standbys;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
+use self::scenarios::Scenario;
 use crate::client::{self, Context, Record};
 use crate::clock::{START, Skew};
 use crate::coordination::{self, Workload};
@@ -102,6 +104,9 @@ pub(crate) struct Machine {
     /// The disk is full.
     pub full: bool,
     pub paused: bool,
+    /// Whether a scenario expects the process to end. It then stays down, and `exit` says why.
+    may_exit: bool,
+    exit: Option<Exit>,
 }
 
 impl Machine {
@@ -257,6 +262,8 @@ fn machine(node: u64, plan: &Plan, random: &mut Random) -> Machine {
         has_disk_fault: false,
         full: false,
         paused: false,
+        may_exit: false,
+        exit: None,
     }
 }
 
@@ -318,7 +325,11 @@ impl World {
         // So far the first node leads every journal. Move the leaders, so that commits involve
         // several nodes.
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
+        if plan.scenario.is_some_and(Scenario::splits_history) {
+            return self.run_scenario();
+        }
         let is_finishing = self.start_clients();
+        self.run_scenario();
         self.large.lock().stage = Stage::Running;
         self.tick = plan.tick;
         self.trace.set_fault_phase(true);
@@ -522,7 +533,7 @@ impl World {
         if self.plan.has_large && self.now.is_multiple_of(2 * SECOND) {
             judge_so_far(&self.large.lock(), &self.delivered.transactions(), &self.trace);
         }
-        if !self.plan.has_standbys {
+        if self.plan.has_one_history() {
             let is_due = self.now.is_multiple_of(LEADER_CHECK);
             let mut copies = std::mem::take(&mut self.copies);
             copies.observe(self, is_due);
@@ -544,6 +555,10 @@ impl World {
         let Some(exit) = running.failed.get().cloned() else { return };
         let node = machine.node;
         self.trace.line(format_args!("node {node} ends: {exit:?}"));
+        if machine.may_exit {
+            machine.exit = Some(exit);
+            return self.kill(index);
+        }
         if damage::is_refused(self, index, &exit) {
             return self.trace.mark("old copy: refused");
         }
@@ -640,9 +655,9 @@ impl World {
             begun: self.now,
             base: running.base,
             disk_latency,
-            delivered: match self.plan.has_standbys {
-                true => Delivered::new(self.trace.clone()),
-                false => self.delivered.clone(),
+            delivered: match self.plan.has_one_history() {
+                true => self.delivered.clone(),
+                false => Delivered::new(self.trace.clone()),
             },
             trimmed: machine.trimmed.clone(),
             omissions: Arc::default(),

@@ -8,7 +8,8 @@ use commit::Mutation;
 use simulation_cluster::campaign::{
     Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
 };
-use simulation_cluster::plan::{MIXES, MUTANTS, Mutant, SCALING, large_mixes};
+use simulation_cluster::plan::{MIXES, MUTANTS, Mutant, SCALING, SCENARIOS, large_mixes};
+use simulation_cluster::world::scenarios;
 use simulation_cluster::{large, tenants, transit};
 
 fn is_long() -> bool {
@@ -277,6 +278,27 @@ fn old_copy_loses_no_commit_and_each_omitted_rule_is_detected() {
     for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
         let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(60) };
         assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
+    }
+}
+
+/// Checks: R1, R2
+#[test]
+fn recovery_keeps_rows_and_reports_lost_commits_and_each_omitted_rule_is_detected() {
+    for (plan, _) in SCENARIOS {
+        let seeds = if is_long() { 20 } else { 1 };
+        let done =
+            assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(seeds) });
+        assert_eq!(done.marks.get(scenarios::COMPLETE), Some(&seeds), "{plan}");
+        for (place, (name, _)) in
+            MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == Some(plan))
+        {
+            let faults =
+                run_in_child(&CampaignOptions { mutant: Some(place), ..options(1) }, 0).faults;
+            assert!(
+                faults.first().is_some_and(|it| it.starts_with("Recovery")),
+                "{name}: {faults:#?}"
+            );
+        }
     }
 }
 

@@ -30,15 +30,32 @@ use crate::disk::SimulatedEngine;
 use crate::faults::Action;
 use crate::node::{Exit, Node};
 use crate::platform::JOURNAL;
-use crate::world::World;
+use crate::world::{Machine, World};
 
 /// The longest time for which a round waits for a start, and keeps the lagging nodes down.
 const PATIENCE: u64 = 3 * SECOND;
 
-struct Directory {
+/// A copy of a machine's WAL and storage.
+pub(crate) struct Directory {
     segments: Segments,
     end: Vec<u8>,
     engines: BTreeMap<Folder, SimulatedEngine>,
+}
+
+impl Directory {
+    pub fn of(machine: &Machine) -> Directory {
+        let engines = machine.directory.lock().engines.clone();
+        Directory {
+            segments: read_segments(&machine.files),
+            end: read(&machine.files, &end_file(JOURNAL.as_ref())),
+            engines: engines.iter().map(|(folder, it)| (*folder, it.after_crash(0))).collect(),
+        }
+    }
+
+    pub fn put_back(self, machine: &Machine) {
+        store(&machine.files, &self.segments, Some(&self.end));
+        machine.directory.lock().engines = self.engines;
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,16 +123,11 @@ impl Round {
 
     fn copy(mut self: Box<Self>, world: &mut World) -> Step {
         let machine = &world.machines[self.victim];
-        let engines = machine.directory.lock().engines.clone();
         if machine.has_disk_fault || machine.opened().is_none() {
             self.end(world);
             return Step::Lag;
         }
-        self.phase = Phase::Commit(Directory {
-            segments: read_segments(&machine.files),
-            end: read(&machine.files, &end_file(JOURNAL.as_ref())),
-            engines: engines.iter().map(|(folder, it)| (*folder, it.after_crash(0))).collect(),
-        });
+        self.phase = Phase::Commit(Directory::of(machine));
         self.until = world.now + world.random.pick(&[30, 300, 1_500, 2_500]) * MILLI;
         Step::OldCopy(self)
     }
@@ -218,11 +230,11 @@ impl Round {
         world.delivered.note_old_copy(world.machines[victim].node);
         world.damage.old_copy = Some(victim);
         let latest = read_segments(&world.machines[victim].files);
-        store(&world.machines[victim].files, &copy.segments, Some(&copy.end));
+        copy.put_back(&world.machines[victim]);
         {
             let directory = &mut *world.machines[victim].directory.lock();
             // The peers may have trimmed what the copy lacks.
-            (directory.engines, directory.has_lost_entries) = (copy.engines, true);
+            directory.has_lost_entries = true;
             directory.checked_by.clear();
             directory.skips_start_check = case == Case::Unchecked;
         }
