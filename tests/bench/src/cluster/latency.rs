@@ -4,6 +4,9 @@
 //! measured in the same run. Reads are measured on rows that are being written at the same time,
 //! with a pause between reads. Without the pause, thousands of fast reads would fit between two
 //! slow ones, and the median would not reflect the slow reads.
+//!
+//! The regions have no time daemon, and the clock of the first is the reference. Reads are then local
+//! everywhere. A commit takes one round trip if the first region both runs and decides it, and otherwise two.
 
 use std::ops::Range;
 use std::path::Path;
@@ -16,6 +19,7 @@ use tests::wait::poll;
 use super::Result;
 use super::nodes::{
     Cluster, Connectivity, REGION_ROUND_TRIP, REGIONS, WITNESS_ROUND_TRIP, ZONE_ROUND_TRIP, ZONES,
+    set_option,
 };
 use super::report::{Goal, Report, median};
 use super::round_trip::round_trip_millis;
@@ -33,6 +37,10 @@ const HOMES: [&str; 2] = [REGIONS[0].region, REGIONS[1].region];
 /// and the label for that combination.
 const CASES: [(usize, usize, &str); 4] =
     [(0, 0, "home"), (0, 1, "foreign"), (1, 1, "home"), (1, 0, "foreign")];
+/// The part of a round trip that a commit may take for its own work and the next closed timestamp.
+const COMMIT_ALLOWANCE: f64 = 0.2;
+/// The reference clock's bound is below this, and a measured one between regions is above.
+const REFERENCE_BOUND_MILLIS: f64 = 5.0;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -115,13 +123,18 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
     report.add_median("single node: read", &single, "ms", Goal::None);
     let read_goal = Goal::AtMost(median(&single) + 1.0);
 
+    let commit_goal = |region: usize, home: usize| {
+        let trips = if (region, home) == (0, 0) { 1.0 } else { 2.0 };
+        Goal::AtMost((trips + COMMIT_ALLOWANCE) * trip)
+    };
+
     let cluster = with_homes(folder).await?;
     let sample = |region: usize, home: usize, operation| {
         sample(&cluster.nodes[region], HOMES[home], operation, KEYS, length)
     };
     for (region, home, kind) in CASES {
         let what = format!("{}, {kind} keys", HOMES[region]);
-        let goal = Goal::AtMost(if region == home { trip } else { 1.6 * trip });
+        let goal = commit_goal(region, home);
         let millis = sample(region, home, Operation::Commit).await?;
         report.add_median(&format!("{what}: COMMIT"), &millis, "ms", goal);
         let trips = median(&millis) / trip;
@@ -138,9 +151,9 @@ async fn regions(report: &mut Report, length: Duration, folder: &Path) -> Result
         let what = format!("{}, {kind} keys: read beside writers in both regions", HOMES[region]);
         report.add_median(&what, &millis, "ms", read_goal);
     }
-    for (region, millis) in HOMES.into_iter().zip(commits) {
-        let what = format!("{region}, home keys: COMMIT of these writers");
-        report.add_median(&what, &millis, "ms", Goal::AtMost(trip));
+    for (region, millis) in commits.into_iter().enumerate() {
+        let what = format!("{}, home keys: COMMIT of these writers", HOMES[region]);
+        report.add_median(&what, &millis, "ms", commit_goal(region, region));
     }
     Ok(())
 }
@@ -152,10 +165,11 @@ async fn reads_of_single_node(length: Duration, folder: &Path) -> Result<Vec<f64
 }
 
 /// Starts a cluster with nodes in two regions and a witness. Each of the two regions is the home
-/// region of one table, and so leads that table's journal.
+/// region of one table, and so leads that table's journal. The first also leads the other journals.
 async fn with_homes(folder: &Path) -> Result<Cluster> {
     let founding = ["--home-regions", &HOMES.join(",")];
     let cluster = Cluster::start(&REGIONS, Connectivity::Delayed, &founding, folder)?;
+    set_option(&cluster.nodes[0], "--leader-region", HOMES[0])?;
     // Wait until nodes 1 and 2 each lead the shard of their home region. Those shards come last in
     // the list.
     let at_home = || tests::forming::leaders(&cluster.nodes[0]).ends_with(&[1, 2]).then_some(());
@@ -164,5 +178,11 @@ async fn with_homes(folder: &Path) -> Result<Cluster> {
     for home in HOMES {
         Table::create(&cluster.nodes[0], home, Some(home)).await?.fill(KEYS).await?;
     }
+    let is_reference = || {
+        let bound =
+            tests::forming::status(&cluster.nodes[0])["nodes"][0]["clock_bound_ms"].as_f64();
+        bound.filter(|millis| *millis < REFERENCE_BOUND_MILLIS)
+    };
+    poll(ANSWER_LIMIT, is_reference).ok_or("the first region's clock is not the reference")?;
     Ok(cluster)
 }

@@ -133,14 +133,20 @@ fn delayed(specs: &[NodeSpec]) -> Network {
 }
 
 fn set_voters(node: &Server, voters: usize) -> Result<()> {
+    set_option(node, "--journal-replicas", &voters.to_string())?;
+    forming::wait_formed(node, voters);
+    Ok(())
+}
+
+/// Runs `quorate cluster set`.
+pub fn set_option(node: &Server, option: &str, value: &str) -> Result<()> {
     let mut command = Command::new("timeout");
     command.arg(STABLE_LIMIT.as_secs().to_string()).arg(program());
-    command.args(["cluster", "set", "--journal-replicas", &voters.to_string(), "--data-dir"]);
+    command.args(["cluster", "set", option, value, "--data-dir"]);
     let output = command.arg(node.data_directory()).output()?;
     if !output.status.success() {
         let message = String::from_utf8_lossy(&output.stderr);
         return Err(format!("quorate cluster set: {}: {message}", output.status).into());
     }
-    forming::wait_formed(node, voters);
     Ok(())
 }
