@@ -117,8 +117,8 @@ pub trait Locks {
     fn refresh_latest(&self) -> SqlResult<bool>;
 
     /// Looks up a unique key for an insert, after waiting for transactions that are inserting or
-    /// deleting that key. Returns the key's value if it exists. If it does not, the key stays
-    /// locked by this transaction.
+    /// deleting that key, and with [`OnDuplicate::Fail`] for those that update its row. Returns the
+    /// key's value if it exists. If it does not, the key stays locked by this transaction.
     fn reserve_unique(&self, key: &Bytes, on_duplicate: OnDuplicate) -> SqlResult<Option<Bytes>>;
 
     /// Runs `checks`, and takes their locks with one request if that is possible. They must not write,

@@ -275,10 +275,10 @@ impl<'a> Modification<'a> {
                 None => None,
                 Some(on_conflict) => {
                     let arbiters = destination.indexes(&on_conflict.arbiters);
-                    let updates = matches!(on_conflict.action, ConflictAction::Update { .. });
+                    let mode = conflict_mode(&on_conflict.action);
                     let mut found = writer.find_conflict(&row, &arbiters)?;
-                    while let Some((key, _)) = found.as_ref().filter(|_| updates)
-                        && locking::lock_key(self.context.env(), key, Mode::NoKeyUpdate)?
+                    while let Some((key, _)) = &found
+                        && locking::lock_key(self.context.env(), key, mode)?
                     {
                         found = writer.find_conflict(&row, &arbiters)?;
                     }
@@ -350,6 +350,9 @@ impl<'a> Modification<'a> {
         let scope = self.context.scope();
         if !holds(condition.as_ref(), &both, &scope)? {
             return locking::claim_lock(env, &key, Mode::NoKeyUpdate).map(|()| None);
+        }
+        if condition.is_some() {
+            locking::lock_key(env, &key, Mode::NoKeyWrite)?;
         }
         let checks = &insert.policy_checks;
         let old = &both[..new.len()];
@@ -518,7 +521,7 @@ impl<'a> Modification<'a> {
 
     fn lock_matched(&self, action: &MergeKind, key: Option<&Bytes>) -> SqlResult<Locked> {
         let mode = match action {
-            MergeKind::Update(_) => Mode::NoKeyUpdate,
+            MergeKind::Update(_) => Mode::NoKeyWrite,
             MergeKind::Delete => Mode::KeyWrite,
             MergeKind::Insert(_) | MergeKind::Nothing => return Ok(Locked::Current),
         };
@@ -591,6 +594,16 @@ impl<'a> Modification<'a> {
             }
             (_, None) => Err(internal("MERGE changes a row that did not match")),
         }
+    }
+}
+
+/// How ON CONFLICT locks the conflicting row. DO NOTHING only waits for a writer of the row, which may
+/// yet delete it or change its key.
+fn conflict_mode(action: &ConflictAction) -> Mode {
+    match action {
+        ConflictAction::Nothing => Mode::WriteProbe,
+        ConflictAction::Update { condition: None, .. } => Mode::NoKeyWrite,
+        ConflictAction::Update { condition: Some(_), .. } => Mode::NoKeyUpdate,
     }
 }
 

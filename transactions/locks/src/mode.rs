@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// PostgreSQL's row and table lock modes, plus `Probe` and `KeyWrite`. These two reproduce how
-/// PostgreSQL waits for uncommitted index entries.
+/// PostgreSQL's row and table lock modes, plus two probes and two modes of writers. These reproduce
+/// how PostgreSQL waits for uncommitted index entries and row versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mode {
     /// Waits until no transaction is inserting or deleting the key. A request in this mode only
@@ -24,29 +24,36 @@ pub enum Mode {
     ShareRowExclusive,
     Exclusive,
     AccessExclusive,
+    /// The lock of a transaction that updates the row. It differs from `NoKeyUpdate` only for a
+    /// `WriteProbe`.
+    NoKeyWrite,
+    /// As `Probe`, but also waits for a transaction that has updated the row.
+    WriteProbe,
 }
 
 /// The conflict matrix: an `x` in row `i` and column `j` means that the `i`th and `j`th variants of
 /// `Mode` conflict.
 #[rustfmt::skip]
-const CONFLICTS: [u16; 14] = [
-    row(b".....x........"),
-    row(b"....xx........"),
-    row(b"...xxx........"),
-    row(b"..xxxx........"),
-    row(b".xxxxx........"),
-    row(b"xxxxxx........"),
-    row(b".............x"),
-    row(b"............xx"),
-    row(b"..........xxxx"),
-    row(b".........xxxxx"),
-    row(b"........xx.xxx"),
-    row(b"........xxxxxx"),
-    row(b".......xxxxxxx"),
-    row(b"......xxxxxxxx"),
+const CONFLICTS: [u16; 16] = [
+    row(b".....x.........."),
+    row(b"....xx.........."),
+    row(b"...xxx........x."),
+    row(b"..xxxx........x."),
+    row(b".xxxxx........x."),
+    row(b"xxxxxx........xx"),
+    row(b".............x.."),
+    row(b"............xx.."),
+    row(b"..........xxxx.."),
+    row(b".........xxxxx.."),
+    row(b"........xx.xxx.."),
+    row(b"........xxxxxx.."),
+    row(b".......xxxxxxx.."),
+    row(b"......xxxxxxxx.."),
+    row(b"..xxxx........xx"),
+    row(b".....x........x."),
 ];
 
-const fn row(marks: &[u8; 14]) -> u16 {
+const fn row(marks: &[u8; 16]) -> u16 {
     let (mut bits, mut column) = (0, 0);
     while column < marks.len() {
         bits |= ((marks[column] == b'x') as u16) << column;
@@ -61,13 +68,18 @@ impl Mode {
     }
 
     pub fn is_for_table(self) -> bool {
-        self >= Mode::AccessShare
+        (Mode::AccessShare..=Mode::AccessExclusive).contains(&self)
+    }
+
+    /// Whether a request in this mode only waits, and takes no lock.
+    pub fn is_probe(self) -> bool {
+        matches!(self, Mode::Probe | Mode::WriteProbe)
     }
 
     /// Whether this is one of the weak modes, which never conflict with each other.
     pub fn is_weak(self) -> bool {
-        use Mode::{AccessShare, KeyShare, Probe, RowExclusive, RowShare};
-        matches!(self, Probe | KeyShare | AccessShare | RowShare | RowExclusive)
+        use Mode::{AccessShare, KeyShare, RowExclusive, RowShare};
+        self.is_probe() || matches!(self, KeyShare | AccessShare | RowShare | RowExclusive)
     }
 
     /// Whether a lock in this mode is taken on every node that serves SQL.
@@ -83,9 +95,9 @@ impl Mode {
             Mode::RowShare | Mode::Share => "RowShareLock",
             Mode::RowExclusive => "RowExclusiveLock",
             Mode::ShareUpdateExclusive => "ShareUpdateExclusiveLock",
-            Mode::TableShare | Mode::Probe => "ShareLock",
+            Mode::TableShare | Mode::Probe | Mode::WriteProbe => "ShareLock",
             Mode::ShareRowExclusive => "ShareRowExclusiveLock",
-            Mode::Exclusive | Mode::NoKeyUpdate => "ExclusiveLock",
+            Mode::Exclusive | Mode::NoKeyUpdate | Mode::NoKeyWrite => "ExclusiveLock",
             Mode::AccessExclusive | Mode::Update | Mode::KeyWrite => "AccessExclusiveLock",
         }
     }
@@ -127,8 +139,9 @@ mod tests {
 
     #[test]
     fn lock_mode_conflicts_are_symmetric_and_weak_modes_never_conflict() {
-        for one in ROWS.into_iter().chain(TABLES) {
-            for other in ROWS.into_iter().chain(TABLES) {
+        let all = || ROWS.into_iter().chain(TABLES).chain([NoKeyWrite, WriteProbe]);
+        for one in all() {
+            for other in all() {
                 assert_eq!(one.conflicts_with(other), other.conflicts_with(one));
                 let may_conflict = one.is_for_table() == other.is_for_table()
                     && !(one.is_weak() && other.is_weak());
@@ -145,5 +158,15 @@ mod tests {
             }
         }
         assert!(!ModeSet::default().with(TableShare).covers(RowExclusive));
+    }
+
+    #[test]
+    fn write_probe_waits_for_writers_but_not_for_locking_clauses() {
+        for held in ROWS {
+            assert_eq!(WriteProbe.conflicts_with(held), held == KeyWrite);
+            assert_eq!(NoKeyWrite.conflicts_with(held), NoKeyUpdate.conflicts_with(held));
+            assert_eq!(ModeSet::default().with(held).covers(NoKeyWrite), held == KeyWrite);
+        }
+        assert!(WriteProbe.conflicts_with(NoKeyWrite));
     }
 }

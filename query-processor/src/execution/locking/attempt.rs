@@ -248,9 +248,16 @@ pub(super) fn acquire_in_place(
     awaited: Awaited,
 ) -> SqlResult<Outcome> {
     let held = &environment.transaction.locks;
-    if keys.iter().all(|key| held.holds(key, mode))
-        || !mode.is_for_table() && collection::collect(environment, keys, mode)?
-    {
+    let holds_all = |mode| keys.iter().all(|key| held.holds(key, mode));
+    if holds_all(mode) {
+        return Ok(Outcome::Granted);
+    }
+    // An update of rows that a locking clause has locked cannot wait.
+    if mode == Mode::NoKeyWrite && holds_all(Mode::NoKeyUpdate) && !held.has_unconfirmed() {
+        held.upgrade(keys, mode);
+        return Ok(Outcome::Granted);
+    }
+    if !mode.is_for_table() && collection::collect(environment, keys, mode)? {
         return Ok(Outcome::Granted);
     }
     if !environment.attempt.must_not_block() {

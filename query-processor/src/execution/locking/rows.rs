@@ -54,6 +54,16 @@ fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]
     keys.iter().filter(is_shared).cloned().collect()
 }
 
+/// `mode`, or the nearest one that all nodes know.
+fn known_mode(environment: &StatementEnvironment, mode: Mode) -> Mode {
+    let is_known = || environment.services.has(Feature::UpdateLocks);
+    match mode {
+        Mode::NoKeyWrite if !is_known() => Mode::NoKeyUpdate,
+        Mode::WriteProbe if !is_known() => Mode::Probe,
+        mode => mode,
+    }
+}
+
 /// Records that `keys` were just locked, so that COMMIT checks them for conflicts only from now on.
 /// Returns the keys whose rows may have changed since the statement's snapshot.
 pub(super) fn note_locked(environment: &StatementEnvironment, mut keys: Keys, mode: Mode) -> Keys {
@@ -138,6 +148,7 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
+        let mode = known_mode(self, mode);
         let (keys, transaction) =
             (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
         // Under READ COMMITTED, the transaction records a timestamp for each locked key. Spill
@@ -211,6 +222,7 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
+        let mode = known_mode(self, mode);
         let (keys, before) =
             (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
         acquire_in_place(self, &keys, mode, Awaited::Keys)?;
@@ -272,7 +284,8 @@ impl Locks for StatementEnvironment {
             &self.transaction,
         );
         let mut value = transaction.get_latest(key)?;
-        if value.is_some() && self.lock_keys(&keys, Mode::Probe)? {
+        let probe = if on_duplicate == OnDuplicate::Fail { Mode::WriteProbe } else { Mode::Probe };
+        if value.is_some() && self.lock_keys(&keys, probe)? {
             value = transaction.get_latest(key)?;
         }
         if value.is_some() || keys.is_empty() {

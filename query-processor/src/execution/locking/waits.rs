@@ -147,7 +147,7 @@ pub async fn acquire_locks(
         if outcome != Outcome::Granted {
             break;
         }
-        if mode != Mode::Probe {
+        if !mode.is_probe() {
             held.add(&missing, mode);
         }
     }

@@ -26,7 +26,7 @@ impl<'a> TargetRows<'a> {
     }
 
     pub fn of_update(update: &'a Update, key_column: usize) -> TargetRows<'a> {
-        let rows = TargetRows::new(&update.input, key_column, Mode::NoKeyUpdate);
+        let rows = TargetRows::new(&update.input, key_column, Mode::NoKeyWrite);
         TargetRows { update: Some(update), ..rows }
     }
 

@@ -201,6 +201,19 @@ impl<M, S> HeldLocks<M, S> {
         keys.iter().for_each(|key| state.add(key, mode));
     }
 
+    /// Adds `mode` to the locks on `keys`, which already exclude every holder that conflicts with it.
+    /// The request is sent in the background, and the keys are not counted again.
+    pub fn upgrade(&self, keys: &[Bytes], mode: Mode) {
+        let state = &mut *self.state.lock();
+        let Some(handle) = state.handle.clone() else { return };
+        let (usage, keys) = (state.usage, keys.to_vec());
+        keys.iter().for_each(|key| state.add(key, mode));
+        state.usage = usage;
+        let (owner, sequence, wait) = (handle.owner(), handle.new_sequence(), Wait::Skip);
+        let request = Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 };
+        handle.acquire_in_background(request, state.awaited(false));
+    }
+
     pub fn collecting(&self) -> Collecting {
         self.state.lock().collecting
     }
@@ -231,7 +244,7 @@ impl<M, S> HeldLocks<M, S> {
     ) {
         let (mut state, mut collection) = (self.state.lock(), self.collection.lock());
         let before = LockMark { log: state.log.len(), sequence, usage: state.usage };
-        if mode != Mode::Probe {
+        if !mode.is_probe() {
             state.add(key, mode);
         }
         // Every mode waits for what a probe waits for.
@@ -241,7 +254,7 @@ impl<M, S> HeldLocks<M, S> {
         let lock = RowLock { key: key.clone(), mode, sequence, is_kept: true };
         collection.locks.push(Collected { lock, read_at, claims, before });
         collection.bytes += key.len();
-        collection.locks_row |= !matches!(mode, Mode::KeyWrite | Mode::Probe);
+        collection.locks_row |= mode != Mode::KeyWrite && !mode.is_probe();
     }
 
     /// Keeps `search`, whose size is `bytes`, if its announcement may only have been collected.

@@ -81,9 +81,10 @@ pub fn class_of(mode: Mode) -> Option<ConflictClass> {
         _ if Mutation::LockWithoutClaim.is_active() => None,
         Mode::KeyShare => Some(ConflictClass::KeyShare),
         Mode::Share => Some(ConflictClass::Delta),
-        Mode::NoKeyUpdate => Some(ConflictClass::NonKeyUpdate),
+        Mode::NoKeyUpdate | Mode::NoKeyWrite => Some(ConflictClass::NonKeyUpdate),
         Mode::Update | Mode::KeyWrite => Some(ConflictClass::Exclusive),
         Mode::Probe
+        | Mode::WriteProbe
         | Mode::AccessShare
         | Mode::RowShare
         | Mode::RowExclusive

@@ -27,7 +27,6 @@ use crate::deadlock::shortest_path;
 use crate::lease::Leases;
 use crate::listing;
 use crate::message::{Acquire, Entry, Grant, Owner, Queue, Queued, RowLock, Status, Wait};
-use crate::mode::Mode;
 
 /// By default, a session loses its locks if its lease is not renewed for this many ticks.
 pub const LEASE_TICKS: u64 = 5;
@@ -168,7 +167,7 @@ impl LockTable {
             lock.blocker(claim.owner, lock.place(claim, request.wait, arrival))
         });
         let Some(blocker) = blocker else {
-            if claim.mode == Mode::Probe {
+            if claim.mode.is_probe() {
                 return Status::Granted;
             }
             // Table locks are exempt from the memory limit. They are few, and DDL must still be
@@ -314,7 +313,7 @@ impl LockTable {
             };
             let lease = self.leases.get_or_insert(claim.owner);
             lease.waiting = None;
-            if claim.mode != Mode::Probe {
+            if !claim.mode.is_probe() {
                 lease.hold(claim.sequence, slot.key().clone());
                 self.held_bytes += cost(slot.key());
                 slot.get_mut().add_holder(claim);

@@ -5,7 +5,6 @@ use protocol::Timestamp;
 
 use super::{Claim, LockTable};
 use crate::message::{Choice, Chosen, Grant, Owner, RowLock, Status, Verdict};
-use crate::mode::Mode;
 
 impl LockTable {
     fn is_busy(&self, owner: Owner, wanted: &RowLock) -> bool {
@@ -16,7 +15,7 @@ impl LockTable {
     fn take(&mut self, owner: Owner, wanted: &RowLock) {
         let claim = Claim { owner, sequence: wanted.sequence, mode: wanted.mode };
         let is_held = self.locks.get(&wanted.key).is_some_and(|lock| lock.is_held_as(claim));
-        if wanted.is_kept && wanted.mode != Mode::Probe && !is_held {
+        if wanted.is_kept && !wanted.mode.is_probe() && !is_held {
             self.leases.grant(owner, self.lease_end());
             self.hold(claim, &wanted.key);
         }

@@ -5,6 +5,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 use crate::message::{Choice, RowLock, Verdict};
+use crate::mode::Mode;
 
 const ALL: Range<u64> = 0..u64::MAX;
 

@@ -223,7 +223,7 @@ pub(super) fn lock_children(
     let mode = match purpose {
         Purpose::Probe | Purpose::Check => Mode::Probe,
         Purpose::Delete => Mode::KeyWrite,
-        Purpose::Update => Mode::NoKeyUpdate,
+        Purpose::Update => Mode::NoKeyWrite,
     };
     lock_found(env, &change.key.child, mode, || find_children(env, change, purpose))
 }

@@ -299,6 +299,17 @@ impl TableWriter<'_> {
         Ok(Some((entries, values)))
     }
 
+    /// Whether the unique entry `key` exists, after waiting for a writer of its row.
+    fn is_taken(&self, key: &Bytes) -> SqlResult<bool> {
+        while let Some(entry) = find_unique(self.env, key, OnDuplicate::Fail)? {
+            let row = self.codec.row_key_from_suffix(split_entry(&entry)?.0);
+            if !locking::lock_key(self.env, &row, Mode::WriteProbe)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Writes a new index entry. Fails if the entry must be unique and its key already exists.
     pub(super) fn write_entry(
         &self,
@@ -306,7 +317,7 @@ impl TableWriter<'_> {
         entry: IndexEntry,
         values: &[Datum],
     ) -> SqlResult<()> {
-        if entry.exclusive && find_unique(self.env, &entry.key, OnDuplicate::Fail)?.is_some() {
+        if entry.exclusive && self.is_taken(&entry.key)? {
             let relation = &self.target.relation;
             return Err(errors::duplicate(
                 self.env,
