@@ -13,8 +13,10 @@
 //! | CYCLE | mark | default | value if `ROW(of)` is in the path, otherwise default |
 //! | | path | `ARRAY[ROW(of)]` | `before ‖ ROW(of)` |
 //!
-//! Rows marked as cycles are not expanded further.
+//! Rows marked as cycles are not expanded further. The fields of each stored `ROW` are named after
+//! their columns.
 
+use functions::record_shapes::{fields, typed_row};
 use syntax::ast;
 use types::{SqlResult, SqlType, sqlstate};
 
@@ -22,13 +24,14 @@ use super::coerce::unknown_to_text;
 use super::expressions::bind_expr;
 use super::from::query_as_source;
 use super::key_formats::compared_type;
+use super::record_names::shaped_type;
 use super::scope::{Boundary, Clause};
 use super::select::BoundQuery;
 use super::state::Scopes;
 use super::{Binder, error};
 use crate::expression::Expr;
 use crate::logical::{ColumnId, Columns, Logical, Output};
-use crate::walk::type_of;
+use crate::walk::{self, type_of};
 
 /// The name of the hidden column that counts the recursion depth for SEARCH BREADTH FIRST. The
 /// control character avoids collisions with users' column names.
@@ -41,8 +44,50 @@ const BEFORE: &str = "\u{1}before";
 /// non-recursive term (`start`) and in the recursive term (`step`).
 pub struct AddedColumn {
     name: String,
-    start: String,
-    step: String,
+    start: Sql,
+    step: Sql,
+}
+
+/// An SQL expression, which may refer to a record with named fields.
+struct Sql {
+    text: String,
+    record: Option<Record>,
+}
+
+#[derive(Clone)]
+struct Record {
+    /// The column name by which an expression refers to the record.
+    name: String,
+    /// The SQL of its row constructor.
+    row: String,
+    fields: Vec<String>,
+}
+
+impl From<String> for Sql {
+    fn from(text: String) -> Sql {
+        Sql { text, record: None }
+    }
+}
+
+impl Record {
+    fn new(column: &str, row: String, fields: &[String]) -> Record {
+        Record { name: format!("\u{1}row {column}"), row, fields: fields.to_vec() }
+    }
+
+    /// The expression that `text` makes of a reference to the record.
+    fn within(self, text: impl Fn(&str) -> String) -> Sql {
+        Sql { text: text(&syntax::quote_always(&self.name)), record: Some(self) }
+    }
+}
+
+/// A column that collects a record of `columns` for each row on the way from the non-recursive term.
+fn path_of(name: &str, columns: &[String]) -> AddedColumn {
+    let record = Record::new(name, row_of(columns), columns);
+    AddedColumn {
+        name: name.to_owned(),
+        start: record.clone().within(|row| format!("ARRAY[{row}]")),
+        step: record.within(|row| format!("{} || {row}", before(name))),
+    }
 }
 
 /// All columns that the SEARCH and CYCLE clauses of one WITH query add.
@@ -51,7 +96,7 @@ pub struct AddedColumns {
     pub columns: Vec<AddedColumn>,
     /// With CYCLE, the SQL of the condition that stops the recursion: it is false for a row of the
     /// working table that is marked as a cycle.
-    stop: Option<String>,
+    stop: Option<Sql>,
 }
 
 fn row_of(columns: &[String]) -> String {
@@ -92,7 +137,6 @@ pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<Ad
         check(&search.columns, "search", search.location)?;
         let name = &search.sequence_column;
         unused(name, "search sequence column", search.location)?;
-        let row = row_of(&search.columns);
         if search.breadth_first {
             let names: Vec<String> =
                 search.columns.iter().map(|name| syntax::quote_always(name)).collect();
@@ -100,20 +144,20 @@ pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<Ad
             let next = format!("{} + 1", before(DEPTH));
             added_columns.columns.push(AddedColumn {
                 name: DEPTH.to_owned(),
-                start: "0::pg_catalog.int8".to_owned(),
-                step: next.clone(),
+                start: "0::pg_catalog.int8".to_owned().into(),
+                step: next.clone().into(),
             });
+            let fields = [&["*DEPTH*".to_owned()][..], &search.columns[..]].concat();
+            let record = |depth: &str| {
+                Record::new(name, format!("ROW({depth}, {names})"), &fields).within(str::to_owned)
+            };
             added_columns.columns.push(AddedColumn {
                 name: name.clone(),
-                start: format!("ROW(0::pg_catalog.int8, {names})"),
-                step: format!("ROW({next}, {names})"),
+                start: record("0::pg_catalog.int8"),
+                step: record(&next),
             });
         } else {
-            added_columns.columns.push(AddedColumn {
-                name: name.clone(),
-                start: format!("ARRAY[{row}]"),
-                step: format!("{} || {row}", before(name)),
-            });
+            added_columns.columns.push(path_of(name, &search.columns));
         }
     }
     if let Some(cycle) = &table.cycle {
@@ -149,15 +193,11 @@ pub fn added_columns(table: &ast::CommonTable, names: &[String]) -> SqlResult<Ad
         let row = row_of(&cycle.columns);
         added_columns.columns.push(AddedColumn {
             name: mark.clone(),
-            start: marked("false"),
-            step: marked(&format!("{row} = ANY ({})", before(path))),
+            start: marked("false").into(),
+            step: marked(&format!("{row} = ANY ({})", before(path))).into(),
         });
-        added_columns.columns.push(AddedColumn {
-            name: path.clone(),
-            start: format!("ARRAY[{row}]"),
-            step: format!("{} || {row}", before(path)),
-        });
-        added_columns.stop = Some(format!("{} <> {value}", before(mark)));
+        added_columns.columns.push(path_of(path, &cycle.columns));
+        added_columns.stop = Some(format!("{} <> {value}", before(mark)).into());
     }
     Ok(added_columns)
 }
@@ -209,28 +249,41 @@ fn bind_over_term(
     binder: &mut Binder<'_>,
     term: &[(String, ColumnId)],
     before: &[(String, ColumnId)],
-    texts: &[&str],
+    texts: &[&Sql],
 ) -> SqlResult<Vec<Expr>> {
     binder.scopes.push(Boundary::Open);
     let mut bound = add_to_scope(&mut binder.columns, &mut binder.scopes, term, "\u{1}term");
     if bound.is_ok() {
         bound = add_to_scope(&mut binder.columns, &mut binder.scopes, before, BEFORE);
     }
-    let bound = bound.and_then(|()| {
-        texts
-            .iter()
-            .map(|text| {
-                let parsed = syntax::parse_expression(text).map_err(|failure| {
-                    error(sqlstate::INTERNAL_ERROR, format!("{text}: {failure}"), 0)
-                })?;
-                let bound =
-                    binder.in_clause(Clause::Select, |binder| bind_expr(binder, &parsed))?;
-                unknown_to_text(binder, bound, 0)
-            })
-            .collect::<SqlResult<Vec<Expr>>>()
-    });
+    let bound = bound.and_then(|()| texts.iter().map(|sql| bind_sql(binder, sql)).collect());
     binder.scopes.pop();
     bound
+}
+
+fn bind_sql(binder: &mut Binder<'_>, sql: &Sql) -> SqlResult<Expr> {
+    let Some(record) = &sql.record else { return bind_text(binder, &sql.text) };
+    let mut row = bind_text(binder, &record.row)?;
+    let types = fields(shaped_type(&row)).into_iter().flatten().map(|field| field.1);
+    let named = typed_row(record.fields.iter().cloned().zip(types));
+    if let Expr::Row { ty, .. } = &mut row {
+        *ty = named;
+    }
+    let id = binder.columns.add(&record.name, named);
+    let column = [(record.name.clone(), id)];
+    add_to_scope(&mut binder.columns, &mut binder.scopes, &column, "\u{1}record")?;
+    let mut bound = bind_text(binder, &sql.text)?;
+    walk::replace(&mut bound, &mut |part| {
+        matches!(part, Expr::Column { index, .. } if *index == id).then(|| row.clone())
+    });
+    Ok(bound)
+}
+
+fn bind_text(binder: &mut Binder<'_>, text: &str) -> SqlResult<Expr> {
+    let parsed = syntax::parse_expression(text)
+        .map_err(|failure| error(sqlstate::INTERNAL_ERROR, format!("{text}: {failure}"), 0))?;
+    let bound = binder.in_clause(Clause::Select, |binder| bind_expr(binder, &parsed))?;
+    unknown_to_text(binder, bound, 0)
 }
 
 /// Adds `columns` to the innermost scope, with `name` as their table alias.
@@ -256,7 +309,7 @@ pub(super) fn bind_start_columns(
     added_columns: &AddedColumns,
     term: &[(String, ColumnId)],
 ) -> SqlResult<Vec<(String, SqlType, (ColumnId, Expr))>> {
-    let texts: Vec<&str> = added_columns.columns.iter().map(|added| added.start.as_str()).collect();
+    let texts: Vec<&Sql> = added_columns.columns.iter().map(|added| &added.start).collect();
     let bound = bind_over_term(binder, term, &[], &texts)?;
     let columns = added_columns.columns.iter().zip(bound);
     Ok(columns
@@ -277,9 +330,8 @@ pub(super) fn bind_step_columns(
     term: &[(String, ColumnId)],
     before: &[(String, ColumnId)],
 ) -> SqlResult<(Logical, Vec<ColumnId>)> {
-    let mut texts: Vec<&str> =
-        added_columns.columns.iter().map(|added| added.step.as_str()).collect();
-    texts.extend(added_columns.stop.as_deref());
+    let mut texts: Vec<&Sql> = added_columns.columns.iter().map(|added| &added.step).collect();
+    texts.extend(added_columns.stop.as_ref());
     let mut bound = bind_over_term(binder, term, before, &texts)?;
     if added_columns.stop.is_some()
         && let Some(stop) = bound.pop()
