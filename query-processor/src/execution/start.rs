@@ -25,8 +25,8 @@ pub enum Author {
 #[derive(Clone)]
 pub struct Started(Arc<Statement>);
 
-/// Checks the plan against the transaction's access mode, audits it, and records its views and
-/// partitioned tables for the checks at COMMIT.
+/// Checks the plan against the transaction's access mode and open cursors, audits it, and records its
+/// views and partitioned tables for the checks at COMMIT.
 pub fn start(
     environment: &StatementEnvironment,
     plan: Arc<Statement>,
@@ -35,6 +35,7 @@ pub fn start(
     if environment.transaction.state.is_read_only() {
         check_read_only(&plan)?;
     }
+    environment.transaction.state.writing_cursors.check(&plan)?;
     if author == Author::User {
         audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     }

@@ -211,6 +211,7 @@ impl SystemContext for StatementEnvironment {
             if !request.for_transaction {
                 self.session.set_may_retry(false);
                 self.session.advisory_counts.add((request.key, request.is_shared), 1);
+                self.transaction.state.early_writes.count_write();
             }
             self.transaction.advisory_locked(held);
             self.session.resources.advisory_locked(request.for_transaction);
@@ -226,6 +227,7 @@ impl SystemContext for StatementEnvironment {
             self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
         self.session.resources.advisory_unlocked(was_held.into());
         self.session.advisory_counts.add((key, is_shared), -i64::from(was_held));
+        self.transaction.state.early_writes.count_write();
         Ok(was_held)
     }
 

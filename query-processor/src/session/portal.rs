@@ -291,7 +291,7 @@ pub struct CursorRows {
     /// The [`SessionCell::cursor_uses`] when the cursor was opened, and when it was last moved.
     pub opened: u64,
     pub moved: u64,
-    /// Set until the first fetch, if the statement has written when it was opened.
+    /// Set until the first fetch, if a function has opened the cursor.
     pub early_write: Option<EarlyWrite>,
 }
 

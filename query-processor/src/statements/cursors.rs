@@ -221,7 +221,7 @@ pub fn open_for_function(session: &mut Session, opened: OpenedCursor) -> SqlResu
         is_window: !cursor.scrolls || cursor.is_in_loop,
         snapshot,
         is_in_loop: cursor.is_in_loop,
-        early_write,
+        early_write: Some(early_write),
         opened: session.cell.count_cursor_use(),
         ..CursorRows::default()
     };

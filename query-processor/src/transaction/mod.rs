@@ -33,6 +33,7 @@ pub(crate) mod serializable_reads;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod table_locks;
+pub(crate) mod writing_cursors;
 mod written_size;
 
 use std::path::Path;

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use types::{Oid, SqlResult};
 
 use crate::settings::changes::SettingChanges;
+use crate::transaction::writing_cursors::WritingCursors;
 
 pub struct TransactionState {
     started_at: i64,
@@ -32,6 +33,7 @@ pub struct TransactionState {
     constraint_timing: Mutex<Vec<(Oid, bool)>>,
     pub setting_changes: Mutex<SettingChanges>,
     pub early_writes: EarlyWrites,
+    pub writing_cursors: WritingCursors,
 }
 
 /// The state at a savepoint, or at the start of a block with exception handlers.
@@ -59,6 +61,7 @@ impl TransactionState {
             constraint_timing: Mutex::default(),
             setting_changes: Mutex::default(),
             early_writes: EarlyWrites::default(),
+            writing_cursors: WritingCursors::default(),
         })
     }
 

@@ -8,7 +8,8 @@
 //!   that row. So each result row is stored after the keys that were locked while it was computed, and a
 //!   fetch tests them.
 //! - A function has written something for a row that is never fetched. The transaction then cannot
-//!   commit: see [`EarlyWrites`]. This also applies to a lock pass.
+//!   commit: see [`EarlyWrites`]. This also applies to a lock pass. An advisory lock that outlasts the
+//!   transaction counts as a write.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -90,9 +91,13 @@ impl WriteWatch {
         batch.is_some()
     }
 
+    pub fn has_written(&self) -> bool {
+        self.last_writer > 0
+    }
+
     /// If the run has written, keeps its transaction from committing until these rows are fetched.
     pub fn finish(self, context: &Context) -> Option<UnfetchedWrites> {
-        let writes = context.env().early_writes().filter(|_| self.last_writer > 0)?;
+        let writes = context.env().early_writes().filter(|_| self.has_written())?;
         Some(UnfetchedWrites { entry: writes.hold(), rows: self.last_writer })
     }
 }

@@ -11,12 +11,13 @@
 //!
 //! What lies below a LockRows node therefore runs once. The query's own select list is usually
 //! [left to the fetches](SelectList). A node that may depend on an outer row is not recorded. It runs
-//! again on the same snapshot, and finds its rows locked.
+//! again on the same snapshot, and finds its rows locked. So does a node whose condition
+//! [reads what the transaction writes](sees_later_writes), unless the lock pass has written.
 
 use std::cell::{Cell, RefCell};
 
 use planner::expression::Expr;
-use planner::plan::{LockTarget, Operator, Plan, Statement};
+use planner::plan::{LockStrength, LockTarget, Operator, Plan, Statement};
 use planner::walk::{has_effects, has_subplan};
 use types::{Datum, SqlResult};
 
@@ -24,7 +25,7 @@ use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::early_rows::{WriteWatch, note_locked};
 use crate::evaluate::evaluate;
-use crate::inspect::is_pure;
+use crate::inspect::{calls_volatile_routine, is_pure};
 use crate::keys::FastMap;
 use crate::node::{BATCH_ROWS, Node};
 use crate::operators::lock_rows::{LockRowsState, is_changed};
@@ -84,6 +85,26 @@ fn main_lock(statement: &Statement) -> Option<&Plan> {
             }
             // Any other node may call a volatile function.
             _ => return None,
+        };
+    }
+}
+
+/// Whether the LockRows node `lock` tests each row, as it is fetched, with a volatile user-defined
+/// function. Such a function sees the writes since the previous fetch.
+fn sees_later_writes(lock: &Plan) -> bool {
+    let Operator::LockRows { input, tables, .. } = &lock.operator else { return false };
+    // FOR KEY SHARE lets others update its rows, which a second run would report as a conflict.
+    if tables.iter().any(|table| table.strength == LockStrength::KeyShare) {
+        return false;
+    }
+    let mut plan: &Plan = input;
+    loop {
+        plan = match &plan.operator {
+            Operator::Filter { condition, .. } if calls_volatile_routine(condition) => return true,
+            Operator::Filter { input, .. } | Operator::Project { input, .. } => input,
+            Operator::Scan(scan) => return scan.filter.iter().any(calls_volatile_routine),
+            // Below other nodes, PostgreSQL's plan decides when a condition runs.
+            _ => return false,
         };
     }
 }
@@ -184,6 +205,8 @@ pub(crate) struct LockPass {
     is_running: Cell<bool>,
     /// Whether the lock pass must make all calls of user-defined functions.
     makes_calls: bool,
+    /// The address of the plan node that the fetches run again instead of replaying it.
+    repeated: Option<usize>,
     /// By the address of the plan node. A node takes its recording out while it uses it.
     recordings: RefCell<FastMap<usize, Box<Recording>>>,
     /// The context of the finished lock pass, and the transaction's step at its end.
@@ -205,10 +228,15 @@ pub(crate) fn run(
     for recording in context.lock_pass.recordings.get_mut().values_mut() {
         recording.rows.finish()?;
         recording.rest.end_candidates();
+        recording.rest.returns_changed = recording.select_list.is_some();
     }
+    let repeated = main_lock(context.statement())
+        .filter(|lock| !makes_calls && !watch.has_written() && sees_later_writes(lock))
+        .map(|lock| std::ptr::from_ref(lock) as usize);
     let (step, fresh) = (context.env().current_step(), context.again());
     let finished = Box::new(std::mem::replace(context, fresh));
     context.lock_pass.finished = Some((finished, step));
+    context.lock_pass.repeated = repeated;
     Ok(())
 }
 
@@ -232,6 +260,10 @@ impl LockRowsNode {
 
     fn begin(&mut self, plan: &Plan, input: &Plan, context: &Context) -> Role {
         let (pass, address) = (&context.lock_pass, std::ptr::from_ref(plan) as usize);
+        if pass.repeated == Some(address) {
+            self.state.end_candidates();
+            return Role::Plain;
+        }
         if let Some((finished, _)) = &pass.finished {
             let recording = finished.lock_pass.recordings.borrow_mut().remove(&address);
             return recording
@@ -278,11 +310,12 @@ impl LockRowsNode {
                 output.transpose()
             }
             (Some(Role::Replays(recording, cursor)), Some((finished, step))) => {
-                let (pace, since) = (context.pace(), Some(*step));
+                let pace = context.pace();
                 let size = pace.batch_rows(BATCH_ROWS.get());
                 let compute = |value: &Expr, row: &[Datum]| evaluate(value, row, &context.scope());
                 loop {
                     let mut rows = recording.rows.read(cursor, size)?;
+                    let since = rows.is_some().then_some(*step);
                     if rows.is_none() {
                         let resume = || recording.lock_next((input, tables), is_limited, finished);
                         rows = finished.at_pace(pace, resume)?;

@@ -23,6 +23,7 @@ use crate::execution::routines::set_clauses::CursorSettings;
 use crate::execution::routines::statements::{Call, Source};
 use crate::execution::start::Started;
 use crate::transaction::state::TransactionState;
+use crate::transaction::writing_cursors::WritingCursor;
 
 /// The size limit for the rows that one statement keeps for its function.
 const MAXIMUM_RESULT_BYTES: usize = 256 << 20;
@@ -132,11 +133,13 @@ pub struct Query {
     pub count: u64,
     /// Computes the remaining rows.
     pub running: Option<(Execution, Arc<StatementEnvironment>)>,
+    /// The plan, if it is a cursor's and writes.
+    writer: Option<Arc<Statement>>,
 }
 
 impl Query {
     pub fn finished(command: Command, Rows { columns, rows, count }: Rows) -> Query {
-        Query { command, columns, rows: rows.into(), count, running: None }
+        Query { command, columns, rows: rows.into(), count, running: None, writer: None }
     }
 
     pub fn start(
@@ -151,6 +154,8 @@ impl Query {
         let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
         let mut query =
             Query::finished(command, Rows { columns: columns.collect(), ..Rows::default() });
+        query.writer =
+            (fetching == Fetching::ByCursor && !plan.only_reads()).then(|| Arc::clone(plan));
         if let Some(owner) = run_as_owner::writer(&environment, plan) {
             let (rows, count) = run_as_owner::write(&environment, owner, &started, parameters)?;
             return Ok(Query { rows: rows.into(), count, ..query });
@@ -275,16 +280,23 @@ pub struct OpenedCursor {
     /// The tables whose row keys end each row, for `WHERE CURRENT OF`.
     pub tables: Vec<Oid>,
     pub snapshot: Timestamp,
-    pub early_write: Option<EarlyWrite>,
+    pub early_write: EarlyWrite,
 }
 
 /// The writes of a cursor's statement, which PostgreSQL makes at the first fetch. They cannot be
 /// committed before that.
-pub struct EarlyWrite(Arc<TransactionState>, u64);
+pub struct EarlyWrite {
+    state: Arc<TransactionState>,
+    /// `None` if the statement has found nothing to write.
+    entry: Option<u64>,
+    _cursor: Option<WritingCursor>,
+}
 
 impl EarlyWrite {
     pub fn release(self) {
-        self.0.early_writes.release(self.1);
+        if let Some(entry) = self.entry {
+            self.state.early_writes.release(entry);
+        }
     }
 }
 
@@ -309,7 +321,7 @@ pub(super) fn open_cursor(
     let source = syntax.as_ref().map_or(Source::Text(sql), |syntax| Source::Keyed { sql, syntax });
     let state = Arc::clone(&call.environment().transaction.state);
     let mark = state.early_writes.mark();
-    let query = call.start_source(source, variables, values, Fetching::ByCursor)?;
+    let mut query = call.start_source(source, variables, values, Fetching::ByCursor)?;
     if query.columns.is_empty() {
         return Err(SqlError::new(
             "42P11",
@@ -322,8 +334,11 @@ pub(super) fn open_cursor(
         refresh_in_function(&environment)?;
     }
     let has_written = query.running.is_none() && state.early_writes.mark() != mark;
-    let early_write =
-        has_written.then(|| EarlyWrite(Arc::clone(&state), state.early_writes.hold()));
+    let early_write = EarlyWrite {
+        entry: has_written.then(|| state.early_writes.hold()),
+        _cursor: query.writer.take().map(|plan| state.writing_cursors.add(plan)),
+        state,
+    };
     let opened = Box::new(OpenedCursor { cursor, query, tables, snapshot, early_write });
     let reply = session_requests::send(&environment, Operation::Open(opened))?;
     Ok(reply.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())

@@ -37,6 +37,8 @@ pub struct LockRowsState {
     offered_spares: Option<usize>,
     /// Set if NOWAIT locks rows ahead: the number of the next rows for which it has tried that.
     locked_ahead: Option<usize>,
+    /// Whether the caller skips the changed rows itself, after it has computed their select list.
+    pub(crate) returns_changed: bool,
 }
 
 impl LockRowsState {
@@ -51,6 +53,7 @@ impl LockRowsState {
             has_candidates: None,
             offered_spares: None,
             locked_ahead: None,
+            returns_changed: false,
         }
     }
 
@@ -86,7 +89,9 @@ impl LockRowsState {
         let pace = context.pace();
         loop {
             while let Some(mut batch) = self.locked.next_batch(pace.batch_rows(usize::MAX)) {
-                batch.retain(|row| Ok(!is_changed(row, tables, None, context)?))?;
+                if !self.returns_changed {
+                    batch.retain(|row| Ok(!is_changed(row, tables, None, context)?))?;
+                }
                 if !batch.is_empty() {
                     return Ok(Some(batch));
                 }
@@ -257,6 +262,9 @@ impl LockRowsState {
         let mut is_outdated = false;
         while let Some(first) = source.next(&mut self.input)? {
             if is_changed(&first, tables, None, source.context)? {
+                if self.returns_changed {
+                    return Ok(Some(Batch::from_iter(vec![first])));
+                }
                 continue;
             }
             match self.choose(&first, source, is_limited)? {

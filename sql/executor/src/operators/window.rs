@@ -23,6 +23,7 @@ use crate::evaluate::{evaluate, holds};
 use crate::inspect::expression_type;
 use crate::keys::{HashKey, SortOrder, key_of, normalize};
 use crate::node::{BATCH_ROWS, Input};
+use crate::pace::Pace;
 
 pub struct WindowState {
     input: Input,
@@ -36,6 +37,9 @@ pub struct WindowState {
     /// far past the current row the functions read. The second is the length of the next prefix.
     early: Option<(Lookahead, usize)>,
     prefix: Option<PartitionPrefix>,
+    /// The number of rows returned, if they are only numbered, one at a time.
+    numbered: Option<usize>,
+    has_begun: bool,
 }
 
 /// The beginning of a window partition: the rows that have been read so far, while more may follow.
@@ -58,6 +62,8 @@ impl WindowState {
             done: false,
             early: None,
             prefix: None,
+            numbered: None,
+            has_begun: false,
         }
     }
 
@@ -75,6 +81,22 @@ impl WindowState {
         calls: &[WindowCall],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
+        // As in PostgreSQL, `row_number() OVER ()` reads no row ahead. A locking clause below it can
+        // then skip a row that is changed before its turn.
+        if !std::mem::replace(&mut self.has_begun, true)
+            && context.pace() == Pace::SingleRows
+            && partition_by.is_empty()
+            && order_by.is_empty()
+            && calls.iter().all(is_row_number)
+        {
+            self.numbered = Some(0);
+        }
+        if let Some(count) = &mut self.numbered {
+            let Some(mut row) = self.input.next_row(input, context)? else { return Ok(None) };
+            *count += 1;
+            row.resize(row.len() + calls.len(), int8(*count));
+            return Ok(Some(Batch::from_iter(vec![row])));
+        }
         loop {
             let batch = self.next_ready()?;
             if !batch.is_empty() {
@@ -225,6 +247,11 @@ fn compute(call: &WindowCall, partition: &Partition, context: &Context) -> SqlRe
         "first_value" | "last_value" | "nth_value" => pick(call, partition, context),
         name => Err(internal(&format!("window function {name} is not known"))),
     }
+}
+
+fn is_row_number(call: &WindowCall) -> bool {
+    !matches!(call.function.body, FunctionBody::Aggregate(_))
+        && &*call.function.name == "row_number"
 }
 
 fn int8(value: usize) -> Datum {

@@ -103,6 +103,72 @@ async fn writes_for_rows_that_were_not_fetched_are_not_committed() {
     .await;
 }
 
+/// The values are PostgreSQL's.
+#[tokio::test]
+async fn locking_query_sees_the_changes_between_its_rows() {
+    let setup = "
+        insert into item select generate_series(5, 12);
+        create function is_new(k int) returns bool language plpgsql
+          as 'begin return not exists (select from done where id = k); end';
+        create function remove(k int) returns int language plpgsql
+          as 'begin delete from item where id = k; return k; end'";
+    let cases = [
+        (setup, ""),
+        (
+            "select walk('select id from item where is_new(id % 3) for update',
+                         'insert into done values ($1 % 3)')",
+            "123",
+        ),
+        (
+            "begin; select walk('select remove(id + 1) from item order by id limit 3 for update',
+                                'select $1')",
+            "2",
+        ),
+        ("select count(*) from item; rollback", "1"),
+        (
+            "select count(remove(id + 3)), max(n) from (select id, row_number() over () n
+               from (select * from item order by id for update) s) numbered",
+            "6|6",
+        ),
+    ];
+    for mode in ["optimistic", "locking"] {
+        check(mode, &cases).await;
+    }
+}
+
+#[tokio::test]
+async fn advisory_locks_for_rows_that_were_not_fetched_are_not_kept_silently() {
+    let cases = [
+        (
+            "select walk('select id from item where pg_try_advisory_lock(id) for update skip locked',
+                         'select $1', 1)",
+            "1",
+        ),
+        ("select count(*) from pg_locks where locktype = 'advisory'", "1"),
+        (
+            "select walk('select id from item where pg_try_advisory_lock(id) for update',
+                         'select $1', 1)",
+            REFUSED,
+        ),
+    ];
+    check("locking", &cases).await;
+}
+
+#[tokio::test]
+async fn table_of_a_writing_cursor_is_not_used_before_the_first_fetch() {
+    let setup = "
+        create function opened() returns refcursor language plpgsql as $$
+        declare c refcursor := 'c';
+        begin open c for delete from item where id = 1 returning id; return c; end $$";
+    let cases = [
+        (setup, ""),
+        ("begin; select opened(); insert into done select id from item", REFUSED),
+        ("rollback; begin; select opened(); insert into done values (1); fetch c", "c ; 1"),
+        ("select count(*) from item; commit", "3"),
+    ];
+    check("optimistic", &cases).await;
+}
+
 #[tokio::test]
 async fn cursor_of_a_security_definer_function_keeps_its_search_path() {
     check(
