@@ -7,7 +7,11 @@ use protocol::{Feature, TableId};
 use types::{SqlResult, sqlstate};
 
 use crate::DdlEnvironment;
+use crate::context::DdlContext;
 use crate::errors::error;
+
+/// A temporary table reuses no index ids, so an index build warns once fewer than this many are left.
+const LOW_INDEX_IDS: u16 = 10_000;
 
 /// The value of the table's `home_region` parameter.
 pub(crate) fn home_region(relation: &Relation) -> Option<&str> {
@@ -16,11 +20,17 @@ pub(crate) fn home_region(relation: &Relation) -> Option<&str> {
 }
 
 /// Allocates the id under which a new index of the table stores its entries.
-pub(crate) fn allocate_index_id(
-    environment: &dyn DdlEnvironment,
-    table: &mut Relation,
-) -> SqlResult<u16> {
-    allocate_placed_index_id(environment, table, None)
+pub(crate) fn allocate_index_id(ddl: &mut DdlContext<'_>, table: &mut Relation) -> SqlResult<u16> {
+    let id = allocate_placed_index_id(ddl.environment(), table, None)?;
+    let left = FIRST_PLACED_INDEX.saturating_sub(table.next_index);
+    if table.is_temporary() && left < LOW_INDEX_IDS {
+        let message = format!(
+            "temporary table \"{}\" can get only {left} more index builds, until it is recreated",
+            table.name
+        );
+        ddl.effects_mut().warning(sqlstate::WARNING, message);
+    }
+    Ok(id)
 }
 
 /// As [`allocate_index_id`], for an index that may be placed by its leading column.

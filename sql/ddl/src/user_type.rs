@@ -138,7 +138,13 @@ pub(crate) fn alter_enum(ddl: &mut DdlContext<'_>, alter: &AlterEnum) -> SqlResu
                 }
                 return Err(error(sqlstate::DUPLICATE_OBJECT, message));
             }
-            add_label(labels, value, before.as_deref(), after.as_deref())?;
+            let left = add_label(labels, value, before.as_deref(), after.as_deref())?;
+            if left < LOW_SORT_POSITIONS {
+                let message = format!(
+                    "only {left} more labels may fit next to enum label \"{value}\", until the type is recreated"
+                );
+                ddl.effects_mut().warning(sqlstate::WARNING, message);
+            }
         }
         AlterEnumAction::RenameValue { from, to } => {
             require_label(to)?;
@@ -199,12 +205,16 @@ fn require_label(label: &str) -> SqlResult<()> {
     Ok(())
 }
 
+/// Adding an enum label warns if fewer labels than this can be inserted next to it.
+const LOW_SORT_POSITIONS: u32 = 5;
+
+/// Returns how many further labels can be inserted between the new one's neighbours, in the worst order.
 fn add_label(
     labels: &mut Vec<(String, f32)>,
     value: &str,
     before: Option<&str>,
     after: Option<&str>,
-) -> SqlResult<()> {
+) -> SqlResult<u32> {
     labels.sort_by(|left, right| left.1.total_cmp(&right.1));
     let place = |neighbour: &str| {
         labels.iter().position(|(label, _)| label == neighbour).ok_or_else(|| {
@@ -231,8 +241,11 @@ fn add_label(
         return Err(error(
             sqlstate::PROGRAM_LIMIT_EXCEEDED,
             "no sort position is left for an enum label at that position",
-        ));
+        )
+        .hint("Create a new type with all labels, and convert the columns to it."));
     }
     labels.insert(index, (value.to_owned(), position));
-    Ok(())
+    let step = position.abs().next_up() - position.abs();
+    let room = |neighbour: f32| ((position - neighbour).abs() / step).log2() as u32;
+    Ok(low.into_iter().chain(high).map(room).min().unwrap_or(u32::MAX))
 }

@@ -336,7 +336,7 @@ pub(crate) fn add_index(
         }
         return Ok(oid);
     }
-    index.number = table_ids::allocate_index_id(ddl.environment(), table)?;
+    index.number = table_ids::allocate_index_id(ddl, table)?;
     crate::vector_index::choose_layout(ddl.scope(), &mut index);
     table.indexes.push(index);
     // Schedule the index build, unless a table rewrite is already scheduled, which builds all

@@ -15,13 +15,15 @@ const NODE_MASK: i64 = (1 << NODE_BITS) - 1;
 const EPOCH_MASK: i64 = 0b11;
 /// The smallest numeric difference between two transaction ids that the same node assigns.
 const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
-/// 2020-01-01 in Unix microseconds. An id has 51 bits for the microseconds since then, which last
-/// until 2091.
+/// 2020-01-01 in Unix microseconds. An id has 51 bits for the time since then.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
+/// 2040-01-01, in microseconds since 2020. From then on, the time in an id counts two microseconds as
+/// one, so that it lasts until 2142 and not 2091. Until then, ids agree with those of release 0.5.0.
+const SLOWER_FROM_MICROS: u64 = 631_152_000_000_000;
 /// The UUID bits for version 8 (custom) and the RFC 9562 variant.
 const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);
 
-/// A transaction id: microseconds since 2020 in the high bits, and the assigning node's id in the
+/// A transaction id: the time since 2020 in the high bits, and the assigning node's id in the
 /// low bits. Ids are unique without coordination, and their age can be read from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Xid(pub i64);
@@ -29,8 +31,9 @@ pub struct Xid(pub i64);
 impl Xid {
     /// The smallest id that can be assigned at `time`.
     pub fn first_at(time: Timestamp) -> Xid {
-        let micros = (time.0 / 1_000).saturating_sub(EPOCH_MICROS) as i64;
-        Xid(micros.min(i64::MAX >> NODE_BITS) << NODE_BITS)
+        let micros = (time.0 / 1_000).saturating_sub(EPOCH_MICROS);
+        let ticks = (micros - micros.saturating_sub(SLOWER_FROM_MICROS) / 2) as i64;
+        Xid(ticks.min(i64::MAX >> NODE_BITS) << NODE_BITS)
     }
 
     pub fn is_from(self, node: u32) -> bool {
@@ -97,6 +100,18 @@ mod tests {
         let first_xid = |node| XidAllocator::default().next(NOW, node, 1);
         assert!(first_xid(1_000_003).is_from(1_000_003));
         assert!((4..4096).all(|node| first_xid(node) != first_xid(1_000_003)));
+    }
+
+    #[test]
+    fn xids_continue_those_of_earlier_releases_and_rise_until_2142() {
+        assert_eq!(Xid::first_at(NOW), Xid((NOW.0 / 1_000 - EPOCH_MICROS).cast_signed() << 12));
+        let first_at = |micros: u64| Xid::first_at(Timestamp((EPOCH_MICROS + micros) * 1_000));
+        let change = SLOWER_FROM_MICROS - 4..SLOWER_FROM_MICROS + 4;
+        assert!(change.map(first_at).is_sorted());
+        let year_micros = 31_556_952_000_000;
+        for micros in (0..=122).map(|years| years * year_micros) {
+            assert!(first_at(micros) < first_at(micros + 2), "{micros}");
+        }
     }
 
     /// A commit id is a version 7 UUID, and is not accepted as an xid.

@@ -232,6 +232,14 @@ impl Session {
         self.catalog = self.catalog.with_changes(&[change]);
     }
 
+    /// Lets the table look as if it had had this many index builds.
+    pub fn use_index_ids(&mut self, name: &str, count: u16) {
+        let found = self.catalog.relations().find(|table| table.name == name).expect("a table");
+        let table = Box::new(Relation { next_index: count, ..Relation::clone(found) });
+        let change = catalog::DescriptorChange::Put(catalog::Descriptor::Relation(table));
+        self.catalog = self.catalog.with_changes(&[change]);
+    }
+
     pub fn new() -> Session {
         Session {
             catalog: Catalog::new(Timestamp::default(), bootstrap_descriptors()),
