@@ -107,6 +107,14 @@ pub struct Step {
 }
 
 impl Step {
+    /// Like [`Step::skip_replaced`], for tombstones in any order.
+    pub fn keep_newest_rows(&mut self, engine: &dyn KvEngine) -> Result<(), EngineError> {
+        // Only the last tombstone of a key can be its newest version.
+        self.rows.sort_by(|one, other| one.key.cmp(&other.key).then(other.tau.cmp(&one.tau)));
+        self.rows.dedup_by(|older, newer| older.key == newer.key);
+        self.skip_replaced(engine)
+    }
+
     /// Keeps only the rows whose version is still the newest. Their pages are loaded together.
     pub fn skip_replaced(&mut self, engine: &dyn KvEngine) -> Result<(), EngineError> {
         let keys: Vec<&[u8]> = self.rows.iter().map(|row| &row.key[..]).collect();
@@ -155,11 +163,8 @@ pub fn take_versions(
         Ok(count)
     })?;
     let count = taken - rows.len() as u64;
-    // Only the last tombstone of a key can be its newest version.
-    rows.sort_by(|one, other| one.key.cmp(&other.key).then(other.tau.cmp(&one.tau)));
-    rows.dedup_by(|older, newer| older.key == newer.key);
     let mut step = Step { batch, count, rows };
-    step.skip_replaced(engine)?;
+    step.keep_newest_rows(engine)?;
     Ok(step)
 }
 

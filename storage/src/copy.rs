@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::key::prefix_end;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::StorageShard;
@@ -28,13 +29,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, KeyRange, KvEngine, KvView, Pairs, Space, WriteBatch};
 use crate::layout::{
-    APPLIED_KEY, Applied, HORIZON_KEY, SLOTS_KEY, SNAPSHOT_POSITION_KEY, decode_timestamp,
-    encode_timestamp, key_of_history, timed_key_tau,
+    APPLIED_KEY, Applied, HORIZON_KEY, SLOTS_KEY, SNAPSHOT_POSITION_KEY, TABLE_HORIZONS_KEY,
+    decode_timestamp, encode_timestamp, key_of_history, timed_key_tau,
 };
 use crate::range_deletions::RangeDeletions;
 use crate::repair::Fetch;
 use crate::slots::Slots;
 use crate::storage::Storage;
+use crate::table_horizons::TableHorizons;
 use crate::undo::{LOST_RECORD, key_of_undo};
 
 const PAIR_HEADER_BYTES: usize = 9;
@@ -99,6 +101,8 @@ pub struct CopyOut {
     /// The horizon that the fetched and the lost pairs need, or zero. The resumed versions of the copy
     /// share it.
     horizon: Arc<AtomicU64>,
+    /// The same for each table.
+    table_horizons: Arc<Mutex<TableHorizons>>,
     /// Why a chunk was withheld. The copy cannot continue without it.
     failure: Option<EngineError>,
 }
@@ -139,6 +143,7 @@ impl Storage {
             lost: None,
             fetched: BTreeMap::new(),
             horizon: Arc::new(complete_since.0.into()),
+            table_horizons: Arc::default(),
             failure: None,
         }
     }
@@ -190,6 +195,7 @@ impl CopyOut {
             lost,
             fetched,
             horizon,
+            table_horizons: Arc::clone(&self.table_horizons),
             ..*self
         }
     }
@@ -224,6 +230,9 @@ impl CopyOut {
         let KeyRange { space, end, .. } = fetch.range.clone();
         let deletions = RangeDeletions::load(self.view.as_ref())?.current();
         self.horizon.fetch_max(fetch.since.0, Ordering::Relaxed);
+        let mut tables = self.table_horizons.lock();
+        *tables = tables.merged(&fetch.table_horizons);
+        drop(tables);
         (self.fetched, self.lost) = (fetch.into_pairs(&self.slots, deletions.as_deref())?, None);
         // Otherwise the failed stream stays, which has ended.
         if let Some(end) = end {
@@ -303,6 +312,11 @@ impl CopyOut {
             let horizon = Timestamp(self.horizon.load(Ordering::Relaxed));
             if horizon > Timestamp::ZERO && horizon > self.stored_horizon()? {
                 put(&mut chunk, Space::Meta, HORIZON_KEY, &encode_timestamp(horizon))?;
+            }
+            let fetched = self.table_horizons.lock().clone();
+            if !fetched.is_empty() {
+                let tables = TableHorizons::load(self.view.as_ref())?.merged(&fetched);
+                put(&mut chunk, Space::Meta, TABLE_HORIZONS_KEY, &tables.encode())?;
             }
             if self.sends_slots {
                 put(&mut chunk, Space::Meta, SLOTS_KEY, &self.slots.encode())?;

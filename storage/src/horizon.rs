@@ -1,19 +1,24 @@
 //! The garbage collection horizon and the snapshot pins that hold it back. Reads below the horizon
 //! are rejected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use protocol::Timestamp;
+use parking_lot::{Mutex, RwLock};
 use protocol::storage::SnapshotPin;
+use protocol::{TableId, Timestamp};
+
+use crate::table_horizons::TableHorizons;
 
 #[derive(Debug)]
 struct Shared {
     horizon: AtomicU64,
     /// The number of snapshot pins at each timestamp. The horizon never passes a pinned timestamp.
     pins: Mutex<Pins>,
+    tables: RwLock<Arc<TableHorizons>>,
+    /// No table horizon is later. Most reads therefore need no lock.
+    latest_table: AtomicU64,
 }
 
 /// Whether a pin protects a snapshot of this node or of a peer. A node reports only its local pins
@@ -45,7 +50,8 @@ pub struct Horizon {
 impl Horizon {
     pub fn new(horizon: Timestamp) -> Horizon {
         let horizon = AtomicU64::new(horizon.0);
-        Horizon { shared: Arc::new(Shared { horizon, pins: Mutex::default() }) }
+        let (pins, tables, latest_table) = Default::default();
+        Horizon { shared: Arc::new(Shared { horizon, pins, tables, latest_table }) }
     }
 
     pub fn get(&self) -> Timestamp {
@@ -81,6 +87,52 @@ impl Horizon {
         let target = wanted.min(oldest(&*pins).unwrap_or(Timestamp::MAX));
         let before = self.shared.horizon.fetch_max(target.0, Ordering::SeqCst);
         Timestamp(before).max(target)
+    }
+
+    /// Call this before [`Horizon::get`], because table horizons are forgotten once that has passed them.
+    pub fn tables(&self) -> Arc<TableHorizons> {
+        Arc::clone(&self.shared.tables.read())
+    }
+
+    /// Fails with the oldest readable timestamp if `tau` is below the horizon, or below the table horizon
+    /// that `of_keys` returns.
+    #[inline]
+    pub fn check(
+        &self,
+        tau: Timestamp,
+        of_keys: impl FnOnce(&TableHorizons) -> Timestamp,
+    ) -> Result<(), Timestamp> {
+        let is_old = tau.0 < self.shared.latest_table.load(Ordering::SeqCst);
+        let of_tables = if is_old { of_keys(&self.tables()) } else { Timestamp::ZERO };
+        let oldest = of_tables.max(self.get());
+        if tau < oldest { Err(oldest) } else { Ok(()) }
+    }
+
+    fn change_tables(&self, change: impl FnOnce(&TableHorizons) -> TableHorizons) {
+        let mut tables = self.shared.tables.write();
+        *tables = Arc::new(change(&tables));
+        self.shared.latest_table.fetch_max(tables.latest().0, Ordering::SeqCst);
+    }
+
+    /// Like [`Horizon::raise`], for each table.
+    pub fn raise_tables(&self, least: &TableHorizons) {
+        if !least.is_empty() {
+            self.change_tables(|tables| tables.merged(least));
+        }
+    }
+
+    /// Like [`Horizon::advance`], for the user tables other than `held`.
+    pub fn advance_tables(&self, wanted: Timestamp, held: &BTreeSet<TableId>) {
+        let pins = self.shared.pins.lock();
+        let target = wanted.min(oldest(&*pins).unwrap_or(Timestamp::MAX));
+        self.change_tables(|tables| tables.advanced(target, held));
+    }
+
+    pub fn forget_passed_tables(&self) {
+        let mut tables = self.shared.tables.write();
+        if !tables.is_empty() && tables.latest() <= self.get() {
+            *tables = Arc::default();
+        }
     }
 
     pub fn oldest_local_pin(&self) -> Option<Timestamp> {

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
+//! | `Meta` | `table horizons` | the [horizon](crate::table_horizons) of most user tables (8), then id (4) and horizon (8) of each other one; only from cluster version 6 on |
 //! | `Meta` | `garbage` | a count of garbage that only earlier releases use |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
@@ -40,6 +41,7 @@ use crate::engine::EngineError;
 pub const APPLIED_KEY: &[u8] = b"applied";
 pub const LOADED_KEY: &[u8] = b"loaded";
 pub const HORIZON_KEY: &[u8] = b"horizon";
+pub const TABLE_HORIZONS_KEY: &[u8] = b"table horizons";
 pub const RANGE_DELETION_KEY: &[u8] = b"range deletion";
 pub const HEADS_KEY: &[u8] = b"heads";
 pub const SLOTS_KEY: &[u8] = b"slots";

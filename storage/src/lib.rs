@@ -24,7 +24,7 @@
 //!    writes stop.
 //! 4. A read below the *horizon* is rejected. The horizon trails the watermark by the retention
 //!    period and never passes a snapshot pin or a replication slot. It advances before any version
-//!    is removed.
+//!    is removed. The tables that a stalled slot does not need have later horizons; see `table_horizons.rs`.
 //! 5. A scan is unaffected by concurrent applies. While it waits for its caller, it keeps only its
 //!    position and a pin of its timestamp.
 //! 6. Before cluster version 3, the engine stores each pair as a row of its own, and superseded
@@ -85,6 +85,7 @@ mod slots;
 mod sorted_reads;
 mod storage;
 mod storage_metrics;
+mod table_horizons;
 mod undo;
 mod watches;
 
@@ -100,3 +101,4 @@ pub use crate::maintenance::{Maintenance, MaintenanceEvents};
 pub use crate::progress::StorageProgress;
 pub use crate::slots::Slots;
 pub use crate::storage::{Condition, Storage};
+pub use crate::table_horizons::{SlotNeeds, TableHorizons};

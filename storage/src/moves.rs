@@ -38,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::history::RowHistory;
 use crate::engine::EngineError;
+use crate::table_horizons::TableHorizons;
 
 /// Asks a donor for the next rows of `slots`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +66,9 @@ pub struct SlotPage {
     /// after the page.
     #[serde(skip)]
     pub uncut_since: Option<Timestamp>,
+    /// The donor's, below which the page may lack versions in spite of `since`. They are sent last.
+    #[serde(skip)]
+    pub table_horizons: TableHorizons,
 }
 
 impl SlotPage {

@@ -205,18 +205,21 @@ impl RangeDeletions {
         self.change(|set| set.insert(deletion));
     }
 
-    /// Returns a range tombstone at or below `horizon`, if there is one. No read can see the rows
+    /// Returns a range tombstone at or below the `horizon` of its keys, if there is one. No read can see the rows
     /// under it any more, so they can be removed. It is none of `skipped`.
     pub fn due(
         &self,
-        horizon: Timestamp,
+        horizon: impl Fn(&[u8]) -> Timestamp,
         skipped: &[Arc<RangeDeletion>],
     ) -> Option<Arc<RangeDeletion>> {
         // The tombstones of one table are purged in their order.
         let is_skipped = |one: &RangeDeletion| {
             skipped.iter().any(|other| table_of(&other.start) == table_of(&one.start))
         };
-        self.current()?.all().find(|one| one.tau <= horizon && !is_skipped(one)).cloned()
+        self.current()?
+            .all()
+            .find(|one| one.tau <= horizon(&one.start) && !is_skipped(one))
+            .cloned()
     }
 
     pub fn remove(&self, purged: &Arc<RangeDeletion>) {

@@ -54,6 +54,7 @@ use serde::{Deserialize, Serialize};
 pub use self::fetch::{Fetch, FetchError};
 use crate::engine::KeyRange;
 pub use crate::storage::repair::Repair;
+use crate::table_horizons::TableHorizons;
 
 /// Asks a donor for the first pairs of a range, as they were at `tau`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,6 +94,9 @@ pub struct RangePart {
     next: Option<Bytes>,
     /// The oldest timestamp at which the donor can read.
     since: Timestamp,
+    /// The tables that it can read only from a later one on. They are sent after the part.
+    #[serde(skip)]
+    pub table_horizons: TableHorizons,
 }
 
 impl RangePart {

@@ -6,6 +6,7 @@ mod holes;
 mod moves;
 pub(crate) mod repair;
 mod scans;
+mod unheld_tables;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ use crate::scan_snapshot::PausedScans;
 use crate::slots::{SharedSlots, Slots};
 use crate::sorted_reads::{self, BATCH_KEYS_MIN};
 use crate::storage_metrics::StorageMetrics;
+use crate::table_horizons::{SlotNeeds, TableHorizons};
 use crate::watches::Watches;
 
 /// A value of this size has a page to itself.
@@ -86,6 +88,8 @@ struct Writer {
     may_be_interrupted: bool,
     outcomes: Expiry,
     slots: Arc<Slots>,
+    /// As last written to the engine.
+    table_horizons: Arc<TableHorizons>,
     /// The last merged commit of each journal.
     heads: Option<Heads>,
 }
@@ -136,6 +140,7 @@ pub struct Storage {
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
     pub(crate) evaluator: OnceLock<protocol::pushdown::Evaluator>,
     version: OnceLock<ActiveVersion>,
+    slot_needs: OnceLock<SlotNeeds>,
     pub(crate) dirty: DirtyFlag,
     pub(crate) checkpoints: CheckpointSignals,
     batches: Operations,
@@ -166,7 +171,10 @@ impl Storage {
         // The stored watermark can be the lower of the two: the horizon follows the in-memory
         // watermark, which is stored only with the next transaction. Raising the watermark is safe,
         // because every commit up to the horizon was written before the horizon was stored.
-        applied.watermark = applied.watermark.max(horizon);
+        let table_horizons = Arc::new(TableHorizons::load(engine.view().as_ref())?);
+        applied.watermark = applied.watermark.max(horizon).max(table_horizons.latest());
+        let horizon = Horizon::new(horizon);
+        horizon.raise_tables(&table_horizons);
         tracing::info!(
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
@@ -196,7 +204,7 @@ impl Storage {
             locks_logged_at: AtomicU64::new(applied.watermark.0),
             vacated_at: AtomicU64::new(vacated_at.0),
             loaded_at,
-            horizon: Horizon::new(horizon),
+            horizon,
             slots: SharedSlots::new(slots.clone()),
             slot_deletion: Mutex::default(),
             collector: Mutex::default(),
@@ -218,11 +226,13 @@ impl Storage {
                 may_be_interrupted: true,
                 outcomes: Expiry::default(),
                 slots,
+                table_horizons,
                 heads,
             }),
             crossbar: OnceLock::new(),
             evaluator: OnceLock::new(),
             version: OnceLock::new(),
+            slot_needs: OnceLock::new(),
             dirty: DirtyFlag::default(),
             checkpoints: CheckpointSignals::default(),
             batches: Operations::default(),
@@ -407,11 +417,13 @@ impl Storage {
         self.metrics.pins.set(self.horizon.pin_count() as f64);
     }
 
-    /// Fails if `tau` is below the horizon. Call it after the read: the horizon advances before any
+    /// Fails if `tau` is below the horizon of one of `keys`. Call it after the read: a horizon advances before any
     /// version is removed, so a read that passes this check has missed no version.
-    fn check_horizon(&self, tau: Timestamp) -> Result<(), ReadError> {
-        let oldest = self.horizon.get();
-        if tau < oldest { Err(ReadError::TooOld { oldest }) } else { Ok(()) }
+    fn check_horizon(&self, keys: &[impl AsRef<[u8]>], tau: Timestamp) -> Result<(), ReadError> {
+        let of_keys = |tables: &TableHorizons| {
+            keys.iter().map(|key| tables.of_key(key.as_ref())).max().unwrap_or_default()
+        };
+        self.horizon.check(tau, of_keys).map_err(|oldest| ReadError::TooOld { oldest })
     }
 
     fn check_watermark(&self, tau: Timestamp) -> Result<(), ReadError> {
@@ -428,7 +440,7 @@ impl Storage {
             false => self.visible(key, self.engine.get(Space::Latest, key)?, tau)?,
         };
         self.check_vacated(tau, || [KeyRange::of_row(key)])?;
-        self.check_horizon(tau)?;
+        self.check_horizon(&[key], tau)?;
         self.metrics.read_bytes.increment(value.as_ref().map_or(0, |value| value.len() as u64));
         Ok(value)
     }
@@ -442,7 +454,7 @@ impl Storage {
             Ok(self.read_key(key, tau)?.map(own))
         };
         if keys.len() < BATCH_KEYS_MIN.get() || self.deletions.current().is_some_and(covers) {
-            self.check_horizon(tau)?;
+            self.check_horizon(keys, tau)?;
             if keys.len() > 1 {
                 let mut reads =
                     || keys.iter().cloned().map(ExpectedRead::of_key).collect::<Vec<_>>();
@@ -483,7 +495,7 @@ impl Storage {
         })?;
         self.metrics.read_bytes.increment(read_bytes);
         self.check_vacated(tau, || keys.iter().map(|key| KeyRange::of_row(key)))?;
-        self.check_horizon(tau).map(|()| values)
+        self.check_horizon(keys, tau).map(|()| values)
     }
 
     /// Returns the value of `key` that a read at `tau` sees. `stored` is the key's entry in

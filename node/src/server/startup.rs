@@ -80,6 +80,10 @@ impl Server {
         };
         data_directory::copies::record(&mut directory);
         member.storage().evaluate_with(query_processor::services::pushdown::evaluate);
+        member.storage().release_tables_with(storage::SlotNeeds {
+            all_tables_nanos: change_feed::standby::SEED_BACK_NANOS,
+            held_tables: query_processor::logical::held_tables::held_tables,
+        });
         recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
         let retention = Retention::new(member.journals().clone());

@@ -18,11 +18,13 @@
 //! | `feed` | `execution` | logical decoding, the output plugins, and their SQL functions |
 //! | `subscription_state` | `execution` | a subscription's state, as a transaction sees it |
 //! | `slots` | `services` | creates replication slots, and lets one session at a time use each |
+//! | `held_tables` | `services` | the tables whose old row versions a slot needs |
 //! | `subscription_rows` | `services` | the system rows of subscriptions |
 //! | `publisher` | `services` | the connection to a subscription's publisher |
 
 pub mod commit_description;
 pub(crate) mod feed;
+pub mod held_tables;
 pub(crate) mod publisher;
 pub(crate) mod sender;
 pub(crate) mod slot_keeper;

@@ -90,6 +90,8 @@ pub struct Session {
     pub retry: RetryState,
     pub functions: FunctionState,
     pub log: StatementLog,
+    /// Dropping this releases the snapshot that CREATE_REPLICATION_SLOT has exported.
+    pub exported_snapshot: Option<tokio::sync::oneshot::Sender<()>>,
     /// The state that the session had when it arrived at this query processor. This copy is not
     /// updated. Other fields of `Session` hold the current values of the parts that can change.
     initial_state: Box<SessionState>,
@@ -155,6 +157,7 @@ impl Session {
             retry: RetryState::default(),
             functions: FunctionState::new(requests, serve_function),
             log: StatementLog::new(&state),
+            exported_snapshot: None,
             initial_state: state,
             reporter,
         }

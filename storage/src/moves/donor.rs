@@ -12,6 +12,7 @@ use super::{Mutation, PageRequest, SlotPage, Versions};
 use crate::engine::{EngineError, KvView, Space};
 use crate::layout::{LATEST_HEADER_BYTES, split_latest};
 use crate::range_deletions::DeletionSet;
+use crate::table_horizons::TableHorizons;
 use crate::undo::visit_superseded;
 
 /// The largest page size that a request may ask for.
@@ -29,6 +30,8 @@ pub struct Donor<'a> {
     pub deletions: Option<&'a DeletionSet>,
     /// The oldest timestamp at which `view` can be read.
     pub since: Timestamp,
+    /// The tables that can be read only from a later timestamp on.
+    pub table_horizons: &'a TableHorizons,
 }
 
 fn size_of(value: Option<&[u8]>) -> usize {
@@ -66,7 +69,8 @@ impl Donor<'_> {
             }
         }
         let uncut_since = cut_at.map(|_| self.since);
-        Ok(SlotPage { rows, next, since: cut_at.unwrap_or(self.since), uncut_since })
+        let (since, table_horizons) = (cut_at.unwrap_or(self.since), self.table_horizons.clone());
+        Ok(SlotPage { rows, next, since, uncut_since, table_horizons })
     }
 
     /// The versions of `key` that reads from `self.since` to `tau` see. A range tombstone becomes a

@@ -120,7 +120,10 @@ fn copy_history(
     let mut bytes = 0;
     while let Some(older) = history.next_request(request, None) {
         let Ok(answer) = donor.read_page(&older) else { break };
-        bytes += receiver.store_history(&mut history, &answer).expect("stored");
+        match receiver.store_history(&mut history, &answer) {
+            Err(PageError::Outdated) => break,
+            stored => bytes += stored.expect("stored"),
+        }
     }
     history.complete(page);
     bytes > 0
@@ -251,6 +254,12 @@ impl World<'_> {
         let mut cursor = match storage.scan_slots(whole_range(tau, Direction::Ascending), held) {
             Err(ReadError::TooOld { .. }) if watermark.nanos_since(tau) > RETENTION => return,
             Err(ReadError::TooOld { .. }) if replica.has_crashed => return,
+            // The table horizons may be those of a donor that is further ahead.
+            Err(ReadError::TooOld { oldest })
+                if oldest > storage.horizon() && history.now().nanos_since(oldest) >= RETENTION =>
+            {
+                return;
+            }
             cursor => cursor.expect("the held slots are readable"),
         };
         let (mut found, mut expected) = (Vec::new(), history.rows(tau));
@@ -268,6 +277,20 @@ impl World<'_> {
                 }
             }
         }
+    }
+
+    /// Reads a row at any time in the past. Returns whether that was refused as too old.
+    fn check_old_read(&mut self) -> bool {
+        let storage = &self.nodes.choose(&mut self.random).expect("three").storage;
+        let tau = Timestamp(self.random.random_range(0..=storage.watermark().0));
+        let key = History::random_key(&mut self.random);
+        let table = protocol::key::table_of(&key).expect("a row");
+        match storage.get(&key, tau) {
+            Err(ReadError::NotHeld) => {}
+            Err(ReadError::TooOld { .. }) if table > history::HELD_TABLE => return true,
+            value => assert_eq!(value.expect("reads"), self.shared.lock().history.get(&key, tau)),
+        }
+        false
     }
 
     fn begin_reader(&mut self, node: usize) -> Reader {
@@ -382,6 +405,24 @@ fn moving_slots_matches_the_model() {
     }
     eprintln!("{coverage:?}");
     assert!(is_covered(&coverage), "{coverage:?}");
+}
+
+#[test]
+fn stalled_slot_keeps_the_history_of_its_table_through_moves_and_crashes() {
+    let (mut refusals, mut coverage) = (0, Coverage::default());
+    let is_long = std::env::var_os("QUORATE_LONG_TESTS").is_some();
+    for seed in 0..if is_long { LONG_SEEDS } else { SEEDS / 2 } {
+        eprintln!("seed {seed}");
+        let mut world = World::new(seed, &mut coverage);
+        world.shared.lock().history.set_replication_slot(true);
+        for _ in 0..STEPS {
+            world.step();
+            refusals += (0..8).filter(|_| world.check_old_read()).count();
+        }
+        world.shared.lock().history.set_replication_slot(false);
+        world.finish();
+    }
+    assert!(refusals > 0 && coverage.gains > 0, "{refusals} refusals, {coverage:?}");
 }
 
 #[test]

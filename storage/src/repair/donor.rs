@@ -19,7 +19,8 @@ pub fn has_old_history(view: &dyn KvView) -> Result<bool, EngineError> {
 }
 
 pub fn read(donor: &Donor<'_>, request: &RangeRequest) -> Result<RangePart, EngineError> {
-    let mut part = RangePart { pairs: Vec::new(), next: None, since: donor.since };
+    let (since, table_horizons) = (donor.since, donor.table_horizons.clone());
+    let mut part = RangePart { pairs: Vec::new(), next: None, since, table_horizons };
     match fill(donor, request, &mut part) {
         Err(EngineError::BadBlock { .. }) if part.next.as_ref() > Some(&request.range.start) => {
             Ok(part)

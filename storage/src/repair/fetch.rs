@@ -15,6 +15,7 @@ use crate::engine::{EngineError, KeyRange, KvView, Space};
 use crate::layout::{EARLY_DELTAS_KEY, encode_timestamp, split_latest};
 use crate::range_deletions::DeletionSet;
 use crate::slots::Slots;
+use crate::table_horizons::TableHorizons;
 
 /// The most bytes of one range, which is held in memory. Its largest part is not counted, because a
 /// single row may be larger.
@@ -52,6 +53,7 @@ pub struct Fetch {
     largest_part_bytes: usize,
     /// The pairs are right for reads from this timestamp on.
     pub(crate) since: Timestamp,
+    pub(crate) table_horizons: TableHorizons,
     /// A donor should be able to read at this timestamp.
     needed: Timestamp,
 }
@@ -113,6 +115,7 @@ impl Fetch {
             bytes: 0,
             largest_part_bytes: 0,
             since,
+            table_horizons: TableHorizons::default(),
             needed: Timestamp::MAX,
         })
     }
@@ -173,7 +176,7 @@ impl Fetch {
                 open.has_fallback = true;
                 open.failed.push(node);
             }
-            Ok(RangePart { pairs, next, since }) => {
+            Ok(RangePart { pairs, next, since, table_horizons }) => {
                 let size = |pair: &FetchedPair| {
                     pair.key.len() + pair.stored.len() + pair.deleted.as_ref().map_or(0, Bytes::len)
                 };
@@ -183,6 +186,7 @@ impl Fetch {
                 self.pairs.extend(pairs);
                 if self.range.space != Space::Outcomes {
                     self.since = self.since.max(since);
+                    self.table_horizons = self.table_horizons.merged(&table_horizons);
                 }
                 let Some(next) = next else { return };
                 open.request.range.start = next;
@@ -212,7 +216,8 @@ impl Fetch {
             if self.range.space == Space::Latest {
                 let (at, value) = split_latest(&stored)?;
                 let expires = value.is_none() || key.starts_with(&SystemIndex::LockLog.prefix());
-                if !slots.stores(&key) || expires && at <= self.since {
+                let horizon = self.since.max(self.table_horizons.of_key(&key));
+                if !slots.stores(&key) || expires && at <= horizon {
                     continue;
                 }
                 if let Some((row, set)) = deleted.zip(deletions)
@@ -250,7 +255,8 @@ mod tests {
             let holders = [(0, SlotSet::ALL), (1, SlotSet::ALL)];
             while let Some((node, _)) = fetch.next_request(&holders).unwrap() {
                 let since = Timestamp(horizons[node as usize]);
-                fetch.receive(node, Ok(RangePart { pairs: Vec::new(), next: None, since }));
+                let (pairs, table_horizons) = Default::default();
+                fetch.receive(node, Ok(RangePart { pairs, next: None, since, table_horizons }));
             }
             assert_eq!(fetch.since, Timestamp(expected));
         }

@@ -20,7 +20,7 @@ use super::*;
 use crate::copy::copy_in;
 use crate::digest::{DigestRequest, END};
 use crate::engine::Space;
-use crate::moves::model::history::History;
+use crate::moves::model::history::{History, SLOT_NEEDS};
 use crate::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use crate::{
     DiskEngine, DiskOptions, EngineError, MemoryEngine, PageOptions, PagedEngine, Storage,
@@ -58,6 +58,7 @@ fn open(folder: &TempDir, cache_bytes: usize) -> Arc<Storage> {
     };
     let storage = Storage::open(pages, options).expect("opens");
     storage.follow_version(ActiveVersion::latest());
+    storage.release_tables_with(SLOT_NEEDS);
     while storage.compact().expect("converted to pages") {}
     repair(&storage).listen(Box::new(|| true));
     storage
@@ -211,7 +212,7 @@ impl Run<'_> {
             copy_in(engine.as_ref(), &chunk).expect("stored");
         }
         let copied = Storage::open(engine, StorageOptions::default()).expect("opens");
-        self.read(copied.as_ref(), copied.horizon(), copied.watermark()).expect("read");
+        self.read(copied.as_ref(), copied.latest_horizon(), copied.watermark()).expect("read");
         Some(())
     }
 
@@ -256,7 +257,7 @@ impl Run<'_> {
             here: self.nodes[first].clone(),
             replicas: Arc::new(Peers::of(&self.nodes, first)),
         };
-        let oldest = self.nodes.iter().map(|node| node.horizon()).max().expect("three");
+        let oldest = self.nodes.iter().map(|node| node.latest_horizon()).max().expect("three");
         let newest = self.nodes.iter().map(|node| node.watermark()).min().expect("three");
         match self.read(&rows, oldest, newest) {
             Err(ReadError::Corrupt(_)) if damaged == 3 => self.count("refused read"),
@@ -298,7 +299,7 @@ impl Run<'_> {
         let expected = contents(&self.nodes[0]);
         for node in self.nodes.clone() {
             assert_eq!(node.verify(&mut |_| true), Ok(()));
-            self.read(node.as_ref(), node.horizon(), tau).expect("read");
+            self.read(node.as_ref(), node.latest_horizon(), tau).expect("read");
             assert!(contents(&node) == expected);
         }
     }
@@ -317,6 +318,9 @@ fn replicas_with_bad_blocks_answer_rightly_and_repair_each_other() {
         let folders = [(); 3].map(|()| tempfile::tempdir().expect("a folder"));
         let (random, history) = (StdRng::seed_from_u64(seed), History::default());
         let mut run = Run { random, history, nodes: Vec::new(), coverage: &mut coverage };
+        if seed % 2 == 1 {
+            run.history.set_replication_slot(true);
+        }
         for round in 0..ROUNDS {
             if round % 3 == 0 {
                 run.nodes.clear();

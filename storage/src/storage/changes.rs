@@ -52,7 +52,7 @@ pub(super) fn changes(
         changed.extend(change_of(storage, position, &versions, (before, after))?);
     }
     storage.check_vacated(before, || keys.iter().map(|key| KeyRange::of_row(key)))?;
-    storage.check_horizon(before)?;
+    storage.check_horizon(keys, before)?;
     Ok(changed)
 }
 

@@ -11,11 +11,13 @@ use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
 use super::Storage;
+use super::unheld_tables::Sweep;
 use crate::collect::{Queue, REMOVALS_PER_STEP, Step, take_undo, take_versions};
 use crate::engine::{EngineError, KvEngine, Space};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
+use crate::table_horizons::TableHorizons;
 
 /// While no commit moves it, the horizon may fall this far behind the retention. Each advance appends
 /// a ceiling to every journal, which makes the heartbeats of an idle cluster frequent for a second.
@@ -23,6 +25,13 @@ const HORIZON_LAG_NANOS: u64 = 60_000_000_000;
 /// Under load, steps and merges take turns. So a step is as large as a slice of a merge, up to this
 /// multiple of [`REMOVALS_PER_STEP`].
 const STEP_FACTOR_MAX: usize = 32;
+
+pub(super) struct ReplicationSlot {
+    name: String,
+    /// The oldest timestamp at which it may read.
+    pub needed: Timestamp,
+    pub row: Bytes,
+}
 
 /// How far garbage is collected.
 pub(super) struct Collector {
@@ -32,12 +41,16 @@ pub(super) struct Collector {
     /// The purge in progress, if any: the range tombstone whose rows are being removed, and the key
     /// at which to continue.
     purging: Option<(Arc<RangeDeletion>, Bytes)>,
+    /// The table horizons up to which this collection removes versions.
+    tables: Arc<TableHorizons>,
+    sweep: Sweep,
 }
 
 impl Default for Collector {
     fn default() -> Collector {
         let versions = Queue::new(Space::Garbage);
-        Collector { undo_collected_to: Timestamp::ZERO, versions, purging: None }
+        let (tables, sweep) = Default::default();
+        Collector { undo_collected_to: Timestamp::ZERO, versions, purging: None, tables, sweep }
     }
 }
 
@@ -85,22 +98,29 @@ impl Storage {
         // The limit stays fixed while commits continue, so that the call gets to each kind of garbage.
         // A replication slot that is not applied yet starts above this watermark.
         let watermark = ReadStorage::watermark(self);
-        let limit = match self.needed_by_replication_slots() {
+        let slots = match self.replication_slots() {
             Err(EngineError::Unavailable(_)) => return Ok(0),
             other => other.inspect_err(|error| self.note(error))?,
         };
-        let limit = limit.min(watermark.minus_nanos(self.options.retention_nanos));
+        let retained = watermark.minus_nanos(self.options.retention_nanos);
+        let limit = slots.iter().map(|slot| slot.needed).fold(retained, Timestamp::min);
         let until = watermark.minus_nanos(self.options.outcome_retention_nanos);
         // Waiting for a running merge would delay the checkpoint that follows the collection.
-        if self.buffer.merged() < limit.max(until) && !self.buffer.is_merging() {
+        if self.buffer.merged() < retained.max(until) && !self.buffer.is_merging() {
             self.merge_if_possible()?;
         }
         let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));
+        // A bad block or a full disk only postpones the garbage above the horizon.
+        let tables = self.advance_table_horizons(&mut collector.sweep, &slots, retained);
+        collector.tables = tables.or_else(|error| self.unless_temporary(error))?;
         let (mut removed, mut skipped) = (0, Skipped::default());
         while removed < most {
             let step = self.collect_step(&mut collector, &mut skipped, limit, until);
             let Some(step) = step.inspect_err(|error| self.note(error))? else {
-                return skipped.error.map_or(Ok(removed), Err);
+                let Collector { sweep, tables, .. } = &mut *collector;
+                let swept = self.sweep(sweep, tables).or_else(|it| self.unless_temporary(it))?;
+                self.metrics.collected_versions.increment(swept);
+                return skipped.error.map_or(Ok(removed + swept), Err);
             };
             self.metrics.collected_versions.increment(step);
             removed += step;
@@ -111,7 +131,12 @@ impl Storage {
         Ok(removed)
     }
 
-    /// The oldest timestamp that can be read.
+    fn unless_temporary<T: Default>(&self, error: EngineError) -> Result<T, EngineError> {
+        self.note(&error);
+        if error.is_temporary() { Ok(T::default()) } else { Err(error) }
+    }
+
+    /// The oldest timestamp that can be read. A table that no replication slot holds may have a later one.
     pub fn horizon(&self) -> Timestamp {
         self.horizon.get()
     }
@@ -123,18 +148,26 @@ impl Storage {
 
     /// [`Storage::needed_by_replication_slots`], and the name of that slot.
     pub fn oldest_replication_slot(&self) -> Result<(Timestamp, String), EngineError> {
-        let (mut oldest, tau) = ((Timestamp::MAX, String::new()), ReadStorage::watermark(self));
+        let slots = self.replication_slots()?.into_iter().map(|slot| (slot.needed, slot.name));
+        Ok(slots.fold((Timestamp::MAX, String::new()), Ord::min))
+    }
+
+    fn replication_slots(&self) -> Result<Vec<ReplicationSlot>, EngineError> {
+        let (mut found, tau) = (Vec::new(), ReadStorage::watermark(self));
         let [start, end] =
             [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(SLOT_TABLE, index));
         let view = self.buffer.view_of(self.engine.as_ref(), (&start, &end), tau);
         let mut slots = view.live_range(&start, &end, Direction::Ascending, tau);
         while let Some((key, stored)) = slots.next()? {
-            if let Some(needed) = split_latest(stored)?.1.and_then(<[u8]>::first_chunk) {
+            if let Some(row) = split_latest(stored)?.1
+                && let Some(needed) = row.first_chunk()
+            {
                 let name = String::from_utf8_lossy(&key[PREFIX_BYTES..]).into_owned();
-                oldest = oldest.min((Timestamp(u64::from_be_bytes(*needed)), name));
+                let needed = Timestamp(u64::from_be_bytes(*needed));
+                found.push(ReplicationSlot { name, needed, row: Bytes::copy_from_slice(row) });
             }
         }
-        Ok(oldest)
+        Ok(found)
     }
 
     /// Runs one step of garbage collection, and returns the number of items removed. Returns `None`
@@ -181,7 +214,8 @@ impl Storage {
             });
             return skipped.after(removed, |it| it.deletions.push(deletion));
         }
-        let Some(deletion) = self.deletions.due(horizon, &skipped.deletions) else {
+        let horizon_of = |key: &[u8]| horizon.max(collector.tables.of_key(key));
+        let Some(deletion) = self.deletions.due(horizon_of, &skipped.deletions) else {
             return Ok(None);
         };
         self.begin_purge(&deletion)?;
@@ -191,7 +225,7 @@ impl Storage {
 
     /// Stores the horizon in the same batch as the removals, so that reads below it are still rejected
     /// after a crash. It is read under the lock, because a repair may have raised and stored it.
-    fn write_with_horizon(&self, mut step: Step) -> Result<u64, EngineError> {
+    pub(super) fn write_with_horizon(&self, mut step: Step) -> Result<u64, EngineError> {
         let (engine, writer) = (self.engine.as_ref(), self.writer.lock());
         step.skip_replaced(engine)?;
         step.batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(self.horizon.get())]);
@@ -249,7 +283,10 @@ impl Storage {
     /// or files that lie entirely within its range. Dropping files is durable at once, so the range
     /// tombstone and the horizon are made durable first.
     fn begin_purge(&self, deletion: &RangeDeletion) -> Result<(), EngineError> {
-        assert!(deletion.tau <= self.horizon.get(), "no read can see the rows that are purged");
+        assert!(
+            self.check_horizon(&[&deletion.start], deletion.tau.previous()).is_err(),
+            "no read can see the rows that are purged"
+        );
         self.write_with_horizon(Step::default())?;
         if !self.engine.has_pages() {
             self.engine.persist()?;

@@ -123,13 +123,16 @@ impl Storage {
         let open = || {
             let (deletions, view) = (self.deletions.current(), self.engine.view());
             let since = self.complete_since(range).max(self.slots().since_of(slots));
-            Ok((deletions, view, self.horizon.get().max(since)))
+            let tables = self.horizon.tables();
+            Ok((deletions, view, tables, self.horizon.get().max(since)))
         };
-        let (deletions, view, since) = self.slots.read(tau, |held| held.includes(slots), open)?;
+        let (deletions, view, tables, since) =
+            self.slots.read(tau, |held| held.includes(slots), open)?;
         if tau < since {
             return Err(ReadError::TooOld { oldest: since });
         }
-        Ok(read(Donor { view: view.as_ref(), deletions: deletions.as_deref(), since })?)
+        let (view, deletions) = (view.as_ref(), deletions.as_deref());
+        Ok(read(Donor { view, deletions, since, table_horizons: &tables })?)
     }
 
     /// Stores the answer to the latest [`Storage::request_page`], and returns the bytes written.
@@ -137,7 +140,10 @@ impl Storage {
         self.fail_on_panic(|| {
             let (mut applier, mut writer) = self.drained()?;
             let pending = applier.pending_page.take_if(|pending| pending.request == *request);
-            let page = pending.ok_or(PageError::Outdated)?.complete(page)?;
+            let pending = pending.filter(|_| page.table_horizons.latest() <= request.tau);
+            let pending = pending.ok_or(PageError::Outdated)?;
+            self.adopt_table_horizons(&mut writer, &page.table_horizons)?;
+            let page = pending.complete(page)?;
             assert!(
                 request.tau <= writer.applied.watermark,
                 "a page is not ahead of the watermark"
@@ -166,7 +172,11 @@ impl Storage {
         answer: &SlotPage,
     ) -> Result<usize, PageError> {
         self.fail_on_panic(|| {
-            let _writer = self.writer.lock();
+            let mut writer = self.writer.lock();
+            if answer.table_horizons.latest() > writer.applied.watermark {
+                return Err(PageError::Outdated);
+            }
+            self.adopt_table_horizons(&mut writer, &answer.table_horizons)?;
             let (batch, after) = history.batch(answer, self.engine.as_ref())?;
             if batch.size_bytes() > 0 {
                 self.engine.write(&batch).inspect_err(|error| self.note(error))?;

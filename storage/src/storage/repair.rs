@@ -13,6 +13,7 @@ use crate::engine::{EngineError, KeyRange, KvEngine, Space, WriteBatch};
 use crate::horizon::PinOwner;
 use crate::layout::{HORIZON_KEY, encode_timestamp};
 use crate::repair::{Fetch, RangePart, RangeRequest, donor};
+use crate::table_horizons::TableHorizons;
 
 /// What happens to a commit that needs a bad block.
 #[derive(Default)]
@@ -101,7 +102,9 @@ impl Repair<'_> {
     pub fn restore(&self, mut fetch: Fetch) -> Result<bool, EngineError> {
         let storage = self.storage;
         storage.fail_on_panic(|| {
-            let (writer, range) = (storage.writer.lock(), fetch.range.clone());
+            let (mut writer, range) = (storage.writer.lock(), fetch.range.clone());
+            storage.adopt_table_horizons(&mut writer, &fetch.table_horizons)?;
+            fetch.table_horizons = TableHorizons::clone(&writer.table_horizons);
             fetch.since = storage.horizon.raise(fetch.since);
             let mut batch = WriteBatch::new();
             batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(fetch.since)]);
@@ -118,6 +121,9 @@ impl RangeRequest {
     pub fn answer(&self, storage: &Storage) -> Result<RangePart, ReadError> {
         let range = self.range();
         let part = storage.donate(self.slots, self.tau, range, |it| donor::read(&it, self))?;
+        if self.tau < part.table_horizons.latest() {
+            return Err(ReadError::TooOld { oldest: part.table_horizons.latest() });
+        }
         storage.engine.verify_range(&range.clone().within(&[], part.end()))?;
         Ok(part)
     }

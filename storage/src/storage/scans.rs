@@ -32,9 +32,16 @@ impl Storage {
         self.slots.read(
             tau,
             |held| is_enough(held, needed, request),
-            || self.check_horizon(tau),
+            || self.check_scan_horizon(request),
         )?;
         Ok(pin)
+    }
+
+    /// Like [`Storage::check_horizon`], for a range.
+    fn check_scan_horizon(&self, request: &ScanRequest) -> Result<(), ReadError> {
+        let ScanRequest { start, end, tau, .. } = request;
+        let checked = self.horizon.check(*tau, |tables| tables.of_range(start, end));
+        checked.map_err(|oldest| ReadError::TooOld { oldest })
     }
 
     pub(crate) fn pin_for_scan(&self, tau: Timestamp) -> SnapshotPin {
@@ -67,7 +74,7 @@ impl Storage {
             let snapshot = ScanSnapshot::new(view, request.tau, deletions);
             let rows = || [KeyRange::all(Space::Latest).within(range.0, Some(range.1))];
             self.check_vacated(request.tau, rows)?;
-            self.check_horizon(request.tau).map(|()| snapshot)
+            self.check_scan_horizon(request).map(|()| snapshot)
         };
         self.slots.read(request.tau, |held| is_enough(held, needed, request), open)
     }

@@ -8,3 +8,4 @@ mod outcomes;
 mod paused_scans;
 mod scattered;
 mod support;
+mod table_horizons;

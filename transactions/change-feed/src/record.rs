@@ -188,7 +188,7 @@ fn key(name: &str) -> Bytes {
     [&prefix(SLOT_TABLE, PRIMARY_INDEX)[..], name.as_bytes()].concat().into()
 }
 
-fn decode(row: &[u8]) -> SqlResult<Slot> {
+pub fn decode(row: &[u8]) -> SqlResult<Slot> {
     let body = row.get(size_of::<Timestamp>()..).and_then(|rest| rest.strip_prefix(&[FORMAT]));
     let read = |body| {
         let (slot, rest): (Slot, _) = postcard::take_from_bytes(body).ok()?;

@@ -22,6 +22,9 @@ use types::{Oid, SqlError, SqlResult, sqlstate};
 use crate::record::{CommitPosition, FeedPosition, History, Invalidation, Plugin, Progress, Slot};
 use crate::sweep::SlotLimits;
 
+/// Seeding goes back at most this far for a slot, because the standby then begins with that lag. It reads
+/// all tables, so a slot holds them all for this long.
+pub const SEED_BACK_NANOS: u64 = 3_600 * 1_000_000_000;
 /// The most positions that a standby remembers, and the least time between two of them.
 const MAXIMUM_POSITIONS: usize = 64;
 const SPACING_NANOS: u64 = 1_000_000_000;

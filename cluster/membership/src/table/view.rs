@@ -352,9 +352,19 @@ impl Membership {
         request: &impl Serialize,
         timeout: Duration,
     ) -> Result<(T, usize), String> {
+        self.call_with(route, request, timeout, |body| Ok((wire::decode(body)?, body.len()))).await
+    }
+
+    /// Like [`Membership::call`], for a response with trailing fields.
+    pub(crate) async fn call_with<T>(
+        &self,
+        route: Route,
+        request: &impl Serialize,
+        timeout: Duration,
+        decode: impl FnOnce(&[u8]) -> Result<T, String>,
+    ) -> Result<T, String> {
         let response = self.network.request(route, wire::encode(request), timeout).await;
-        let response = response.map_err(|error| error.to_string());
-        let response = response.and_then(|body| Ok((wire::decode(&body)?, body.len())));
+        let response = response.map_err(|error| error.to_string()).and_then(|body| decode(&body));
         response.map_err(|reason| format!("node {}: {reason}", route.node))
     }
 

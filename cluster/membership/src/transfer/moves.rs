@@ -33,7 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::paging::RemoteReadError;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::threshold::Threshold;
@@ -390,21 +389,14 @@ impl Mover {
                 sleep(RETRY_INTERVAL).await;
             }
         };
-        let call = async {
-            match membership.version().has(Feature::PagedHistory) {
-                true => membership.call(route, request, PAGE_TIMEOUT).await,
-                false => {
-                    membership.call(route, request, PAGE_TIMEOUT).await.map(|page| (page, None))
-                }
-            }
-        };
-        let (page, uncut_since): (Result<SlotPage, RemoteReadError>, Option<Timestamp>) = tokio::select! {
+        let call = membership.call_with(route, request, PAGE_TIMEOUT, service::decode_page);
+        let page = tokio::select! {
             biased;
             answer = call => answer?,
             () = silence => return Err(format!("node {donor} has stopped answering")),
         };
-        Ok(page.map_err(ReadError::from).map(|mut page| {
-            page.uncut_since = uncut_since;
+        Ok(page.map(|mut page| {
+            page.uncut_since.take_if(|_| !membership.version().has(Feature::PagedHistory));
             page
         }))
     }

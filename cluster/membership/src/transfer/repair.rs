@@ -309,12 +309,29 @@ impl Repairer {
 
     async fn ask(&self, node: u32, request: &RangeRequest) -> Result<RangePart, ReadError> {
         let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Repair };
-        let answer = self.membership.call_measured(route, request, REQUEST_TIMEOUT).await;
-        let (part, bytes): (Result<RangePart, RemoteReadError>, usize) =
-            answer.map_err(ReadError::Unreachable)?;
+        let decode = |body: &[u8]| Ok((decode_part(body)?, body.len()));
+        let answer = self.membership.call_with(route, request, REQUEST_TIMEOUT, decode).await;
+        let (part, bytes) = answer.map_err(ReadError::Unreachable)?;
         metrics::counter!("quorate_storage_repair_received_bytes_total").increment(bytes as u64);
-        Ok(part?)
+        part
     }
+}
+
+/// The table horizons follow the part, if there are any.
+fn encode_part(part: Result<RangePart, ReadError>) -> Bytes {
+    let part = part.map_err(RemoteReadError::from);
+    match part.as_ref().map(|part| &part.table_horizons) {
+        Ok(horizons) if !horizons.is_empty() => wire::encode(&(&part, horizons)),
+        Ok(_) | Err(_) => wire::encode(&part),
+    }
+}
+
+fn decode_part(body: &[u8]) -> Result<Result<RangePart, ReadError>, String> {
+    let (mut part, mut trailing) = wire::decode_prefix::<Result<RangePart, RemoteReadError>>(body)?;
+    if let Ok(part) = &mut part {
+        part.table_horizons = wire::take_optional(&mut trailing)?;
+    }
+    Ok(part.map_err(ReadError::from))
 }
 
 /// The donor's side. It keeps no state between requests.
@@ -327,8 +344,7 @@ impl Service for RepairService {
             let request: RangeRequest = wire::decode(&body)?;
             // If the wait fails, the answer says that this node is behind.
             let _ = timeout(WATERMARK_TIMEOUT, storage.wait_for(request.tau)).await;
-            let read =
-                move || wire::encode(&request.answer(&storage).map_err(RemoteReadError::from));
+            let read = move || encode_part(request.answer(&storage));
             blocking(&*platform, read).await
         })
     }

@@ -4,7 +4,7 @@
 use archive::stream::StreamPosition;
 use change_feed::lineage::Lineage;
 use change_feed::record::{CommitPosition, FeedPosition, History, Invalidation, Slot};
-use change_feed::standby::{SentSlots, StandbySlots};
+use change_feed::standby::{SEED_BACK_NANOS, SentSlots, StandbySlots};
 use change_feed::sweep::SlotLimits;
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::{Feature, Timestamp};
@@ -17,9 +17,6 @@ use crate::pending::Pending;
 use crate::state::State;
 use crate::store;
 use crate::timeline::Checkpoint;
-
-/// Seeding goes back at most this far for a slot, because the standby then begins with that lag.
-const SEED_BACK_NANOS: u64 = 3_600 * 1_000_000_000;
 
 impl Replication {
     fn carries_slots(&self) -> bool {

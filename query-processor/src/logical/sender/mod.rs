@@ -11,6 +11,7 @@ use change_feed::lsn;
 use change_feed::record::Plugin;
 use commit::snapshots::snapshot_name;
 use planner::plan::OutputColumn;
+use protocol::Timestamp;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use self::grammar::{Command, SnapshotAction};
@@ -30,6 +31,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs `text` if it is a replication command, and returns whether it is one.
 pub async fn run_command(session: &mut Session, text: &Arc<str>) -> bool {
     let Some(command) = grammar::parse(text) else { return false };
+    session.exported_snapshot = None;
     let now = session.services.now();
     session.live.statement_started(text, now, now);
     session.cell.audit.begin_statement(text, None, 0);
@@ -141,7 +143,19 @@ fn check_snapshot_action(session: &Session, action: SnapshotAction) -> SqlResult
     Err(SqlError::new(code, format!("CREATE_REPLICATION_SLOT ... (SNAPSHOT '{name}') {problem}")))
 }
 
-/// The slot itself keeps its first snapshot readable, on every node, until it is advanced.
+/// Keeps all tables readable at `tau` until the session's next replication command, but no longer than a
+/// transaction may last. The slot itself holds only the tables that it may send.
+fn export_snapshot(session: &mut Session, tau: Timestamp) {
+    let services = &session.services;
+    let (pin, limit) = (services.storage.pin_past_snapshot(tau), services.config.transaction_age);
+    let (holder, released) = tokio::sync::oneshot::channel();
+    services.spawn(async move {
+        let _ = tokio::time::timeout(limit, released).await;
+        drop(pin);
+    });
+    session.exported_snapshot = Some(holder);
+}
+
 async fn create_slot(
     session: &mut Session,
     name: String,
@@ -155,8 +169,10 @@ async fn create_slot(
         move || interruptible::block_on(&services, slots::create(&services, consumer, &slot, kind));
     let position = run_blocking(session, work).await?;
     let tau = position.local.watermark;
-    if action == SnapshotAction::Use {
-        import_snapshot(session, &snapshot_name(tau)).await?;
+    match action {
+        SnapshotAction::Use => drop(import_snapshot(session, &snapshot_name(tau)).await?),
+        SnapshotAction::Export => export_snapshot(session, tau),
+        SnapshotAction::Nothing => {}
     }
     let fields = [
         ("slot_name", oid::TEXT, Some(name)),

@@ -3,8 +3,8 @@
 //!
 //! # Rules
 //!
-//! 1. Every node keeps the journal entries and the row versions after the position of each valid
-//!    slot. So any node can serve it.
+//! 1. Every node keeps the journal entries after the position of each valid slot, and the row versions
+//!    of the [tables that it may send](super::held_tables). So any node can serve it.
 //! 2. A slot has at most one owner. The owner checks that it still is one after reading each batch
 //!    of commits, so it sends no commit that is later than the loss of the slot.
 //! 3. Only the owner advances the position, and never past a transaction that has something for the

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use encoding::deltas::add_to_columns;
 use protocol::delivery::{ApplyError, DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::JournalEntry;
-use protocol::key::{prefix, range_deletion_key};
+use protocol::key::{SLOT_TABLE, prefix, range_deletion_key};
 use protocol::storage::{ReadStorage, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
@@ -16,10 +16,13 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use types::{Datum, oid};
 
-use crate::Storage;
+use crate::{SlotNeeds, Storage};
 
 /// A system table, two user tables, and a user table whose whole keys are hashed.
 const TABLES: [TableId; 4] = [TableId(900), TableId(2_000), TableId(2_001), TableId(0x2000_0007)];
+pub const HELD_TABLE: TableId = TABLES[1];
+pub const SLOT_NEEDS: SlotNeeds =
+    SlotNeeds { all_tables_nanos: 0, held_tables: |_, _| Some([HELD_TABLE].into()) };
 const ROWS_PER_TABLE: u64 = 40;
 /// Enough writes for a transaction to be applied as a bulk run.
 const BULK_ROWS: u64 = 520;
@@ -145,11 +148,22 @@ impl History {
 
     /// Commits rows that lie between the others, and spread them over many blocks.
     pub fn commit_wide_rows(&mut self, random: &mut StdRng) {
-        let (tau, mut rows) = (self.now().next(), BTreeMap::<Bytes, Option<Bytes>>::new());
+        let mut rows = BTreeMap::<Bytes, Option<Bytes>>::new();
         for _ in 0..100 {
             let key = [&History::random_key(random)[..], &[random.random_range(0..3)]].concat();
             rows.insert(key.into(), Some(Bytes::copy_from_slice(&random.random::<[u8; 400]>())));
         }
+        self.commit_rows(rows);
+    }
+
+    /// Creates a replication slot that needs the whole history of [`HELD_TABLE`], or drops it.
+    pub fn set_replication_slot(&mut self, exists: bool) {
+        let key = [&prefix(SLOT_TABLE, 1)[..], b"stalled"].concat();
+        self.commit_rows([(key.into(), exists.then(|| Bytes::from_static(&[0; 8])))].into());
+    }
+
+    fn commit_rows(&mut self, rows: BTreeMap<Bytes, Option<Bytes>>) {
+        let tau = self.now().next();
         rows.iter().for_each(|(key, value)| self.set(key.clone(), tau, value.clone()));
         let writes: Vec<_> =
             rows.into_iter().map(|(key, value)| DecidedWrite { key, value }).collect();

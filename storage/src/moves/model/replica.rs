@@ -119,6 +119,7 @@ fn open(
     };
     let storage = Storage::open(engine.clone(), options).expect("opens");
     storage.follow_version(ActiveVersion::latest());
+    storage.release_tables_with(super::history::SLOT_NEEDS);
     (engine, storage)
 }
 

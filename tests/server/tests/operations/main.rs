@@ -26,6 +26,7 @@ mod recycled_sessions;
 mod remote_commands;
 mod safe_to_stop;
 mod spill_files;
+mod stalled_slot;
 mod startup;
 mod statistics;
 mod support_bundle;
