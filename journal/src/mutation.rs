@@ -31,6 +31,7 @@ pub enum Mutation {
     AllowAnyReversion,
     LeadAsOldCopy,
     IgnoreReplacedCommits,
+    TrustEntryIds,
     DeliverLargeEntriesEarly,
     IgnoreUnwrittenBytes,
 }

@@ -185,6 +185,7 @@ pub(crate) struct RunningGroup {
     pub view: Mutex<Option<View>>,
     handle: Arc<JournalHandle>,
     pub elections: Arc<Elections>,
+    pub reversions: Arc<Reversions>,
     pub stored: StoredPrefix,
     pub search: watch::Receiver<Search>,
 }
@@ -295,7 +296,7 @@ impl Node {
             .map_err(|error| consensus(error.to_string()))?;
         network.reversions.connect(raft.clone());
         self.receiver.groups.lock().insert(journal, raft.clone());
-        let responses = network.responses.clone();
+        let (responses, reversions) = (network.responses.clone(), network.reversions.clone());
         let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
         runtime::spawn(follow_membership(
             raft.clone(),
@@ -334,6 +335,7 @@ impl Node {
         let submitter = Submitter { raft: raft.clone(), log: self.log.clone(), queue };
         runtime::inline::spawn(submitter.run());
         let running = RunningGroup {
+            reversions,
             raft,
             lost_voters,
             machine: shared,

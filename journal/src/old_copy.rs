@@ -5,6 +5,10 @@
 //! | an entry beyond this node's log | [helps to elect no shorter log](crate::group::elections) |
 //! | a committed entry that this node lacks, although it is the only voter | is an old copy |
 //! | a committed entry that a later leader has replaced here | has proof of a lost commit |
+//! | other contents in a committed entry than this node has under the same id | has such proof too |
+//!
+//! The last happens if an old copy has forgotten a term, and has helped to elect a second leader for it. Raft
+//! compares only ids, and would append to both logs alike.
 //!
 //! Upholds: D1, R2
 
@@ -14,9 +18,15 @@ use std::sync::atomic::Ordering;
 use openraft::async_runtime::watch::WatchReceiver;
 use protocol::JournalId;
 
+use crate::Mutation;
 use crate::error::Mismatch;
 use crate::log::{EntryId, PeerEntry};
 use crate::node::Node;
+
+/// No larger entry is fetched for a comparison.
+const COMPARED_BYTES_MAX: usize = 256 << 10;
+/// A comparison looks for a small entry among this many.
+const COMPARED_CANDIDATES: usize = 16;
 
 impl Node {
     /// The last entry of the local log that is known to be committed.
@@ -90,6 +100,29 @@ impl Node {
             false => Some(own.term),
         };
         term > Some(committed.term)
+    }
+
+    /// Compares one of the last entries that `peer` has `committed` and this node has too. Must be called
+    /// before a leader can extend this node's log, because the entries that it appends are equal.
+    pub async fn compare_entry(
+        &self,
+        journal: JournalId,
+        peer: u64,
+        committed: EntryId,
+    ) -> Option<Mismatch> {
+        let is_checked = self.log.may_copy() && !Mutation::TrustEntryIds.is_active();
+        let reversions = &self.group(journal).ok().filter(|_| is_checked)?.reversions;
+        let last = self.log.bounds(journal.0).1?.index.min(committed.index);
+        let is_small = |index: &u64| {
+            self.log
+                .shared
+                .payload_bytes(journal.0, *index)
+                .is_some_and(|it| it <= COMPARED_BYTES_MAX)
+        };
+        let index = (0..=last).rev().take(COMPARED_CANDIDATES).find(is_small)?;
+        let id = EntryId { term: self.log.term_at(journal.0, index)?, index };
+        let problem = format!("node {peer} has another entry with index {index}");
+        reversions.differs(peer, id).await.then_some(Mismatch { journal: journal.0, problem })
     }
 
     /// Stops the journals, because `peer` [has replaced](Node::has_replaced) this node's `committed` entry.

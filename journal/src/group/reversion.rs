@@ -143,7 +143,7 @@ impl Reversions {
     }
 
     /// Whether `peer` is seen to have other contents under the same id.
-    async fn differs(&self, peer: u64, id: EntryId) -> bool {
+    pub async fn differs(&self, peer: u64, id: EntryId) -> bool {
         let Some(GroupResponse::Copies(mut theirs)) =
             self.ask(peer, GroupRequest::Copies(vec![id])).await
         else {

@@ -62,13 +62,14 @@ impl Shared {
         guard
     }
 
+    /// The size of the entry at `index`, if the log has it.
+    pub(crate) fn payload_bytes(&self, group: u32, index: u64) -> Option<usize> {
+        Some(self.state.lock().groups.get_mut(&group)?.slot_mut(index)?.payload_bytes as usize)
+    }
+
     /// Takes the [turn](Shared::large_turn) if the entry at `index` is large.
     pub(crate) async fn wait_to_read(&self, group: u32, index: u64) -> Option<OwnedMutexGuard<()>> {
-        let payload_bytes = {
-            let mut state = self.state.lock();
-            state.groups.get_mut(&group)?.slot_mut(index)?.payload_bytes
-        };
-        if !self.is_large(payload_bytes as usize) {
+        if !self.is_large(self.payload_bytes(group, index)?) {
             return None;
         }
         Some(self.large_turn().await)

@@ -14,6 +14,7 @@ use std::time::Duration;
 use protocol::{Feature, ServiceId};
 use transport::{Class, Route};
 
+use super::stale_data_check::Answers;
 use crate::member::platform::Mark;
 use crate::table::changes::MembershipChanges;
 use crate::table::view::MembershipSnapshot;
@@ -32,6 +33,25 @@ pub(crate) fn keep(platform: &dyn Platform, node: u32, proof: &journal::Mismatch
         Ok(()) => NodeError::Restart(reason),
         Err(error) => NodeError::DataDirectory(format!("{reason}; {error}")),
     }
+}
+
+/// Takes step 1 if a peer that has answered the start check has committed other entries under the same ids.
+pub(crate) async fn check_entries(
+    platform: &dyn Platform,
+    node: u32,
+    journals: &journal::Node,
+    answers: &Answers,
+) -> Result<(), NodeError> {
+    let mut comparisons = Vec::new();
+    for (peer, (_, entries)) in answers {
+        for (journal, entry) in entries {
+            if let Some(committed) = entry.committed {
+                comparisons.push(journals.compare_entry(*journal, *peer, committed));
+            }
+        }
+    }
+    let proof = futures::future::join_all(comparisons).await.into_iter().flatten().next();
+    proof.map_or(Ok(()), |proof| Err(keep(platform, node, &proof)))
 }
 
 /// Takes step 2, and returns the error that ends the process.

@@ -262,7 +262,12 @@ impl Startup {
             Ok(journals) => journals,
         };
         let (node, platform) = (&self.config.identity, &*self.config.platform);
-        let checked = stale_data_check::check(node, platform, &answers, &journals, &self.positions);
+        let mut checked =
+            stale_data_check::check(node, platform, &answers, &journals, &self.positions);
+        if checked.is_ok() {
+            checked =
+                lost_commits::check_entries(platform, node.node_id, &journals, &answers).await;
+        }
         if let Err(error) = checked {
             crossbar.stop();
             journals.shutdown().await;

@@ -84,6 +84,7 @@ impl Mutant {
             Mutant::Membership(Member::IgnoreUnknownMembers | Member::IgnoreOutdatedMark) => {
                 Some("first-copy")
             }
+            Mutant::Journal(journal::Mutation::TrustEntryIds) => Some("reused-term"),
             Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
             Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
@@ -370,4 +371,5 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         "a node ignores that its commits were replaced",
         Mutant::Journal(journal::Mutation::IgnoreReplacedCommits),
     ),
+    ("entries with the same id count as equal", Mutant::Journal(journal::Mutation::TrustEntryIds)),
 ];

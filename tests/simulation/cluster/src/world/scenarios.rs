@@ -30,6 +30,7 @@ pub enum Scenario {
     LaggingDonor,
     Rejoin,
     LostCommits,
+    ReusedTerm,
     FirstCopy,
 }
 
@@ -38,7 +39,7 @@ impl Scenario {
     pub fn splits_history(self) -> bool {
         match self {
             Scenario::ReplaceStorage | Scenario::LaggingDonor | Scenario::Rejoin => false,
-            Scenario::LostCommits | Scenario::FirstCopy => true,
+            Scenario::LostCommits | Scenario::ReusedTerm | Scenario::FirstCopy => true,
         }
     }
 }
@@ -59,6 +60,7 @@ impl World {
             Scenario::LaggingDonor => rows::lagging_donor,
             Scenario::Rejoin => rows::rejoin,
             Scenario::LostCommits => commits::lost_commits,
+            Scenario::ReusedTerm => commits::reused_term,
             Scenario::FirstCopy => commits::first_copy,
         };
         match self.pass(SECOND).and_then(|()| run(self)) {

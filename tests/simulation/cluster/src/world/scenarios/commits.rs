@@ -6,16 +6,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use membership::{Command, NodeError};
-use protocol::ServiceId;
+use protocol::{JournalId, ServiceId};
 use simulation_core::plan::SECOND;
 
 use super::{Step, ensure};
 use crate::damage::Directory;
-use crate::node::Exit;
+use crate::node::{Exit, Node};
 use crate::operator::Operator;
 use crate::world::World;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const JOURNAL: JournalId = JournalId(0);
 
 /// Repeats a command on the first node until it has committed.
 fn execute(world: &mut World, command: Command) -> Step {
@@ -78,7 +79,44 @@ pub(super) fn lost_commits(world: &mut World) -> Step {
     (0..2).for_each(|index| world.kill(index));
     copy.put_back(&world.machines[0]);
     start_all_but_second(world)?;
+    expect_lasting_alert(world)
+}
 
+/// Like [`lost_commits`], but the copy is from before the election after the third node's failure. The two
+/// sides then have different entries with the same ids.
+pub(super) fn reused_term(world: &mut World) -> Step {
+    let third = u64::from(world.machines[2].id());
+    let leads = |node: &Node| node.member.journals().leader(JOURNAL) == Some(third);
+    for index in 0..2 {
+        // Only the leader accepts this.
+        world.call(index, move |node| async move {
+            node.member.journals().transfer_leader(JOURNAL, third).await.is_ok()
+        })?;
+    }
+    world.until("node 3 does not lead", |world| world.nodes().all(leads))?;
+    commit(world, 3)?;
+    let copy = Directory::of(&world.machines[0]);
+    world.kill(2);
+    commit(world, 4)?;
+    world.pass(SECOND)?;
+    let term = |world: &World| world.node(0).map(|it| it.member.journals().local_term(JOURNAL));
+    let forgotten = term(world)?;
+    (0..2).for_each(|index| world.kill(index));
+    copy.put_back(&world.machines[0]);
+    start_all_but_second(world)?;
+    if term(world)? != forgotten {
+        // An election has needed several terms.
+        return Ok(());
+    }
+    // The second node's log is then the shorter one, and its term is over.
+    (0..20).try_for_each(|round| commit(world, 3 + round % 2))?;
+    [0, 2].into_iter().for_each(|index| world.kill(index));
+    start_all_but_second(world)?;
+    expect_lasting_alert(world)
+}
+
+/// Starts the second node, which has commits that the two others have lost.
+fn expect_lasting_alert(world: &mut World) -> Step {
     let ended = run_to_exit(world, 1, "the holder of lost commits goes on")?;
     let is_kept = matches!(ended, NodeError::Restart(_));
     ensure(is_kept, &format!("the holder of lost commits joins again: {ended:?}"))?;
