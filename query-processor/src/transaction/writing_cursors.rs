@@ -10,18 +10,16 @@ use planner::plan::{Access, RelationUse, Statement};
 use types::{SqlError, SqlResult, sqlstate};
 
 #[derive(Default)]
-pub struct WritingCursors(Mutex<Vec<Weak<Arc<Statement>>>>);
+pub struct WritingCursors(Mutex<Vec<Weak<WritingCursor>>>);
 
-/// Keeps a cursor in [`WritingCursors`] until it is dropped.
-pub struct WritingCursor {
-    _plan: Arc<Arc<Statement>>,
-}
+/// A cursor's plan. It stays in [`WritingCursors`] until it is dropped.
+pub struct WritingCursor(Arc<Statement>);
 
 impl WritingCursors {
-    pub fn add(&self, plan: Arc<Statement>) -> WritingCursor {
-        let plan = Arc::new(plan);
-        self.0.lock().push(Arc::downgrade(&plan));
-        WritingCursor { _plan: plan }
+    pub fn add(&self, plan: Arc<Statement>) -> Arc<WritingCursor> {
+        let cursor = Arc::new(WritingCursor(plan));
+        self.0.lock().push(Arc::downgrade(&cursor));
+        cursor
     }
 
     /// Fails if the order of `plan` and one of the cursors can matter.
@@ -30,7 +28,7 @@ impl WritingCursors {
         cursors.retain(|cursor| cursor.strong_count() > 0);
         for cursor in cursors.iter().filter_map(Weak::upgrade) {
             let is_shared =
-                |used: &&RelationUse| cursor.relations.iter().any(|own| conflicts(own, used));
+                |used: &&RelationUse| cursor.0.relations.iter().any(|own| conflicts(own, used));
             if let Some(used) = plan.relations.iter().find(is_shared) {
                 let name = &used.relation.name;
                 let message = format!(

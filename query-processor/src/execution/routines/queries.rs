@@ -289,7 +289,7 @@ pub struct EarlyWrite {
     state: Arc<TransactionState>,
     /// `None` if the statement has found nothing to write.
     entry: Option<u64>,
-    _cursor: Option<WritingCursor>,
+    _cursor: Option<Arc<WritingCursor>>,
 }
 
 impl EarlyWrite {
