@@ -23,6 +23,7 @@
 
 mod monitor;
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of times per hour that a node rejoins the cluster, or replaces its storage while it
 /// runs. A disk that keeps damaging files needs an operator.
 const REJOINS_PER_HOUR_MAX: usize = 3;
+
+thread_local! {
+    /// A deliberate bug of the tests: a rejoin sets storage aside with the WAL.
+    static SETS_ROWS_ASIDE: Cell<bool> = const { Cell::new(false) };
+}
 
 /// What a rejoin does with the node's storage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,7 +146,8 @@ fn set_aside(directory: &Path, node: u32, rows: Rows) -> Result<(), Exit> {
         }
         std::fs::create_dir_all(&target)?;
         let (storage, next) = (directory.join(STORAGE), directory.join(NEXT_STORAGE));
-        if rows == Rows::Keep && storage.exists() && !next.exists() {
+        let is_mutant = cfg!(test) && SETS_ROWS_ASIDE.get();
+        if rows == Rows::Keep && !is_mutant && storage.exists() && !next.exists() {
             std::fs::rename(storage, next)?;
         }
         let foreign = (rows == Rows::SetAside).then(|| NEXT_STORAGE.into());
@@ -332,6 +339,13 @@ mod tests {
         }
         assert!(!path("damaged/node-1").exists());
         assert!(path("damaged/node-4/journal").exists() && path("damaged/node-4/storage").exists());
+    }
+
+    #[test]
+    #[should_panic(expected = "storage.new/rows")]
+    fn rejoin_that_sets_its_rows_aside_is_caught() {
+        SETS_ROWS_ASIDE.set(true);
+        rejoining_node_keeps_its_rows_across_a_repeated_start_unless_they_are_foreign();
     }
 
     #[test]
