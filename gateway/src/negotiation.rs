@@ -159,6 +159,16 @@ impl PendingConnection {
         }
     }
 
+    /// Fails if the client has closed a plaintext connection and left nothing to read. When logins queue,
+    /// most clients have given up by their turn. Over TLS, the handshake notices that.
+    pub fn check_present(&self) -> Result<(), ConnectionError> {
+        let mut next = [0u8; 1];
+        match self.plain.as_ref().and_then(|plain| plain.peek(&mut next).now_or_never()) {
+            Some(Ok(0) | Err(_)) => Err(ConnectionError::Silent("closed during the login")),
+            Some(Ok(_)) | None => Ok(()),
+        }
+    }
+
     async fn answer(&mut self, answer: u8) -> Result<(), ConnectionError> {
         let stream = self.stream()?;
         stream.write_all(&[answer]).await?;

@@ -180,6 +180,15 @@ fn check_replication(services: &Services, state: &SessionState) -> SqlResult<()>
         .detail("Only roles with the REPLICATION attribute may start a WAL sender process."))
 }
 
+/// Whether the client has closed the connection without a message, as after a long wait for its login.
+fn has_left(connection: &mut ClientConnection) -> bool {
+    connection.unread() == 0
+        && matches!(
+            futures::FutureExt::now_or_never(connection.read_more()),
+            Some(Ok(false) | Err(_))
+        )
+}
+
 pub async fn serve(
     services: Arc<Services>,
     mut connection: Box<ClientConnection>,
@@ -196,6 +205,10 @@ pub async fn serve(
         .unwrap_or(false);
     let mut admitted = None;
     if session_start == SessionStart::NewSession {
+        if has_left(&mut connection) {
+            connection.close().await;
+            return Served::Closed;
+        }
         if !superuser {
             match Box::pin(admit_login(&services, &state, &handle, &mut connection)).await {
                 Ok(first) => admitted = first,

@@ -133,7 +133,9 @@ async fn negotiate_and_log_in(
         messages::negotiate_protocol_version(output, startup.minor, &startup.unknown_options);
     }
     record.actor.user = Some(startup.user.clone());
+    peer.check_present()?;
     let is_current = shared.directory.catch_up().await;
+    peer.check_present()?;
     match log_in(shared, &access, peer, info, &startup, output, record).await {
         Ok((state, mut session, role)) => {
             if !is_current {

@@ -1,8 +1,10 @@
 //! A node sheds the load that it cannot serve, and refuses nothing to clients that only keep it busy.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tests::arrivals::{COST, Clients, Counts};
+use rustix::process::Signal;
+use tests::arrivals::{COST, Clients, Counts, TIMEOUT};
 use tests::connect::{config, connect, connect_as, rows};
 use tests::server::{http_get, metric};
 use tests::wait::poll_async;
@@ -20,6 +22,23 @@ fn cores() -> usize {
 /// Three times what the machine can finish.
 fn excessive_rate() -> f64 {
     3.0 * cores() as f64 / COST.as_secs_f64()
+}
+
+/// Offers [`excessive_rate`], or less while other programs leave the node too little CPU time even to
+/// answer the logins.
+async fn overload(clients: Arc<Clients>) {
+    let mut rate = excessive_rate();
+    let refused = |counts: Counts| counts.refused_logins + counts.refused_transactions;
+    loop {
+        let before = clients.counts();
+        Arc::clone(&clients).open_loop(rate, 3 * TIMEOUT).await;
+        let after = clients.counts();
+        if after.committed == before.committed {
+            rate = (rate / 2.0).max(1.0);
+        } else if refused(after) == refused(before) {
+            rate = (rate * 1.5).min(excessive_rate());
+        }
+    }
 }
 
 async fn wait_until(what: &str, clients: &Clients, holds: impl Fn(Counts) -> bool) {
@@ -60,7 +79,7 @@ async fn overloaded_node_refuses_new_work_and_serves_open_transactions_and_opera
         let mut pipeline = Wire::open(server);
         pipeline.start_up(PROTOCOL_3_0, &[("user", "app"), ("database", "postgres")]);
 
-        let load = tokio::spawn(clients.clone().open_loop(excessive_rate(), 4 * LIMIT));
+        let load = tokio::spawn(overload(clients.clone()));
         wait_until("refused logins", &clients, |counts| counts.refused_logins > 0).await;
         for path in ["/readyz", "/api/v1/status"] {
             wait_until(path, &clients, |_| shows_overload(server, path)).await;
@@ -87,6 +106,24 @@ async fn overloaded_node_refuses_new_work_and_serves_open_transactions_and_opera
         assert_eq!(notes, [(1 + 2 * committed).to_string()]);
         assert!(metric(server, "quorate_overload_refusals_total") > Some(1.0));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_starts_no_session_for_a_client_that_has_given_up_its_login() {
+    let server = Server::start(Options::default());
+    let sessions = "select sum(sessions) from pg_stat_database";
+    let before: u64 = rows(&connect(&server).await, sessions).await[0].parse().expect("a count");
+    server.signal(Signal::STOP);
+    for _ in 0..20 {
+        let login = [("user", "admin"), ("database", "postgres")];
+        Wire::open(&server).send(&frontend::start_up(PROTOCOL_3_0, &login));
+    }
+    server.signal(Signal::CONT);
+    let client = connect(&server).await;
+    let pending = "quorate_sessions{state=\"authenticating\"}";
+    let is_done = || std::future::ready(metric(&server, pending).filter(|count| *count == 0.0));
+    assert!(poll_async(LIMIT, is_done).await.is_some());
+    assert_eq!(rows(&client, sessions).await, [(before + 1).to_string()]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
