@@ -167,6 +167,7 @@ fn messages_of_later_releases_match_golden_bytes() {
             ("page-request", binary::<PageRequest>),
             ("page", binary::<Result<SlotPage, RemoteReadError>>),
             ("page-with-history", binary::<(Result<SlotPage, RemoteReadError>, Option<Timestamp>)>),
+            ("table-horizons", binary::<storage::TableHorizons>),
             ("repair-request", binary::<RangeRequest>),
             ("repair-response", binary::<Result<RangePart, RemoteReadError>>),
             ("group-request", binary::<GroupRequest>),
