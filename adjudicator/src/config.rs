@@ -193,6 +193,6 @@ pub enum Mutation {
     ResendLargeRequest,
     /// Injected bug: the participants vote although the deciding shard's new leader has not taken over yet.
     PrepareBeforeTakeover,
-    /// Injected bug: a large commit relies on the room that its shards had before it let small ones go first.
-    TrustRoomAfterHeadStart,
+    /// Injected bug: a commit relies on the room that its shards had before it waited in an inbox.
+    TrustEarlierRoom,
 }

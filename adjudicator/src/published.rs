@@ -98,7 +98,7 @@ pub(crate) struct Published {
     /// The number of decisions in the inbox. A prepare that overtook one could meet the fences of
     /// a transaction that is already acknowledged.
     pub queued_decisions: AtomicUsize,
-    /// [`Adjudicator::vote_range`], as of the task's last step.
+    /// [`Adjudicator::vote_range`], as of its last step.
     pub vote_range: Mutex<Option<VoteRange>>,
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
     /// close the same or a lower timestamp is answered from this field.
@@ -187,6 +187,7 @@ impl Published {
         let may_commit = prepared.is_none() && locked.machine.sizes().waiting > 0;
         locked.machine.step(self.clock.now(), Input::Message(message), &mut locked.outputs);
         self.open_votes.store(locked.machine.open_votes(), Ordering::SeqCst);
+        *self.vote_range.lock() = locked.machine.vote_range();
         let vote = match locked.outputs.pop() {
             Some(Output::Send { to, message: ShardMessage::Vote(vote) })
                 if Some(vote.id) == prepared =>
@@ -209,7 +210,10 @@ impl Published {
         if known.is_some_and(|closed| closed.up_to >= at_least) {
             return known;
         }
-        let closed = self.locked.try_lock()?.machine.close_if_idle(self.clock.now(), at_least)?;
+        let mut locked = self.locked.try_lock()?;
+        let closed = locked.machine.close_if_idle(self.clock.now(), at_least)?;
+        *self.vote_range.lock() = locked.machine.vote_range();
+        drop(locked);
         self.metrics.closed_timestamp();
         self.note_closed(closed);
         Some(closed)

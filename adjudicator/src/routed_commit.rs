@@ -148,7 +148,8 @@ impl RoutedCommit {
         let (id, router) = (self.id, self.router.clone());
         let (shard, message) = messages.remove(0);
         if !router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
-            let decided = async move { router.decide_local(shard, message, id, messages).await };
+            let decided =
+                async move { router.decide_local(shard, message, id, messages, None).await };
             return self.answers.push(Box::pin(decided.map(Event::Reply)));
         }
         let submission = Submission::new(shard, message, messages).expect("a route's messages");

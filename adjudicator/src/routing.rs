@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::config::Config;
 use crate::published::{Addressed, Published};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
-use crate::task::{Peers, Request};
+use crate::task::{Peers, Precondition, Request};
 
 /// How long a request waits for its shard to have a leader. This equals the time that a new
 /// transaction may wait for its snapshot.
@@ -165,12 +165,14 @@ impl Router {
         message: ShardMessage,
         id: TransactionId,
         local_prepares: Vec<Addressed>,
+        precondition: Option<Precondition>,
     ) -> Outcome {
         let stopped = || "the adjudicator has stopped".to_owned();
         let refused = || Outcome::Refused(Refusal::unavailable(stopped()));
         let Some(shard) = self.shards.get(shard.0 as usize) else { return refused() };
         let (reply, answer) = oneshot::channel();
-        if shard.inbox.send(Request::Commit { message, id, local_prepares, reply }).await.is_err() {
+        let request = Request::Commit { message, id, local_prepares, precondition, reply };
+        if shard.inbox.send(request).await.is_err() {
             return refused();
         }
         // The task stopped after it had received the commit, so the outcome is unknown.

@@ -10,6 +10,10 @@
 //! | from a leader to its followers | A new ceiling waits behind them. So a node prepares its shards only when each has a ceiling with room for a vote. |
 //! | ahead of a new leader's first entry | The shard takes over only when that is durable. No participant is asked before, because it would repeat its first vote to every retry. |
 //!
+//! Room can be gone at any moment: a push may lengthen a shard's lead, or another commit may raise its timestamps.
+//! Both are likely just after a leader change, when the shards' leads differ most. So the deciding shard's task
+//! checks the room again, directly before it asks for the votes.
+//!
 //! A large commit of one shard also waits for that room, because a stream of them would otherwise keep
 //! every ceiling late. Small commits that have waited with a large one go first, because a commit with a
 //! later timestamp would not be visible until the large one has crossed the link.
@@ -27,7 +31,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use protocol::adjudication::ShardMessage;
 use protocol::transaction::{Outcome, Refusal, Unavailability};
-use protocol::{ShardId, TransactionId};
+use protocol::{ShardId, Timestamp, TransactionId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -38,7 +42,7 @@ use crate::remote::{
     DECIDE_TIMEOUT, RpcError, SMALL_BYTES, ShardLeader, ShardRequest, ShardResponse,
 };
 use crate::routing::{LEADER_POLL, LEADER_TIMEOUT, Router};
-use crate::task::Request;
+use crate::task::{Precondition, Request};
 
 /// How many times a participating shard without a leader is polled before its prepare is dropped.
 /// Together, the polls last longer than the election in a planned leader transfer.
@@ -56,10 +60,12 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_START: Duration = Duration::from_millis(2);
 
 /// How a wait for ceilings with room has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Room {
     AtOnce,
     Awaited,
+    /// The wait has reached one of its limits.
+    Missing,
     /// A shard could not append its ceiling, and has stepped down.
     LeadershipLost,
 }
@@ -164,33 +170,40 @@ impl Router {
         // Not *not leader*, on which the rows would be sent again at once to a leader without a quorum.
         let lost = || Refusal::Unavailable { reason: Unavailability::LeadershipLost };
         if is_large && !elsewhere.is_empty() && self.forwards_prepares() {
-            if self.until_vote_room(shards()).await == Room::LeadershipLost {
+            if self.until_vote_room(shards(), &mut None).await == Room::LeadershipLost {
                 return Outcome::Refused(lost());
             }
             Box::pin(self.prepare_other_nodes(elsewhere)).await;
         } else {
             self.send_prepares(elsewhere).await;
         }
-        if is_large || matches!(message, ShardMessage::Prepare(_)) {
-            let mut room = self.until_vote_room(shards()).await;
-            if is_large && room == Room::Awaited {
-                sleep(HEAD_START).await;
-                if !self.config.is_mutated(Mutation::TrustRoomAfterHeadStart) {
-                    room = self.until_vote_room(shards()).await;
-                }
-            }
-            if room == Room::LeadershipLost {
-                return Outcome::Refused(lost());
-            }
-            tracing::trace!(
-                %id, is_large, ?room, now = ?self.clock.now(),
-                ranges = ?shards().map(|shard| (shard, self.vote_range(shard))).collect::<Vec<_>>(),
-                "preparing the local shards"
-            );
+        if !is_large && !matches!(message, ShardMessage::Prepare(_)) {
+            return in_time(self.decide_local(shard, message, id, prepares, None)).await;
         }
-        let decided = timeout(DECIDE_TIMEOUT, self.decide_local(shard, message, id, prepares));
-        let late = |_| Outcome::Unknown { reason: "the adjudicator did not answer".to_owned() };
-        decided.await.unwrap_or_else(late)
+        let shards: Arc<[ShardId]> = shards().collect();
+        let mut deadline = None;
+        for _ in 0..ROOM_ROUNDS {
+            match self.until_vote_room(shards.iter().copied(), &mut deadline).await {
+                Room::Awaited if is_large => sleep(HEAD_START).await,
+                Room::AtOnce | Room::Awaited => {}
+                Room::Missing => break,
+                Room::LeadershipLost => return Outcome::Refused(lost()),
+            }
+            if prepares.is_empty() || self.config.is_mutated(Mutation::TrustEarlierRoom) {
+                break;
+            }
+            let (router, shards) = (self.clone(), shards.clone());
+            let can_vote: Precondition = Box::new(move || {
+                router.is_deciding(shard) && router.missing_room(shards.iter().copied()).is_none()
+            });
+            let (message, prepares) = (message.clone(), prepares.clone());
+            let decided = self.decide_local(shard, message, id, prepares, Some(can_vote));
+            let outcome = in_time(decided).await;
+            if outcome != Outcome::Refused(Refusal::NOT_LEADER) || !self.is_deciding(shard) {
+                return outcome;
+            }
+        }
+        in_time(self.decide_local(shard, message, id, prepares, None)).await
     }
 
     fn vote_range(&self, shard: ShardId) -> Option<VoteRange> {
@@ -237,25 +250,34 @@ impl Router {
     /// Handles [`ShardRequest::Prepare`].
     pub async fn prepare_here(self: &Arc<Self>, prepares: Vec<Addressed>) {
         let shards: Vec<ShardId> = prepares.iter().map(|(to, _)| *to).collect();
-        self.until_vote_room(shards.iter().copied()).await;
+        self.until_vote_room(shards.iter().copied(), &mut None).await;
         self.send_prepares(prepares).await;
     }
 
-    /// Waits until all of `shards` that this node leads can vote without raising their ceilings.
-    async fn until_vote_room(&self, shards: impl Iterator<Item = ShardId> + Clone) -> Room {
-        let mut deadline = None;
-        for _ in 0..ROOM_ROUNDS {
-            let now = self.clock.now();
-            let ranges = shards.clone().filter_map(|shard| self.vote_range(shard));
-            // A shard whose appends were slow has a longer lead, and the other votes must reach that far.
-            // A small difference fits into their room.
-            let highest = ranges.clone().map(|range| range.expected(now)).max().unwrap_or_default();
-            let at_least = highest.minus_nanos(self.config.minimum_room_nanos / 2);
-            if ranges.clone().all(|range| range.has_room(now, at_least))
-                || self.config.is_mutated(Mutation::PrepareWithoutRoom)
-            {
-                break;
-            }
+    /// The commit timestamp for which `shards` must make room. `None` if all that this node leads can vote
+    /// without raising their ceilings.
+    fn missing_room(&self, shards: impl Iterator<Item = ShardId> + Clone) -> Option<Timestamp> {
+        let now = self.clock.now();
+        let mut ranges = shards.filter_map(|shard| self.vote_range(shard));
+        // A shard whose appends were slow has a longer lead, and the other votes must reach that far.
+        // A small difference fits into their room.
+        let highest = ranges.clone().map(|range| range.expected(now)).max().unwrap_or_default();
+        let at_least = highest.minus_nanos(self.config.minimum_room_nanos / 2);
+        let has_room = ranges.all(|range| range.has_room(now, at_least))
+            || self.config.is_mutated(Mutation::PrepareWithoutRoom);
+        (!has_room).then_some(at_least)
+    }
+
+    /// Waits until no room is missing. The first wait sets `deadline`.
+    async fn until_vote_room(
+        &self,
+        shards: impl Iterator<Item = ShardId> + Clone,
+        deadline: &mut Option<Instant>,
+    ) -> Room {
+        for round in 0..ROOM_ROUNDS {
+            let Some(at_least) = self.missing_room(shards.clone()) else {
+                return if round == 0 { Room::AtOnce } else { Room::Awaited };
+            };
             let mut answers = Vec::new();
             for shard in shards.clone() {
                 let (reply, answer) = oneshot::channel();
@@ -271,7 +293,7 @@ impl Router {
                 return Room::LeadershipLost;
             }
         }
-        if deadline.is_some() { Room::Awaited } else { Room::AtOnce }
+        Room::Missing
     }
 
     async fn send_prepares(self: &Arc<Self>, prepares: Vec<Addressed>) {
@@ -311,4 +333,9 @@ impl Router {
             }
         }
     }
+}
+
+async fn in_time(decided: impl Future<Output = Outcome>) -> Outcome {
+    let late = |_| Outcome::Unknown { reason: "the adjudicator did not answer".to_owned() };
+    timeout(DECIDE_TIMEOUT, decided).await.unwrap_or_else(late)
 }

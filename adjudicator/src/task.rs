@@ -25,7 +25,7 @@ use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
-use protocol::transaction::Outcome;
+use protocol::transaction::{Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::{Clock, inline};
@@ -58,6 +58,10 @@ const CLOSE_EARLY_NANOS: u64 = 2_000_000;
 /// How long the reply with a commit's outcome is delayed when fault injection asks for a delay.
 const INJECTED_DELAY: Duration = Duration::from_millis(50);
 
+/// Checked directly before a commit's participants are prepared. If it fails, the request has no effect, and
+/// the reply is *not leader*.
+pub(crate) type Precondition = Box<dyn FnOnce() -> bool + Send + Sync>;
+
 /// Carries messages between shards.
 ///
 /// Contract: a message arrives at most once, in any order, or never.
@@ -82,6 +86,7 @@ pub(crate) enum Request {
         id: TransactionId,
         /// The prepare messages for the participants on this node, which the task passes on.
         local_prepares: Vec<Addressed>,
+        precondition: Option<Precondition>,
         reply: oneshot::Sender<Outcome>,
     },
     Status {
@@ -341,7 +346,11 @@ impl ShardTask {
 
     fn handle(&mut self, request: Request) {
         match request {
-            Request::Commit { message, id, local_prepares, reply } => {
+            Request::Commit { message, id, local_prepares, precondition, reply } => {
+                if precondition.is_some_and(|holds| !holds()) {
+                    let _ = reply.send(Outcome::Refused(Refusal::NOT_LEADER));
+                    return;
+                }
                 self.commits.entry(id).or_default().push(reply);
                 // The participants come first, so that those with many keys work in parallel.
                 let prepare = |(to, prepare)| self.peers.send_local(to, prepare);

@@ -44,7 +44,7 @@ use super::{Adjudicator, PendingAppend};
 use crate::config::{CLOSING_STRIDE_NANOS, Mutation};
 
 /// The commit timestamps for which a shard can vote without a new ceiling.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct VoteRange {
     lead_nanos: u64,
     highest_used: Timestamp,

@@ -95,7 +95,7 @@ impl Mutant {
                 Mutation::PrepareBesideRows
                 | Mutation::PrepareWithoutRoom
                 | Mutation::PrepareBeforeTakeover
-                | Mutation::TrustRoomAfterHeadStart
+                | Mutation::TrustEarlierRoom
                 | Mutation::ResendLargeRequest,
             ) => Some("transit"),
             Mutant::Commit(_) => Some("large:calm"),
@@ -338,7 +338,7 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
     ("prepares overtake the rows", Mutant::Adjudicator(Mutation::PrepareBesideRows)),
     ("shards vote while a ceiling is late", Mutant::Adjudicator(Mutation::PrepareWithoutRoom)),
     ("shards vote before a takeover", Mutant::Adjudicator(Mutation::PrepareBeforeTakeover)),
-    ("a head start uses up the room", Mutant::Adjudicator(Mutation::TrustRoomAfterHeadStart)),
+    ("shards vote after their room is gone", Mutant::Adjudicator(Mutation::TrustEarlierRoom)),
     ("rows in transit are sent again", Mutant::Adjudicator(Mutation::ResendLargeRequest)),
     ("index ranges ignore unchecked entries", Mutant::Adjudicator(Mutation::IgnoreIndexEntries)),
     ("index ranges ignore forgotten entries", Mutant::Adjudicator(Mutation::IgnoreEntryFloor)),
