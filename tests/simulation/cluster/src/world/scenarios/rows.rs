@@ -25,6 +25,8 @@ const SNAPSHOTS: ServiceId = ServiceId::ResumableSnapshot;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A log is trimmed at most this many entries before the requested position.
 const TRIM_MARGIN: u64 = 12;
+/// This many entries fill several segments, so that a WAL is over its size limit.
+const ENTRIES_BEYOND_LIMIT: u64 = 500;
 
 fn has_storage(world: &World, index: usize) -> bool {
     world.machines[index].directory.lock().engines.contains_key(&Folder::Storage)
@@ -100,7 +102,12 @@ pub(super) fn lagging_donor(world: &mut World) -> Step {
     let stored = world.machines[2].inspect(|node| node.member.storage().persist());
     let stored = stored.and_then(Result::ok).ok_or("node 3 makes no checkpoint")?;
     world.kill(2);
-    world.pass(6 * SECOND)?;
+    for _ in 0..ENTRIES_BEYOND_LIMIT / 100 {
+        let last =
+            |world: &World| world.delivered.last_transactions().values().map(|at| at.0).max();
+        let goal = last(world).map(|at| at + 100);
+        world.until("two nodes commit nothing", |world| last(world) >= goal)?;
+    }
     let first = &world.node(0)?.member;
     let is_limited = first.budget().lowest_limit(first.membership()) == limit;
     ensure(is_limited, "commits may be too large for an absent node")?;
