@@ -81,15 +81,14 @@ impl WindowState {
         calls: &[WindowCall],
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
-        // As in PostgreSQL, `row_number() OVER ()` reads no row ahead. A locking clause below it can
-        // then skip a row that is changed before its turn.
-        if !std::mem::replace(&mut self.has_begun, true)
-            && context.pace() == Pace::SingleRows
-            && partition_by.is_empty()
-            && order_by.is_empty()
-            && calls.iter().all(is_row_number)
-        {
-            self.numbered = Some(0);
+        // A locking clause skips the rows that are changed before they are read. PostgreSQL reads all
+        // rows to sort them for a window, and none ahead for `row_number() OVER ()`.
+        if !std::mem::replace(&mut self.has_begun, true) && context.pace() == Pace::SingleRows {
+            if !order_by.is_empty() {
+                self.early = None;
+            } else if partition_by.is_empty() && calls.iter().all(is_row_number) {
+                self.numbered = Some(0);
+            }
         }
         if let Some(count) = &mut self.numbered {
             let Some(mut row) = self.input.next_row(input, context)? else { return Ok(None) };

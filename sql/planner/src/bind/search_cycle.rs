@@ -24,7 +24,7 @@ use super::coerce::unknown_to_text;
 use super::expressions::bind_expr;
 use super::from::query_as_source;
 use super::key_formats::compared_type;
-use super::record_names::shaped_type;
+use super::record_names::{is_anonymous, names_only, shaped_type};
 use super::scope::{Boundary, Clause};
 use super::select::BoundQuery;
 use super::state::Scopes;
@@ -314,7 +314,10 @@ pub(super) fn bind_start_columns(
     let columns = added_columns.columns.iter().zip(bound);
     Ok(columns
         .map(|(added, expr)| {
-            let ty = compared_type(binder.catalog, &expr);
+            let mut ty = compared_type(binder.catalog, &expr);
+            if is_anonymous(ty.oid) && ty.modifier < 0 {
+                ty.modifier = names_only(shaped_type(&expr).modifier);
+            }
             (added.name.clone(), ty, (binder.columns.add(&added.name, ty), expr))
         })
         .collect())

@@ -71,3 +71,5 @@ with recursive r (a) as (select 1 union all (select 2 union select a from r)) cy
 with recursive r (id, name) as (select id, name from t where id = 1 union all select t.id, t.name from t join r on t.parent = r.id) search depth first by name set o select name, row_number() over (order by o) from r where o is not null order by 2;
 create view searched as with recursive r (a) as (select 1 union all select a + 1 from r where a < 3) search depth first by a set s select a, s from r;
 select * from searched order by s;
+with recursive r (a) as (select 1 union all select a + 1 from r where a < 2) search depth first by a set s cycle a set x using p select to_json(s) as s, to_json(p) as p, to_json(p[1]) as first from r order by a;
+with recursive r (a) as (select 1 union all select a + 1 from r where a < 2) search breadth first by a set s select to_json(s) as s from r order by a;

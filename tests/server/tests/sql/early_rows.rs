@@ -126,6 +126,12 @@ async fn locking_query_sees_the_changes_between_its_rows() {
         ),
         ("select count(*) from item; rollback", "1"),
         (
+            "begin; select walk('select id, row_number() over (order by id)
+                                 from (select * from item order by id for update) s',
+                                'delete from item', 5); rollback",
+            "12345",
+        ),
+        (
             "select count(remove(id + 3)), max(n) from (select id, row_number() over () n
                from (select * from item order by id for update) s) numbered",
             "6|6",
