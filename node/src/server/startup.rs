@@ -79,11 +79,7 @@ impl Server {
             }
         };
         data_directory::copies::record(&mut directory);
-        member.storage().evaluate_with(query_processor::services::pushdown::evaluate);
-        member.storage().release_tables_with(storage::SlotNeeds {
-            all_tables_nanos: change_feed::standby::SEED_BACK_NANOS,
-            held_tables: query_processor::logical::held_tables::held_tables,
-        });
+        lend_sql_to_storage(member.storage());
         recovery::preview::register(&member, &rpc);
         let mut sql_addresses = listeners.sql.iter().map(|(sql, _)| sql.address.to_string());
         let retention = Retention::new(member.journals().clone());
@@ -314,4 +310,13 @@ fn storage_options(options: &StartOptions) -> StorageOptions {
         journal_bytes: journal_bytes.min(normal.journal_bytes),
         ..normal
     }
+}
+
+/// Gives storage the functions that need to understand rows or the catalog.
+fn lend_sql_to_storage(storage: &storage::Storage) {
+    storage.evaluate_with(query_processor::services::pushdown::evaluate);
+    storage.release_tables_with(storage::SlotNeeds {
+        all_tables_nanos: change_feed::standby::SEED_BACK_NANOS,
+        held_tables: query_processor::logical::held_tables::held_tables,
+    });
 }

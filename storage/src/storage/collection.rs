@@ -11,13 +11,13 @@ use protocol::storage::{Direction, ReadStorage};
 use runtime::fault_injection::{Mark, reached};
 
 use super::Storage;
-use super::unheld_tables::Sweep;
+use super::unheld_tables::{self, Sweep, advance_table_horizons};
 use crate::collect::{Queue, REMOVALS_PER_STEP, Step, take_undo, take_versions};
 use crate::engine::{EngineError, KvEngine, Space};
 use crate::layout::{HORIZON_KEY, encode_timestamp, split_latest};
 use crate::maintenance::COLLECT_PER_ROUND;
 use crate::range_deletions::RangeDeletion;
-use crate::table_horizons::TableHorizons;
+use crate::table_horizons::{SlotNeeds, TableHorizons};
 
 /// While no commit moves it, the horizon may fall this far behind the retention. Each advance appends
 /// a ceiling to every journal, which makes the heartbeats of an idle cluster frequent for a second.
@@ -87,6 +87,17 @@ impl Storage {
         horizon < changed_at && due_at <= now.minus_nanos(self.options.retention_nanos)
     }
 
+    /// Lets storage collect what replication slots do not need. Without this call, a slot holds all tables.
+    pub fn release_tables_with(&self, needs: SlotNeeds) {
+        self.slot_needs.get_or_init(|| needs);
+    }
+
+    /// The oldest timestamp at which all tables can be read.
+    #[cfg(test)]
+    pub(crate) fn latest_horizon(&self) -> Timestamp {
+        self.horizon.tables().latest().max(self.horizon.get())
+    }
+
     /// Wakes the maintenance thread.
     pub fn request_collection(&self) {
         self.dirty.mark();
@@ -111,14 +122,15 @@ impl Storage {
         }
         let (limit, until) = (limit.min(self.buffer.merged()), until.min(self.buffer.merged()));
         // A bad block or a full disk only postpones the garbage above the horizon.
-        let tables = self.advance_table_horizons(&mut collector.sweep, &slots, retained);
+        let tables = advance_table_horizons(self, &mut collector.sweep, &slots, retained);
         collector.tables = tables.or_else(|error| self.unless_temporary(error))?;
         let (mut removed, mut skipped) = (0, Skipped::default());
         while removed < most {
             let step = self.collect_step(&mut collector, &mut skipped, limit, until);
             let Some(step) = step.inspect_err(|error| self.note(error))? else {
                 let Collector { sweep, tables, .. } = &mut *collector;
-                let swept = self.sweep(sweep, tables).or_else(|it| self.unless_temporary(it))?;
+                let swept = unheld_tables::sweep(self, sweep, tables)
+                    .or_else(|it| self.unless_temporary(it))?;
                 self.metrics.collected_versions.increment(swept);
                 return skipped.error.map_or(Ok(removed + swept), Err);
             };

@@ -10,6 +10,7 @@ use protocol::storage_shard::SLOTS;
 use protocol::{Feature, Timestamp};
 use runtime::fault_injection::{self, Site};
 
+use super::unheld_tables::adopt_table_horizons;
 use super::{Storage, Writer};
 use crate::engine::{EngineError, KeyRange, Space, WriteBatch};
 use crate::layout::{APPLIED_KEY, SLOTS_KEY};
@@ -142,7 +143,7 @@ impl Storage {
             let pending = applier.pending_page.take_if(|pending| pending.request == *request);
             let pending = pending.filter(|_| page.table_horizons.latest() <= request.tau);
             let pending = pending.ok_or(PageError::Outdated)?;
-            self.adopt_table_horizons(&mut writer, &page.table_horizons)?;
+            adopt_table_horizons(self, &mut writer, &page.table_horizons)?;
             let page = pending.complete(page)?;
             assert!(
                 request.tau <= writer.applied.watermark,
@@ -176,7 +177,7 @@ impl Storage {
             if answer.table_horizons.latest() > writer.applied.watermark {
                 return Err(PageError::Outdated);
             }
-            self.adopt_table_horizons(&mut writer, &answer.table_horizons)?;
+            adopt_table_horizons(self, &mut writer, &answer.table_horizons)?;
             let (batch, after) = history.batch(answer, self.engine.as_ref())?;
             if batch.size_bytes() > 0 {
                 self.engine.write(&batch).inspect_err(|error| self.note(error))?;

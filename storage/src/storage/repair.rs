@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use protocol::storage::{ReadError, SnapshotPin};
 
 use super::Storage;
+use super::unheld_tables::adopt_table_horizons;
 use crate::engine::corruption::{CorruptionLatch, DamageListener};
 use crate::engine::disk::guarded;
 use crate::engine::paged::{Holes, PagedEngine};
@@ -103,7 +104,7 @@ impl Repair<'_> {
         let storage = self.storage;
         storage.fail_on_panic(|| {
             let (mut writer, range) = (storage.writer.lock(), fetch.range.clone());
-            storage.adopt_table_horizons(&mut writer, &fetch.table_horizons)?;
+            adopt_table_horizons(storage, &mut writer, &fetch.table_horizons)?;
             fetch.table_horizons = TableHorizons::clone(&writer.table_horizons);
             fetch.since = storage.horizon.raise(fetch.since);
             let mut batch = WriteBatch::new();

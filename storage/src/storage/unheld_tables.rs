@@ -78,158 +78,145 @@ fn sweep_garbage(
     Ok(())
 }
 
-impl Storage {
-    /// Lets storage collect what replication slots do not need. Without this call, a slot holds all tables.
-    pub fn release_tables_with(&self, needs: SlotNeeds) {
-        self.slot_needs.get_or_init(|| needs);
+/// Advances the table horizons if that is due, and returns those up to which versions may be removed.
+/// `limit` is where the horizon would be without `slots`.
+pub(super) fn advance_table_horizons(
+    storage: &Storage,
+    sweep: &mut Sweep,
+    slots: &[ReplicationSlot],
+    limit: Timestamp,
+) -> Result<Arc<TableHorizons>, EngineError> {
+    let Some(needs) = storage.slot_needs.get() else { return Ok(Arc::default()) };
+    let limit = limit.minus_nanos(needs.all_tables_nanos).min(storage.buffer.merged());
+    let stalled = slots.iter().filter(|slot| slot.needed < limit);
+    let stalled = Vec::from_iter(stalled.map(|slot| slot.row.clone()));
+    if stalled.is_empty() && storage.horizon.tables().is_empty() {
+        return Ok(Arc::default());
     }
-
-    /// The oldest timestamp at which all tables can be read.
-    #[cfg(test)]
-    pub(crate) fn latest_horizon(&self) -> Timestamp {
-        self.horizon.tables().latest().max(self.horizon.get())
+    storage.horizon.forget_passed_tables();
+    // A read continues in `History` where a chain in `Undo` ends, so those versions must go first.
+    let uses_undo = storage.writer.lock().uses_undo;
+    if !uses_undo || has_old_history(storage.engine.view().as_ref())? {
+        return Ok(Arc::default());
     }
-
-    /// Advances the table horizons if that is due, and returns those up to which versions may be removed.
-    /// `limit` is where the horizon would be without `slots`.
-    pub(super) fn advance_table_horizons(
-        &self,
-        sweep: &mut Sweep,
-        slots: &[ReplicationSlot],
-        limit: Timestamp,
-    ) -> Result<Arc<TableHorizons>, EngineError> {
-        let Some(needs) = self.slot_needs.get() else { return Ok(Arc::default()) };
-        let limit = limit.minus_nanos(needs.all_tables_nanos).min(self.buffer.merged());
-        let stalled = slots.iter().filter(|slot| slot.needed < limit);
-        let stalled = Vec::from_iter(stalled.map(|slot| slot.row.clone()));
-        if stalled.is_empty() && self.horizon.tables().is_empty() {
-            return Ok(Arc::default());
-        }
-        self.horizon.forget_passed_tables();
-        // A read continues in `History` where a chain in `Undo` ends, so those versions must go first.
-        let uses_undo = self.writer.lock().uses_undo;
-        if !uses_undo || has_old_history(self.engine.view().as_ref())? {
-            return Ok(Arc::default());
-        }
-        let interval = self.options.retention_nanos / ADVANCES_PER_RETENTION;
-        let latest = self.horizon.tables().latest().max(self.horizon.get());
-        if self.has_feature(Feature::TableHorizons)
-            && !stalled.is_empty()
-            && latest < limit.min(ReadStorage::changed_at(self))
-            && sweep.tried.plus_nanos(interval) <= limit
-        {
-            sweep.tried = limit;
-            self.advance_unheld(needs, &stalled, limit)?;
-        }
-        let horizons = self.horizon.tables();
-        self.store_table_horizons(&mut self.writer.lock())?;
-        Ok(horizons)
+    let interval = storage.options.retention_nanos / ADVANCES_PER_RETENTION;
+    let latest = storage.horizon.tables().latest().max(storage.horizon.get());
+    if storage.has_feature(Feature::TableHorizons)
+        && !stalled.is_empty()
+        && latest < limit.min(ReadStorage::changed_at(storage))
+        && sweep.tried.plus_nanos(interval) <= limit
+    {
+        sweep.tried = limit;
+        advance_unheld(storage, needs, &stalled, limit)?;
     }
+    let horizons = storage.horizon.tables();
+    store_table_horizons(storage, &mut storage.writer.lock())?;
+    Ok(horizons)
+}
 
-    /// The engine has all descriptors from the horizon up to `limit`, because only the caller removes any.
-    fn advance_unheld(
-        &self,
-        needs: &SlotNeeds,
-        stalled: &[Bytes],
-        limit: Timestamp,
-    ) -> Result<(), EngineError> {
-        let [start, end] =
-            [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(DESCRIPTOR_TABLE, index));
-        let (view, mut read) = (self.engine.view(), Ok(()));
-        let mut pairs = KeyRange::all(Space::Latest).within(&start, Some(&end)).pairs(&*view);
-        let next = || {
-            next_descriptor(&*view, &mut pairs).unwrap_or_else(|error| {
-                read = Err(error);
-                None
-            })
-        };
-        let held = (needs.held_tables)(stalled, &mut std::iter::from_fn(next).flatten());
-        read?;
-        if let Some(held) = held {
-            self.horizon.advance_tables(limit, &held);
-        }
-        Ok(())
+/// The engine has all descriptors from the horizon up to `limit`, because only the caller removes any.
+fn advance_unheld(
+    storage: &Storage,
+    needs: &SlotNeeds,
+    stalled: &[Bytes],
+    limit: Timestamp,
+) -> Result<(), EngineError> {
+    let [start, end] =
+        [PRIMARY_INDEX, PRIMARY_INDEX + 1].map(|index| prefix(DESCRIPTOR_TABLE, index));
+    let (view, mut read) = (storage.engine.view(), Ok(()));
+    let mut pairs = KeyRange::all(Space::Latest).within(&start, Some(&end)).pairs(&*view);
+    let next = || {
+        next_descriptor(&*view, &mut pairs).unwrap_or_else(|error| {
+            read = Err(error);
+            None
+        })
+    };
+    let held = (needs.held_tables)(stalled, &mut std::iter::from_fn(next).flatten());
+    read?;
+    if let Some(held) = held {
+        storage.horizon.advance_tables(limit, &held);
     }
+    Ok(())
+}
 
-    /// Raises the table horizons to a donor's, before its pairs are stored.
-    pub(super) fn adopt_table_horizons(
-        &self,
-        writer: &mut Writer,
-        donor: &TableHorizons,
-    ) -> Result<(), EngineError> {
-        assert!(donor.latest() <= writer.applied.watermark, "no horizon passes the watermark");
-        self.horizon.raise_tables(donor);
-        self.store_table_horizons(writer).inspect_err(|error| self.note(error))
+/// Raises the table horizons to a donor's, before its pairs are stored.
+pub(super) fn adopt_table_horizons(
+    storage: &Storage,
+    writer: &mut Writer,
+    donor: &TableHorizons,
+) -> Result<(), EngineError> {
+    assert!(donor.latest() <= writer.applied.watermark, "no horizon passes the watermark");
+    storage.horizon.raise_tables(donor);
+    store_table_horizons(storage, writer).inspect_err(|error| storage.note(error))
+}
+
+/// The batch also has the horizon, which may be the reason why there are no table horizons.
+fn store_table_horizons(storage: &Storage, writer: &mut Writer) -> Result<(), EngineError> {
+    let (horizons, mut batch) = (storage.horizon.tables(), WriteBatch::new());
+    if horizons == writer.table_horizons {
+        return Ok(());
     }
-
-    /// The batch also has the horizon, which may be the reason why there are no table horizons.
-    fn store_table_horizons(&self, writer: &mut Writer) -> Result<(), EngineError> {
-        let (horizons, mut batch) = (self.horizon.tables(), WriteBatch::new());
-        if horizons == writer.table_horizons {
-            return Ok(());
-        }
-        batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(self.horizon.get())]);
-        match horizons.is_empty() {
-            true => batch.remove(Space::Meta, TABLE_HORIZONS_KEY),
-            false => batch.put(Space::Meta, TABLE_HORIZONS_KEY, &[&horizons.encode()]),
-        }
-        self.engine.write(&batch)?;
-        writer.table_horizons = horizons;
-        Ok(())
+    batch.put(Space::Meta, HORIZON_KEY, &[&encode_timestamp(storage.horizon.get())]);
+    match horizons.is_empty() {
+        true => batch.remove(Space::Meta, TABLE_HORIZONS_KEY),
+        false => batch.put(Space::Meta, TABLE_HORIZONS_KEY, &[&horizons.encode()]),
     }
+    storage.engine.write(&batch)?;
+    writer.table_horizons = horizons;
+    Ok(())
+}
 
-    /// Continues the sweep up to `horizons`, which must be stored. Returns the number of items removed.
-    pub(super) fn sweep(
-        &self,
-        sweep: &mut Sweep,
-        horizons: &TableHorizons,
-    ) -> Result<u64, EngineError> {
-        let first = encode_timestamp(self.horizon.get().next()).to_vec();
-        let end = encode_timestamp(horizons.latest().next());
-        let mut removed = 0;
-        for (space, next) in [Space::Garbage, Space::Undo].into_iter().zip(&mut sweep.next) {
-            *next = std::mem::take(next).max(first.clone());
-            for _ in 0..STEPS_MAX {
-                if next[..] >= end[..] {
-                    break;
-                }
-                let (step, rest) = self.sweep_step(space, (&next[..], &end[..]), horizons)?;
-                if !step.batch.is_empty() {
-                    removed += self.write_with_horizon(step)?;
-                }
-                *next = rest;
-            }
-            if next[..] < end[..] {
-                self.dirty.hurry();
-            }
-        }
-        Ok(removed)
-    }
-
-    /// Returns the removals among the first records of `start..end`, and the key at which to continue.
-    fn sweep_step(
-        &self,
-        space: Space,
-        (start, end): (&[u8], &[u8]),
-        horizons: &TableHorizons,
-    ) -> Result<(Step, Vec<u8>), EngineError> {
-        let (from, to) = (Bound::Included(start), Bound::Excluded(end));
-        let mut records = self.engine.view().range(space, from, to, Direction::Ascending);
-        let (mut step, mut bytes, mut rest) = (Step::default(), 0, end.to_vec());
-        while let Some((key, record)) = records.next()? {
-            if bytes >= STEP_BYTES.get() {
-                rest = key.to_vec();
+/// Continues the sweep up to `horizons`, which must be stored. Returns the number of items removed.
+pub(super) fn sweep(
+    storage: &Storage,
+    sweep: &mut Sweep,
+    horizons: &TableHorizons,
+) -> Result<u64, EngineError> {
+    let first = encode_timestamp(storage.horizon.get().next()).to_vec();
+    let end = encode_timestamp(horizons.latest().next());
+    let mut removed = 0;
+    for (space, next) in [Space::Garbage, Space::Undo].into_iter().zip(&mut sweep.next) {
+        *next = std::mem::take(next).max(first.clone());
+        for _ in 0..STEPS_MAX {
+            if next[..] >= end[..] {
                 break;
             }
-            bytes += key.len() + record.len();
-            if space == Space::Garbage {
-                sweep_garbage((key, record), horizons, &mut step)?;
-            } else if timed_key_tau(key)? <= horizons.of_key(key_of_undo(key)) {
-                step.batch.remove(space, key);
-                step.count += 1;
+            let (step, rest) = sweep_step(storage, space, (&next[..], &end[..]), horizons)?;
+            if !step.batch.is_empty() {
+                removed += storage.write_with_horizon(step)?;
             }
+            *next = rest;
         }
-        step.keep_newest_rows(self.engine.as_ref())?;
-        Ok((step, rest))
+        if next[..] < end[..] {
+            storage.dirty.hurry();
+        }
     }
+    Ok(removed)
+}
+
+/// Returns the removals among the first records of `start..end`, and the key at which to continue.
+fn sweep_step(
+    storage: &Storage,
+    space: Space,
+    (start, end): (&[u8], &[u8]),
+    horizons: &TableHorizons,
+) -> Result<(Step, Vec<u8>), EngineError> {
+    let (from, to) = (Bound::Included(start), Bound::Excluded(end));
+    let mut records = storage.engine.view().range(space, from, to, Direction::Ascending);
+    let (mut step, mut bytes, mut rest) = (Step::default(), 0, end.to_vec());
+    while let Some((key, record)) = records.next()? {
+        if bytes >= STEP_BYTES.get() {
+            rest = key.to_vec();
+            break;
+        }
+        bytes += key.len() + record.len();
+        if space == Space::Garbage {
+            sweep_garbage((key, record), horizons, &mut step)?;
+        } else if timed_key_tau(key)? <= horizons.of_key(key_of_undo(key)) {
+            step.batch.remove(space, key);
+            step.count += 1;
+        }
+    }
+    step.keep_newest_rows(storage.engine.as_ref())?;
+    Ok((step, rest))
 }

@@ -62,7 +62,7 @@ async fn stalled_slot_releases_unpublished_tables_and_still_sends_every_change()
             client.batch_execute(&past).await.err()
         };
         assert!(poll_async(LIMIT, is_released).await.is_some());
-        assert_eq!(failure(&client, &past).await, "72000");
+        assert_eq!(failure(&client, &past).await, "54000");
         assert_eq!(rows(&client, CHANGES).await, [expected.as_str()]);
         let text = "select data from pg_logical_slot_peek_changes('text', null, null)";
         let text = rows(&in_other(&server).await, text).await;
