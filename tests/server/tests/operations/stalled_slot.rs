@@ -3,6 +3,7 @@
 use tests::Server;
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::wait::poll_async;
+use tests::wire::{PROTOCOL_3_0, Wire};
 
 use crate::LIMIT;
 use crate::fake_kernel::{Daemon, FakeKernel};
@@ -76,4 +77,39 @@ async fn stalled_slot_releases_unpublished_tables_and_still_sends_every_change()
             expected.push('U');
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exported_snapshot_reads_unpublished_tables_until_the_next_replication_command() {
+    let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
+    let server = Server::start(kernel.options().with(&["--version-retention=1s"]));
+    let client = connect(&server).await;
+    rows(&client, "create table t as select 0 n").await;
+    rows(&client, "select pg_create_logical_replication_slot('older', 'pgoutput')").await;
+    let before = rows(&client, "select now()").await.remove(0);
+    rows(&client, "select pg_sleep(0.01); update t set n = 1").await;
+    let mut feed = Wire::open(&server);
+    let login = [("user", "admin"), ("database", "postgres"), ("replication", "database")];
+    feed.start_up(PROTOCOL_3_0, &login);
+    let created = feed.run("CREATE_REPLICATION_SLOT s LOGICAL pgoutput EXPORT_SNAPSHOT");
+    let mut columns = created.iter().find(|one| one.kind == 'D').expect("a row").columns();
+    let snapshot = String::from_utf8(columns.remove(2).expect("a snapshot")).expect("text");
+    let import = format!(
+        "begin isolation level repeatable read; set transaction snapshot '{snapshot}';
+         select n from t; commit"
+    );
+    rows(&client, "update t set n = 2").await;
+    kernel.set(Daemon::Timesyncd, 2 * HOUR_MS);
+    let wait_released = async |read: &str| {
+        let is_released = || async {
+            let client = connect(&server).await;
+            rows(&client, "update t set n = n + 1").await;
+            (failure(&client, read).await == "54000").then_some(())
+        };
+        assert!(poll_async(LIMIT, is_released).await.is_some(), "{read}");
+    };
+    wait_released(&format!("select n from t as of system time '{before}'")).await;
+    assert_eq!(rows(&connect(&server).await, &import).await, ["1"]);
+    feed.run("IDENTIFY_SYSTEM");
+    wait_released(&import).await;
 }
