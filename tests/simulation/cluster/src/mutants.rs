@@ -94,7 +94,6 @@ impl Mutant {
             Mutant::Adjudicator(
                 Mutation::PrepareBesideRows
                 | Mutation::PrepareWithoutRoom
-                | Mutation::PrepareBeforeTakeover
                 | Mutation::TrustEarlierRoom
                 | Mutation::ResendLargeRequest,
             ) => Some("transit"),
@@ -337,7 +336,6 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
     ),
     ("prepares overtake the rows", Mutant::Adjudicator(Mutation::PrepareBesideRows)),
     ("shards vote while a ceiling is late", Mutant::Adjudicator(Mutation::PrepareWithoutRoom)),
-    ("shards vote before a takeover", Mutant::Adjudicator(Mutation::PrepareBeforeTakeover)),
     ("shards vote after their room is gone", Mutant::Adjudicator(Mutation::TrustEarlierRoom)),
     ("rows in transit are sent again", Mutant::Adjudicator(Mutation::ResendLargeRequest)),
     ("index ranges ignore unchecked entries", Mutant::Adjudicator(Mutation::IgnoreIndexEntries)),

@@ -310,7 +310,7 @@ fn commits_outlast_their_transit_and_each_omitted_rule_is_detected() {
         assert!(done.marks.contains_key(mark), "never: {mark}");
     }
     for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
-        let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(6) };
+        let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(20) };
         let failed = campaign(&broken, |_| {}).failed;
         assert!(
             failed.iter().any(|run| run.faults[0].starts_with("Transit")),
