@@ -58,9 +58,9 @@ impl Difference<'_> {
         })
     }
 
-    /// Whether Quorate reported a key conflict at once where PostgreSQL waits. Quorate's key checks
-    /// wait only for sessions that insert or delete the key; PostgreSQL also waits for other
-    /// writers of the row.
+    /// Whether Quorate reported a key conflict at once where PostgreSQL waits. Quorate's search
+    /// for referencing rows waits only for sessions that insert or delete them; PostgreSQL also
+    /// waits for other writers of the row.
     fn is_conflict_reported_without_wait(&self) -> bool {
         let Status::Waiting(blockers) = self.postgres else { return false };
         let holds_row = |session: &usize| {
