@@ -8,6 +8,7 @@
 //! | 4. [`decide`] | submits; after a refusal it may merge DDL, and return to stage 3 | the outcome may be unknown |
 //! | 5. [`finish`] | resolves or aborts the staged writes, and reports the outcome | a background job completes it |
 
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,10 @@ use crate::session::snapshot::statement_environment;
 use crate::session::standby::wait_for_standby;
 use crate::session::table_locks::{note_refusal, wait_for_leases};
 use crate::transaction::{Transaction, notify};
+
+/// A disconnect ends a COMMIT's wait for slow nodes only after this time. A client may close its connection
+/// directly after COMMIT, and with process isolation even an immediate admission takes an RPC.
+const DISCONNECT_GRACE: Duration = Duration::from_secs(1);
 
 /// These counters are registered once, to keep the metric lookup off the commit path.
 static READ_ONLY_COMMITTED: LazyLock<metrics::Counter> = LazyLock::new(
@@ -231,7 +236,12 @@ async fn wait_for_turn(
 async fn wait_for_slow_nodes(session: &mut Session, bytes: usize) -> SqlResult<()> {
     let admission = session.services.node.pace(session.process_id(), bytes);
     let governor = &session.governor;
-    session.client.wait_for_lock(interruptible::wait(admission, || governor.check())).await?;
+    let mut waiting = pin!(interruptible::wait(admission, || governor.check()));
+    let early = tokio::time::timeout(DISCONNECT_GRACE, &mut waiting).await;
+    match early {
+        Ok(admitted) => admitted?,
+        Err(_) => session.client.wait_for_lock(waiting).await?,
+    }
     governor.check()
 }
 

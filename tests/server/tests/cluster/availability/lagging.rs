@@ -50,6 +50,23 @@ async fn upload(client: &Client, id: u32) {
     retry(client, &insert(id)).await;
 }
 
+/// Commits row 0, which has no reason to wait, from a client that leaves without reading the answer.
+fn commit_and_leave(server: &Server) {
+    let (mut leaving, mut other) = (Wire::start(server), Wire::start(server));
+    leaving.run("begin");
+    leaving.run(&insert(0));
+    let xid = values(&leaving.run("select pg_current_xact_id()")).remove(0);
+    leaving.send(&[frontend::query("commit"), frontend::message('X', &[])].concat());
+    drop(leaving);
+    assert_eq!(final_status(&mut other, &xid), ["committed"]);
+}
+
+fn final_status(session: &mut Wire, xid: &str) -> Vec<String> {
+    let mut status = || values(&session.run(&format!("select pg_xact_status('{xid}')")));
+    until("the transaction has ended", || status() != ["in progress"]);
+    status()
+}
+
 /// Commits the rows 1 and 2, which the stuck node does not confirm, so that later commits of a load wait for
 /// ten seconds. Three of those are interrupted.
 fn interrupt_waiting_commits(server: &Server) {
@@ -76,9 +93,7 @@ fn interrupt_waiting_commits(server: &Server) {
     cancelled.cancel(server);
     assert_eq!(errors(&cancelled.until_ready()), "57014");
     for xid in [first, second, third] {
-        let mut status = || values(&other.run(&format!("select pg_xact_status('{xid}')")));
-        until("the transaction has ended", || status() != ["in progress"]);
-        assert_eq!(status(), ["aborted"]);
+        assert_eq!(final_status(&mut other, &xid), ["aborted"]);
     }
 }
 
@@ -90,6 +105,10 @@ fn readiness(server: &Server) -> (u16, String) {
 /// unready also serves to test the commits that wait for it.
 async fn lag_and_recover(isolation: &str) {
     let (servers, links) = cluster(isolation).await;
+    tokio::task::block_in_place(|| commit_and_leave(&servers[1]));
+    until("the north has row 0", || {
+        values(&Wire::start(&servers[2]).query("select id from upload")) == ["0"]
+    });
     set(&links, Fault::OnlySmall);
     tokio::task::block_in_place(|| interrupt_waiting_commits(&servers[0]));
     upload(&connect(&servers[1]).await, 6).await;
@@ -113,7 +132,7 @@ async fn lag_and_recover(isolation: &str) {
     // This commit would queue behind the interrupted ones.
     upload(&connect(&servers[0]).await, 7).await;
     let ids = rows(&connect(&servers[2]).await, "select id from upload order by id").await;
-    assert_eq!(ids, ["1", "2", "6", "7"]);
+    assert_eq!(ids, ["0", "1", "2", "6", "7"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
