@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::Timestamp;
-use protocol::key::PREFIX_BYTES;
-use protocol::storage::SnapshotPin;
+use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
+use protocol::storage::{ReadError, SnapshotPin};
 use protocol::transaction::Delta;
+use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use super::large_values::LostValues;
@@ -50,10 +50,18 @@ pub struct OldRows {
     pub large_values: LostValues,
 }
 
+/// Whether all tables can be read at `tau`. A stalled replication slot keeps only some of them readable.
+fn has_all_tables(services: &Services, tau: Timestamp) -> bool {
+    // No relation has this id, so no slot holds it.
+    let unheld = prefix(TableId(FIRST_USER_TABLE), PRIMARY_INDEX);
+    services.committer.check_snapshot_retained(tau).is_ok()
+        && !matches!(services.storage.get(&unheld, tau), Err(ReadError::TooOld { .. }))
+}
+
 impl OldRows {
     pub fn new(services: Arc<Services>, fork: Timestamp, folder: &Path) -> SqlResult<OldRows> {
         let pin = Some(services.storage.pin_past_snapshot(fork));
-        let pin = pin.filter(|_| services.committer.check_snapshot_retained(fork).is_ok());
+        let pin = pin.filter(|_| has_all_tables(&services, fork));
         let (remembered, spool) = (HashMap::new(), Spool::new(folder)?);
         let large_values = LostValues::new(Arc::clone(&services), folder)?;
         Ok(OldRows { services, fork, pin, remembered, has_overflowed: false, spool, large_values })

@@ -1,9 +1,9 @@
 //! A slot that is hours behind holds the old row versions only of the tables that it may send.
 
-use tests::Server;
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::wait::poll_async;
 use tests::wire::{PROTOCOL_3_0, Wire};
+use tests::{Server, global};
 
 use crate::LIMIT;
 use crate::fake_kernel::{Daemon, FakeKernel};
@@ -112,4 +112,33 @@ async fn exported_snapshot_reads_unpublished_tables_until_the_next_replication_c
     assert_eq!(rows(&connect(&server).await, &import).await, ["1"]);
     feed.run("IDENTIFY_SYSTEM");
     wait_released(&import).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_primary_with_a_stalled_slot_exports_lost_commits_of_released_tables() {
+    let kernel = FakeKernel::new(Daemon::Timesyncd, 0);
+    let mut old = Server::start(kernel.options().with(&["--version-retention=1s"]));
+    let client = connect(&old).await;
+    rows(&client, "create table t (id int primary key, v text); create table ticks (n int)").await;
+    rows(&client, "select pg_create_logical_replication_slot('stalled', 'pgoutput')").await;
+    let mut new = global::standby(&old, kernel.options());
+    rows(&client, "insert into t values (1, 'replicated')").await;
+    global::converge(&old, &new, "select v from t").await;
+    new.kill();
+    rows(&client, "update t set v = 'precious'").await;
+    let past = rows(&client, "select now()").await.remove(0);
+    let past = format!("select from t as of system time '{past}'");
+
+    old.kill();
+    kernel.set(Daemon::Timesyncd, 2 * HOUR_MS);
+    old.restart();
+    let is_released = || async {
+        let client = connect(&old).await;
+        rows(&client, "insert into ticks values (1)").await;
+        client.batch_execute(&past).await.err()
+    };
+    assert!(poll_async(LIMIT, is_released).await.is_some());
+    assert_eq!(failure(&connect(&old).await, &past).await, "54000");
+    let (script, json) = global::export(&mut old, &mut new);
+    assert!(script.contains("precious") && json.contains("precious"), "{script}");
 }
