@@ -281,6 +281,10 @@ impl<'a> Modification<'a> {
                         && locking::lock_key(self.context.env(), key, mode)?
                     {
                         found = writer.find_conflict(&row, &arbiters)?;
+                        // A row that is often updated always has another writer to wait for.
+                        if mode.is_probe() {
+                            break;
+                        }
                     }
                     found.map(|found| (found, on_conflict))
                 }

@@ -87,7 +87,12 @@ impl State {
                 break;
             }
             for owner in woken {
-                let Some((request, waker)) = self.wakers.remove(&owner) else { continue };
+                let Some((mut request, waker)) = self.wakers.remove(&owner) else { continue };
+                // A write probe waits only for the writers that came before it. A row that is often
+                // updated has its next holder by now, and would never be found free.
+                if request.mode == Mode::WriteProbe {
+                    request.wait = Wait::Skip;
+                }
                 let answer = self.acquire(&request);
                 if answer.is_some_and(|grant| grant.is_waiting()) {
                     // A probe has found the next holder.

@@ -184,10 +184,11 @@ impl Attempt {
         state.restart.is_some() && state.candidates.is_collecting()
     }
 
-    fn must_not_block(&self) -> bool {
+    fn must_not_block(&self, mode: Mode) -> bool {
         match self.state.lock().runner {
             Some(Runner::Connection) => true,
-            Some(Runner::Thread) => WaitingThread::are_scarce(),
+            // A probe keeps no lock, so each restart would find the row's next writer.
+            Some(Runner::Thread) => mode != Mode::WriteProbe && WaitingThread::are_scarce(),
             Some(Runner::Function) | None => false,
         }
     }
@@ -260,7 +261,7 @@ pub(super) fn acquire_in_place(
     if !mode.is_for_table() && collection::collect(environment, keys, mode)? {
         return Ok(Outcome::Granted);
     }
-    if !environment.attempt.must_not_block() {
+    if !environment.attempt.must_not_block(mode) {
         // If the wait ends in a deadlock or a timeout, cancel any pending restart, so that the
         // statement fails.
         let acquired = block_on_lock(

@@ -15,7 +15,7 @@ const KEYS_PER_BUCKET: usize = 2;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Horizon {
-    /// Covers the holders that conflict with a weak mode.
+    /// Covers the holders that conflict with a weak mode other than `WriteProbe`.
     strong: Timestamp,
     any: Timestamp,
 }
@@ -60,7 +60,7 @@ impl Horizons {
         let bucket = &self.buckets[position];
         let own = bucket.recent.iter().filter(|(known, _)| *known == hash);
         let horizon = own.fold(bucket.others, |all, (_, own)| all.max(*own));
-        if mode.is_weak() { horizon.strong } else { horizon.any }
+        if mode.is_weak() && mode != Mode::WriteProbe { horizon.strong } else { horizon.any }
     }
 
     /// An upper bound on the commit timestamp of every transaction that has held and released a

@@ -301,13 +301,10 @@ impl TableWriter<'_> {
 
     /// Whether the unique entry `key` exists, after waiting for a writer of its row.
     fn is_taken(&self, key: &Bytes) -> SqlResult<bool> {
-        while let Some(entry) = find_unique(self.env, key, OnDuplicate::Fail)? {
-            let row = self.codec.row_key_from_suffix(split_entry(&entry)?.0);
-            if !locking::lock_key(self.env, &row, Mode::WriteProbe)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let Some(entry) = find_unique(self.env, key, OnDuplicate::Fail)? else { return Ok(false) };
+        let row = self.codec.row_key_from_suffix(split_entry(&entry)?.0);
+        Ok(!locking::lock_key(self.env, &row, Mode::WriteProbe)?
+            || find_unique(self.env, key, OnDuplicate::Fail)?.is_some())
     }
 
     /// Writes a new index entry. Fails if the entry must be unique and its key already exists.

@@ -44,6 +44,32 @@ async fn table_locks_make_ddl_and_writers_wait_for_each_other_across_nodes() {
     check(&stable_cluster(locking(Options::default())), TABLE_LOCKS, Protocol::Extended).await;
 }
 
+/// Checks: K4
+#[tokio::test(flavor = "multi_thread")]
+async fn unique_check_gets_its_turn_on_a_row_that_always_has_a_writer() {
+    const UPDATE: &str = "update hot set n = n + 1; select pg_sleep(0.01)";
+    let server = Server::start(locking(Options::default()));
+    let (client, mut writers) = (connect(&server).await, Vec::new());
+    run(&client, "create table hot (id int primary key, code int unique, n int)").await;
+    run(&client, "insert into hot values (1, 1, 0); set statement_timeout = '30s'").await;
+    for _ in 0..4 {
+        let writer = connect(&server).await;
+        let updates = async move { while writer.batch_execute(UPDATE).await.is_ok() {} };
+        writers.push(tokio::spawn(updates));
+    }
+    while value(&client, "select n > 4 from hot").await != "t" {}
+    for row in ["(1, 2, 0)", "(2, 1, 0)"] {
+        run(&client, &format!("insert into hot values {row} on conflict do nothing")).await;
+        let result = client.batch_execute(&format!("insert into hot values {row}")).await;
+        let error = result.expect_err("the key exists");
+        assert_eq!(error.code().map(tokio_postgres::error::SqlState::code), Some("23505"));
+    }
+    for writer in writers {
+        assert!(!writer.is_finished());
+        writer.abort();
+    }
+}
+
 #[tokio::test]
 async fn locking_mode_changes_the_default_isolation_level() {
     let server = Server::start(Options::default());
