@@ -592,6 +592,13 @@ impl SessionCell {
         inner.sequence_changes += 1;
     }
 
+    /// Changes with each notice, change of a setting, sequence value and random number.
+    pub fn effects_mark(&self) -> [u64; 4] {
+        let (notices, settings) = (self.notices.mark(), self.setting_mark());
+        let inner = self.inner.lock();
+        [notices as u64, settings as u64, inner.sequence_changes, inner.random]
+    }
+
     pub fn drawn_values(&self) -> DrawnValues {
         let inner = self.inner.lock();
         let values = inner.sequence_values.iter().map(|(oid, value)| (*oid, *value)).collect();

@@ -12,7 +12,8 @@
 //! What lies below a LockRows node therefore runs once. The query's own select list is usually
 //! [left to the fetches](SelectList). A node that may depend on an outer row is not recorded. It runs
 //! again on the same snapshot, and finds its rows locked. So does a node whose condition
-//! [reads what the transaction writes](sees_later_writes), unless the lock pass has written.
+//! [reads what the transaction writes](sees_later_writes), unless the lock pass has written or
+//! had another effect, which a second run would repeat.
 
 use std::cell::{Cell, RefCell};
 
@@ -222,7 +223,7 @@ pub(crate) fn run(
     context.lock_pass.makes_calls = makes_calls;
     let plan = locking_part(context.statement());
     context.lock_pass.is_running.set(true);
-    let mut node = Node::new(plan);
+    let (mut node, effects) = (Node::new(plan), context.env().effects_mark());
     while watch.count(node.next(plan, context)?.as_ref(), context) {}
     context.lock_pass.is_running.set(false);
     for recording in context.lock_pass.recordings.get_mut().values_mut() {
@@ -230,8 +231,9 @@ pub(crate) fn run(
         recording.rest.end_candidates();
         recording.rest.returns_changed = recording.select_list.is_some();
     }
+    let had_effects = watch.has_written() || context.env().effects_mark() != effects;
     let repeated = main_lock(context.statement())
-        .filter(|lock| !makes_calls && !watch.has_written() && sees_later_writes(lock))
+        .filter(|lock| !makes_calls && !had_effects && sees_later_writes(lock))
         .map(|lock| std::ptr::from_ref(lock) as usize);
     let (step, fresh) = (context.env().current_step(), context.again());
     let finished = Box::new(std::mem::replace(context, fresh));

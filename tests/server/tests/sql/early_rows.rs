@@ -143,6 +143,24 @@ async fn locking_query_sees_the_changes_between_its_rows() {
 }
 
 #[tokio::test]
+async fn condition_with_effects_runs_once_for_each_row() {
+    let setup = "
+        create sequence quota;
+        set app.used = 0;
+        create function in_quota() returns bool language plpgsql
+          as $$begin return nextval('quota') <= 3; end$$;
+        create function in_budget() returns bool language plpgsql as $$
+        declare used int := current_setting('app.used')::int + 1;
+        begin perform set_config('app.used', used::text, false); return used <= 2; end $$";
+    let cases = [
+        (setup, ""),
+        ("select walk('select id from item where in_quota() for update', 'select $1')", "123"),
+        ("select walk('select id from item where in_budget() for update', 'select $1')", "12"),
+    ];
+    check("locking", &cases).await;
+}
+
+#[tokio::test]
 async fn advisory_locks_for_rows_that_were_not_fetched_are_not_kept_silently() {
     let cases = [
         (
