@@ -76,6 +76,9 @@ pub trait Locks {
     /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
+    /// Whether the transaction has locked `key` in `mode`, or in a stronger one.
+    fn holds(&self, key: &Bytes, mode: Mode) -> bool;
+
     /// How many rows beyond those that it needs SKIP LOCKED should offer to [`Locks::choose_rows`].
     /// `None` if SKIP LOCKED and NOWAIT should lock their rows one at a time.
     fn spare_rows(&self) -> Option<usize>;

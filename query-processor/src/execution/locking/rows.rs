@@ -194,6 +194,10 @@ impl Locks for StatementEnvironment {
         }
     }
 
+    fn holds(&self, key: &Bytes, mode: Mode) -> bool {
+        self.transaction.locks.holds(key, mode)
+    }
+
     fn spare_rows(&self) -> Option<usize> {
         choice::spare_rows(self)
     }

@@ -92,6 +92,9 @@ impl LockRowsState {
                 if !self.returns_changed {
                     batch.retain(|row| Ok(!is_changed(row, tables, None, context)?))?;
                 }
+                if pace == Pace::SingleRows && self.offered_spares.is_some() {
+                    batch.retain(|row| keep_locked(row, tables, context))?;
+                }
                 if !batch.is_empty() {
                     return Ok(Some(batch));
                 }
@@ -365,6 +368,18 @@ fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Loc
     }
     checks.into_iter().try_for_each(|check| env.check(check))?;
     Ok(result)
+}
+
+/// Locks a row that SKIP LOCKED has chosen ahead of its fetch again, if a rollback to a savepoint has
+/// released it since. Returns `false` if the row must be skipped.
+fn keep_locked(row: &[Datum], tables: &[LockTarget], context: &Context) -> SqlResult<bool> {
+    let Some(locks) = context.env().locks() else { return Ok(true) };
+    for table in tables {
+        if key_of(row, table)?.is_some_and(|key| !locks.holds(&key, mode_and_class(table).0)) {
+            return Ok(lock(&[row.to_vec()], tables, context)? != Locked::Busy);
+        }
+    }
+    Ok(true)
 }
 
 /// Whether the statement's own transaction has changed a part of `row`. For `since`, see
