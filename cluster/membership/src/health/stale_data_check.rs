@@ -153,6 +153,7 @@ pub(crate) async fn wait_for_voters(
         let stored =
             context.journal_ids().map(|id| (id, applied.get(&id).copied().unwrap_or_default()));
         check(identity, &**platform, &new, journals, &stored.collect())?;
+        lost_commits::check_entries(&**platform, identity.node_id, journals, &new).await?;
         for (peer, (_, entries)) in &new {
             entries.iter().for_each(|(id, entry)| journals.await_entry(*id, *peer, *entry));
         }

@@ -65,12 +65,13 @@ pub const SCALING: [(&str, &str); 2] = [
     ("moves", include_str!("../../plans/moves.toml")),
 ];
 /// The plans that run one [scenario of recovery](crate::world::scenarios) each, and inject no other faults.
-pub const SCENARIOS: [(&str, &str); 6] = [
+pub const SCENARIOS: [(&str, &str); 7] = [
     ("replace-storage", include_str!("../../plans/replace-storage.toml")),
     ("lagging-donor", include_str!("../../plans/lagging-donor.toml")),
     ("rejoin", include_str!("../../plans/rejoin.toml")),
     ("lost-commits", include_str!("../../plans/lost-commits.toml")),
     ("reused-term", include_str!("../../plans/reused-term.toml")),
+    ("waiting-holder", include_str!("../../plans/waiting-holder.toml")),
     ("first-copy", include_str!("../../plans/first-copy.toml")),
 ];
 

@@ -31,6 +31,7 @@ pub enum Scenario {
     Rejoin,
     LostCommits,
     ReusedTerm,
+    WaitingHolder,
     FirstCopy,
 }
 
@@ -39,7 +40,10 @@ impl Scenario {
     pub fn splits_history(self) -> bool {
         match self {
             Scenario::ReplaceStorage | Scenario::LaggingDonor | Scenario::Rejoin => false,
-            Scenario::LostCommits | Scenario::ReusedTerm | Scenario::FirstCopy => true,
+            Scenario::LostCommits
+            | Scenario::ReusedTerm
+            | Scenario::WaitingHolder
+            | Scenario::FirstCopy => true,
         }
     }
 }
@@ -61,6 +65,7 @@ impl World {
             Scenario::Rejoin => rows::rejoin,
             Scenario::LostCommits => commits::lost_commits,
             Scenario::ReusedTerm => commits::reused_term,
+            Scenario::WaitingHolder => commits::waiting_holder,
             Scenario::FirstCopy => commits::first_copy,
         };
         match self.pass(SECOND).and_then(|()| run(self)) {

@@ -35,8 +35,16 @@ fn commit(world: &mut World, copies: u32) -> Step {
 
 /// Starts a machine unless it runs, and returns the error with which its process ends.
 fn run_to_exit(world: &mut World, index: usize, violation: &str) -> Step<NodeError> {
+    start_to_exit(world, index);
+    await_exit(world, index, violation)
+}
+
+fn start_to_exit(world: &mut World, index: usize) {
     world.machines[index].may_exit = true;
     world.start(index);
+}
+
+fn await_exit(world: &mut World, index: usize, violation: &str) -> Step<NodeError> {
     world.until(violation, |world| !world.is_up(index))?;
     match world.machines[index].exit.take() {
         Some(Exit::Error(error)) => Ok(error),
@@ -79,12 +87,35 @@ pub(super) fn lost_commits(world: &mut World) -> Step {
     (0..2).for_each(|index| world.kill(index));
     copy.put_back(&world.machines[0]);
     start_all_but_second(world)?;
+    start_to_exit(world, 1);
     expect_lasting_alert(world)
 }
 
 /// Like [`lost_commits`], but the copy is from before the election after the third node's failure. The two
 /// sides then have different entries with the same ids.
 pub(super) fn reused_term(world: &mut World) -> Step {
+    if !reuse_term(world)? {
+        return Ok(());
+    }
+    start_all_but_second(world)?;
+    start_to_exit(world, 1);
+    expect_lasting_alert(world)
+}
+
+/// Like [`reused_term`], but the second node starts first, and waits for all voters.
+pub(super) fn waiting_holder(world: &mut World) -> Step {
+    if !reuse_term(world)? {
+        return Ok(());
+    }
+    world.machines[1].directory.lock().waits_for_voters = true;
+    start_to_exit(world, 1);
+    world.pass(3 * SECOND)?;
+    start_all_but_second(world)?;
+    expect_lasting_alert(world)
+}
+
+/// Elects two leaders for one term, and stops all nodes. `false` if an election has needed several terms.
+fn reuse_term(world: &mut World) -> Step<bool> {
     let third = u64::from(world.machines[2].id());
     let leads = |node: &Node| node.member.journals().leader(JOURNAL) == Some(third);
     for index in 0..2 {
@@ -105,19 +136,17 @@ pub(super) fn reused_term(world: &mut World) -> Step {
     copy.put_back(&world.machines[0]);
     start_all_but_second(world)?;
     if term(world)? != forgotten {
-        // An election has needed several terms.
-        return Ok(());
+        return Ok(false);
     }
     // The second node's log is then the shorter one, and its term is over.
     (0..20).try_for_each(|round| commit(world, 3 + round % 2))?;
     [0, 2].into_iter().for_each(|index| world.kill(index));
-    start_all_but_second(world)?;
-    expect_lasting_alert(world)
+    Ok(true)
 }
 
-/// Starts the second node, which has commits that the two others have lost.
+/// The second node has been started, and has commits that the two others have lost.
 fn expect_lasting_alert(world: &mut World) -> Step {
-    let ended = run_to_exit(world, 1, "the holder of lost commits goes on")?;
+    let ended = await_exit(world, 1, "the holder of lost commits goes on")?;
     let is_kept = matches!(ended, NodeError::Restart(_));
     ensure(is_kept, &format!("the holder of lost commits joins again: {ended:?}"))?;
     expect_refusal(world, 1, "the holder of lost commits starts again")?;
