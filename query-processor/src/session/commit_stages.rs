@@ -234,7 +234,13 @@ async fn wait_for_turn(
 
 /// Nothing has been submitted yet, so an interrupt or a disconnect aborts the transaction.
 async fn wait_for_slow_nodes(session: &mut Session, bytes: usize) -> SqlResult<()> {
-    let admission = session.services.node.pace(session.process_id(), bytes);
+    let mut admission = session.services.node.pace(session.process_id(), bytes);
+    // A disconnect during the deferred checks has already cancelled the statement.
+    if session.client.is_disconnected()
+        && tokio::time::timeout(DISCONNECT_GRACE, &mut admission).await.is_ok()
+    {
+        return Ok(());
+    }
     let governor = &session.governor;
     let mut waiting = pin!(interruptible::wait(admission, || governor.check()));
     let early = tokio::time::timeout(DISCONNECT_GRACE, &mut waiting).await;

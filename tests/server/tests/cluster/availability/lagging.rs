@@ -50,10 +50,13 @@ async fn upload(client: &Client, id: u32) {
     retry(client, &insert(id)).await;
 }
 
-/// Commits row 0, which has no reason to wait, from a client that leaves without reading the answer.
+/// Commits row 0, which has no reason to wait, from a client that leaves without reading the answer. The
+/// deferred check lets the session notice that early.
 fn commit_and_leave(server: &Server) {
     let (mut leaving, mut other) = (Wire::start(server), Wire::start(server));
+    leaving.run("create table part (upload int references upload initially deferred)");
     leaving.run("begin");
+    leaving.run("insert into part values (0)");
     leaving.run(&insert(0));
     let xid = values(&leaving.run("select pg_current_xact_id()")).remove(0);
     leaving.send(&[frontend::query("commit"), frontend::message('X', &[])].concat());
