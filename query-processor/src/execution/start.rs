@@ -35,7 +35,7 @@ pub fn start(
     if environment.transaction.state.is_read_only() {
         check_read_only(&plan)?;
     }
-    environment.transaction.state.writing_cursors.check(&plan)?;
+    environment.transaction.state.writing_cursors.check(&plan, &environment.catalog)?;
     if author == Author::User {
         audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     }

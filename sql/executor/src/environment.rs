@@ -188,8 +188,8 @@ pub trait Environment: EvalContext {
     }
 
     /// Changes whenever a function has an effect other than a write, such as a notice or `nextval`.
-    fn effects_mark(&self) -> [u64; 4] {
-        [0; 4]
+    fn effects_mark(&self) -> [u64; 5] {
+        [0; 5]
     }
 
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only

@@ -58,6 +58,7 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn clock_time(&self) -> i64 {
+        self.session.count_effect();
         self.services.now()
     }
 

@@ -151,7 +151,7 @@ impl Environment for StatementEnvironment {
         Some(&self.transaction.state.early_writes)
     }
 
-    fn effects_mark(&self) -> [u64; 4] {
+    fn effects_mark(&self) -> [u64; 5] {
         self.session.effects_mark()
     }
 

@@ -133,13 +133,12 @@ pub struct Query {
     pub count: u64,
     /// Computes the remaining rows.
     pub running: Option<(Execution, Arc<StatementEnvironment>)>,
-    /// The plan, if it is a cursor's and writes.
-    writer: Option<Arc<Statement>>,
+    writes: bool,
 }
 
 impl Query {
     pub fn finished(command: Command, Rows { columns, rows, count }: Rows) -> Query {
-        Query { command, columns, rows: rows.into(), count, running: None, writer: None }
+        Query { command, columns, rows: rows.into(), count, running: None, writes: false }
     }
 
     pub fn start(
@@ -154,8 +153,7 @@ impl Query {
         let columns = plan.root.columns.iter().map(|column| (column.name.clone(), column.ty));
         let mut query =
             Query::finished(command, Rows { columns: columns.collect(), ..Rows::default() });
-        query.writer =
-            (fetching == Fetching::ByCursor && !plan.only_reads()).then(|| Arc::clone(plan));
+        query.writes = !plan.only_reads();
         if let Some(owner) = run_as_owner::writer(&environment, plan) {
             let (rows, count) = run_as_owner::write(&environment, owner, &started, parameters)?;
             return Ok(Query { rows: rows.into(), count, ..query });
@@ -320,8 +318,8 @@ pub(super) fn open_cursor(
     let (syntax, tables) = keyed().unzip();
     let source = syntax.as_ref().map_or(Source::Text(sql), |syntax| Source::Keyed { sql, syntax });
     let state = Arc::clone(&call.environment().transaction.state);
-    let mark = state.early_writes.mark();
-    let mut query = call.start_source(source, variables, values, Fetching::ByCursor)?;
+    let (mark, writer) = (state.early_writes.mark(), state.writing_cursors.begin_open());
+    let query = call.start_source(source, variables, values, Fetching::ByCursor)?;
     if query.columns.is_empty() {
         return Err(SqlError::new(
             "42P11",
@@ -334,11 +332,10 @@ pub(super) fn open_cursor(
         refresh_in_function(&environment)?;
     }
     let has_written = query.running.is_none() && state.early_writes.mark() != mark;
-    let early_write = EarlyWrite {
-        entry: has_written.then(|| state.early_writes.hold()),
-        _cursor: query.writer.take().map(|plan| state.writing_cursors.add(plan)),
-        state,
-    };
+    let writer = query.writes.then_some(writer);
+    writer.iter().for_each(|writer| writer.end_open(&environment.catalog));
+    let entry = has_written.then(|| state.early_writes.hold());
+    let early_write = EarlyWrite { entry, _cursor: writer, state };
     let opened = Box::new(OpenedCursor { cursor, query, tables, snapshot, early_write });
     let reply = session_requests::send(&environment, Operation::Open(opened))?;
     Ok(reply.columns.into_iter().next().map(|(name, _)| name).unwrap_or_default())

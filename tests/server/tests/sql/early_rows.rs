@@ -151,13 +151,40 @@ async fn condition_with_effects_runs_once_for_each_row() {
           as $$begin return nextval('quota') <= 3; end$$;
         create function in_budget() returns bool language plpgsql as $$
         declare used int := current_setting('app.used')::int + 1;
-        begin perform set_config('app.used', used::text, false); return used <= 2; end $$";
+        begin perform set_config('app.used', used::text, false); return used <= 2; end $$;
+        create function in_time() returns bool language plpgsql as $$
+        declare is_early bool := clock_timestamp() < statement_timestamp() + '2s';
+        begin perform pg_sleep_until(statement_timestamp() + '2s'); return is_early; end $$";
     let cases = [
         (setup, ""),
         ("select walk('select id from item where in_quota() for update', 'select $1')", "123"),
         ("select walk('select id from item where in_budget() for update', 'select $1')", "12"),
+        ("select walk('select id from item where in_time() for update', 'select $1')", "1"),
     ];
     check("locking", &cases).await;
+}
+
+#[tokio::test]
+async fn tables_that_a_writing_cursor_reaches_cannot_be_used_before_its_first_fetch() {
+    let setup = "
+        create table whole (id int) partition by range (id);
+        create table part partition of whole default;
+        create table child (item int references item on delete cascade);
+        create function note() returns trigger language plpgsql
+          as 'begin insert into done values (old.id); return old; end';
+        create trigger note after delete on item for each row execute function note();
+        create function between_them(query text, other text) returns text language plpgsql as $$
+        declare c refcursor; seen text;
+        begin open c for execute query; execute other into seen; move c; return seen; end $$";
+    let cases = [
+        (setup, ""),
+        ("select between_them('delete from whole returning id', 'table part')", REFUSED),
+        ("select between_them('delete from part returning id', 'table whole')", REFUSED),
+        ("select between_them('delete from item returning id', 'table done')", REFUSED),
+        ("select between_them('delete from item returning id', 'table child')", REFUSED),
+        ("select between_them('delete from item returning id', 'select count(*) from part')", "0"),
+    ];
+    check("optimistic", &cases).await;
 }
 
 #[tokio::test]
