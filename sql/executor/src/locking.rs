@@ -76,8 +76,11 @@ pub trait Locks {
     /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
 
-    /// Whether the transaction has locked `key` in `mode`, or in a stronger one.
-    fn holds(&self, key: &Bytes, mode: Mode) -> bool;
+    /// Raises the [`Mode::NoKeyUpdate`] locks on `keys` to [`Mode::NoKeyWrite`], which needs no wait.
+    fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()>;
+
+    /// Changes whenever the transaction releases locks, as at a rollback to a savepoint.
+    fn releases(&self) -> u64;
 
     /// How many rows beyond those that it needs SKIP LOCKED should offer to [`Locks::choose_rows`].
     /// `None` if SKIP LOCKED and NOWAIT should lock their rows one at a time.

@@ -15,6 +15,7 @@ pub mod replicated;
 mod returning;
 mod target_rows;
 pub mod triggers;
+mod update_locks;
 pub mod writer;
 
 use bytes::Bytes;
@@ -275,7 +276,7 @@ impl<'a> Modification<'a> {
                 None => None,
                 Some(on_conflict) => {
                     let arbiters = destination.indexes(&on_conflict.arbiters);
-                    let mode = conflict_mode(&on_conflict.action);
+                    let mode = conflict_mode(&insert.target, &on_conflict.action);
                     let mut found = writer.find_conflict(&row, &arbiters)?;
                     while let Some((key, _)) = &found
                         && locking::lock_key(self.context.env(), key, mode)?
@@ -355,9 +356,6 @@ impl<'a> Modification<'a> {
         if !holds(condition.as_ref(), &both, &scope)? {
             return locking::claim_lock(env, &key, Mode::NoKeyUpdate).map(|()| None);
         }
-        if condition.is_some() {
-            locking::lock_key(env, &key, Mode::NoKeyWrite)?;
-        }
         let checks = &insert.policy_checks;
         let old = &both[..new.len()];
         self.check_policies(checks, CheckedRow::Conflicting, &insert.target, old)?;
@@ -381,6 +379,8 @@ impl<'a> Modification<'a> {
         let allowed =
             |new: &[Datum]| self.check_policies(checks, CheckedRow::Updated, &insert.target, new);
         let new = writers.update(destination, &key, (old, new), &[], &allowed)?;
+        let mode = conflict_mode(&insert.target, &on_conflict.action);
+        update_locks::note_updated(env, std::slice::from_ref(&key), mode)?;
         if let Some((new, _)) = &new {
             self.check_view(&insert.view_checks, &insert.target, new)?;
         }
@@ -498,7 +498,8 @@ impl<'a> Modification<'a> {
                 if !holds(action.condition.as_ref(), &row, &scope)? {
                     continue;
                 }
-                is_outdated |= self.lock_matched(&action.action, key.as_ref())? == Locked::Outdated;
+                is_outdated |=
+                    self.lock_matched(merge, &action.action, key.as_ref())? == Locked::Outdated;
                 if is_outdated {
                     break;
                 }
@@ -523,9 +524,14 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    fn lock_matched(&self, action: &MergeKind, key: Option<&Bytes>) -> SqlResult<Locked> {
+    fn lock_matched(
+        &self,
+        merge: &Merge,
+        action: &MergeKind,
+        key: Option<&Bytes>,
+    ) -> SqlResult<Locked> {
         let mode = match action {
-            MergeKind::Update(_) => Mode::NoKeyWrite,
+            MergeKind::Update(assignments) => update_locks::for_row(&merge.target, assignments),
             MergeKind::Delete => Mode::KeyWrite,
             MergeKind::Insert(_) | MergeKind::Nothing => return Ok(Locked::Current),
         };
@@ -589,6 +595,8 @@ impl<'a> Modification<'a> {
                 let destination = writers.of_key(key)?;
                 let allowed = |new: &[Datum]| allowed(CheckedRow::Updated, new);
                 let new = writers.update(&destination, key, (old, new), &[], &allowed)?;
+                let mode = update_locks::for_row(&merge.target, assignments);
+                update_locks::note_updated(self.context.env(), std::slice::from_ref(key), mode)?;
                 Ok(new.map(|(new, key)| (new, key, "UPDATE")))
             }
             (MergeKind::Delete, Some(key)) => {
@@ -603,10 +611,12 @@ impl<'a> Modification<'a> {
 
 /// How ON CONFLICT locks the conflicting row. DO NOTHING only waits for a writer of the row, which may
 /// yet delete it or change its key.
-fn conflict_mode(action: &ConflictAction) -> Mode {
+fn conflict_mode(target: &Target, action: &ConflictAction) -> Mode {
     match action {
         ConflictAction::Nothing => Mode::WriteProbe,
-        ConflictAction::Update { condition: None, .. } => Mode::NoKeyWrite,
+        ConflictAction::Update { condition: None, assignments } => {
+            update_locks::for_row(target, assignments)
+        }
         ConflictAction::Update { condition: Some(_), .. } => Mode::NoKeyUpdate,
     }
 }

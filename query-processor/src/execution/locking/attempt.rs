@@ -6,6 +6,7 @@
 //! statement that finds a lock busy and must not block its thread is also undone. It waits for the
 //! lock outside the executor and then runs again.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -58,6 +59,9 @@ struct State {
     runner: Option<Runner>,
     restart: Option<Restart>,
     candidates: CandidateScan,
+    /// The keys whose updater the statement has waited for before a restart. A probe keeps no lock, so
+    /// each execution would otherwise wait for the next updater.
+    probed: BTreeSet<Bytes>,
 }
 
 /// The state of the current execution of a statement. In locking mode, a statement may be
@@ -118,6 +122,12 @@ impl Attempt {
                 ended.candidates.finish(Some(self.snapshot()))
             }
         });
+        if let Some(restart) = &ended.restart {
+            state.probed = ended.probed;
+            if let Restart::WaitFor(keys, Mode::WriteProbe, _) = restart {
+                state.probed.extend(keys.iter().cloned());
+            }
+        }
         ended.restart
     }
 
@@ -184,11 +194,15 @@ impl Attempt {
         state.restart.is_some() && state.candidates.is_collecting()
     }
 
-    fn must_not_block(&self, mode: Mode) -> bool {
+    fn has_probed(&self, keys: &[Bytes]) -> bool {
+        let state = self.state.lock();
+        keys.iter().all(|key| state.probed.contains(key))
+    }
+
+    fn must_not_block(&self) -> bool {
         match self.state.lock().runner {
             Some(Runner::Connection) => true,
-            // A probe keeps no lock, so each restart would find the row's next writer.
-            Some(Runner::Thread) => mode != Mode::WriteProbe && WaitingThread::are_scarce(),
+            Some(Runner::Thread) => WaitingThread::are_scarce(),
             Some(Runner::Function) | None => false,
         }
     }
@@ -249,11 +263,13 @@ pub(super) fn acquire_in_place(
     awaited: Awaited,
 ) -> SqlResult<Outcome> {
     let held = &environment.transaction.locks;
+    let has_waited = mode == Mode::WriteProbe && environment.attempt.has_probed(keys);
+    let mode = if has_waited { Mode::Probe } else { mode };
     let holds_all = |mode| keys.iter().all(|key| held.holds(key, mode));
     if holds_all(mode) {
         return Ok(Outcome::Granted);
     }
-    // An update of rows that a locking clause has locked cannot wait.
+    // An update of rows that are already locked cannot wait.
     if mode == Mode::NoKeyWrite && holds_all(Mode::NoKeyUpdate) && !held.has_unconfirmed() {
         held.upgrade(keys, mode);
         return Ok(Outcome::Granted);
@@ -261,7 +277,7 @@ pub(super) fn acquire_in_place(
     if !mode.is_for_table() && collection::collect(environment, keys, mode)? {
         return Ok(Outcome::Granted);
     }
-    if !environment.attempt.must_not_block(mode) {
+    if !environment.attempt.must_not_block() {
         // If the wait ends in a deadlock or a timeout, cancel any pending restart, so that the
         // statement fails.
         let acquired = block_on_lock(

@@ -194,8 +194,16 @@ impl Locks for StatementEnvironment {
         }
     }
 
-    fn holds(&self, key: &Bytes, mode: Mode) -> bool {
-        self.transaction.locks.holds(key, mode)
+    fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()> {
+        let (held, mode) = (&self.transaction.locks, known_mode(self, Mode::NoKeyWrite));
+        let lacks_mode =
+            |key: &&Bytes| held.holds(key, Mode::NoKeyUpdate) && !held.holds(key, mode);
+        let keys: Keys = keys.iter().filter(lacks_mode).cloned().collect();
+        acquire_in_place(self, &keys, mode, Awaited::Keys).map(drop)
+    }
+
+    fn releases(&self) -> u64 {
+        self.transaction.locks.releases()
     }
 
     fn spare_rows(&self) -> Option<usize> {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use planner::plan::{Access, LockWait, Plan, Update};
 use types::{Datum, SqlResult};
 
-use super::prefetch;
+use super::{prefetch, update_locks};
 use crate::batch::Batch;
 use crate::candidates;
 use crate::context::{Context, internal};
@@ -49,6 +49,13 @@ impl<'a> TargetRows<'a> {
         let (mode, update, mut is_outdated) = (self.mode, self.update, false);
         let key_column = self.key_column;
         let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
+            let mode = match update.filter(|_| locks.is_some()) {
+                Some(one) if keys.len() == 1 => {
+                    update_locks::for_row(&one.target, &one.assignments)
+                }
+                Some(one) => update_locks::for_batch(&one.target, &one.assignments),
+                None => mode,
+            };
             if let Some(locks) = locks {
                 is_outdated |= locks.lock_rows(&keys, mode, LockWait::Block)? == Locked::Outdated;
             }
@@ -58,10 +65,11 @@ impl<'a> TargetRows<'a> {
             if let Some(update) = update.filter(|_| !is_outdated) {
                 prefetch::updated_rows(update, &rows, context)?;
             }
-            match is_outdated {
-                true => Ok(()),
-                false => rows.iter().zip(keys).try_for_each(|(row, key)| change(row, key)),
+            if is_outdated {
+                return Ok(());
             }
+            rows.iter().zip(&keys).try_for_each(|(row, key)| change(row, key.clone()))?;
+            update_locks::note_updated(context.env(), &keys, mode)
         };
         while let Some((rows, keys)) = self.next_batch(context, candidates)? {
             if let Err(error) = change_batch(rows, keys) {

@@ -22,6 +22,8 @@ pub struct LockRowsState {
     input: Input,
     /// The rows that are locked and not yet returned.
     locked: BatchReader,
+    /// The value of [`Locks::releases`] when those rows were locked.
+    locked_at: Option<u64>,
     /// The number of rows to lock in the next batch. It doubles with each batch, so that a client
     /// that stops fetching early leaves most rows unlocked.
     batch_rows: usize,
@@ -46,6 +48,7 @@ impl LockRowsState {
         LockRowsState {
             input: Input::new(input),
             locked: BatchReader::default(),
+            locked_at: None,
             batch_rows: 1,
             expected_rows: 0,
             may_stop: false,
@@ -87,13 +90,21 @@ impl LockRowsState {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         let pace = context.pace();
+        let releases = || context.env().locks().map(Locks::releases);
         loop {
             while let Some(mut batch) = self.locked.next_batch(pace.batch_rows(usize::MAX)) {
                 if !self.returns_changed {
                     batch.retain(|row| Ok(!is_changed(row, tables, None, context)?))?;
                 }
-                if pace == Pace::SingleRows && self.offered_spares.is_some() {
-                    batch.retain(|row| keep_locked(row, tables, context))?;
+                // SKIP LOCKED chooses rows ahead of their fetches. After a rollback to a savepoint,
+                // another transaction may have locked or changed them.
+                if pace == Pace::SingleRows
+                    && self.offered_spares.is_some()
+                    && self.locked_at != releases()
+                {
+                    batch.retain(|row| {
+                        Ok(lock(&[row.to_vec()], tables, context)? != Locked::Busy)
+                    })?;
                 }
                 if !batch.is_empty() {
                     return Ok(Some(batch));
@@ -103,7 +114,7 @@ impl LockRowsState {
             let Some(batch) = context.at_pace(pace.min(Pace::LazyExpressions), lock)? else {
                 return Ok(None);
             };
-            self.locked = batch.into_iter();
+            (self.locked, self.locked_at) = (batch.into_iter(), releases());
         }
     }
 
@@ -368,18 +379,6 @@ fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Loc
     }
     checks.into_iter().try_for_each(|check| env.check(check))?;
     Ok(result)
-}
-
-/// Locks a row that SKIP LOCKED has chosen ahead of its fetch again, if a rollback to a savepoint has
-/// released it since. Returns `false` if the row must be skipped.
-fn keep_locked(row: &[Datum], tables: &[LockTarget], context: &Context) -> SqlResult<bool> {
-    let Some(locks) = context.env().locks() else { return Ok(true) };
-    for table in tables {
-        if key_of(row, table)?.is_some_and(|key| !locks.holds(&key, mode_and_class(table).0)) {
-            return Ok(lock(&[row.to_vec()], tables, context)? != Locked::Busy);
-        }
-    }
-    Ok(true)
 }
 
 /// Whether the statement's own transaction has changed a part of `row`. For `since`, see

@@ -109,6 +109,8 @@ struct State {
     /// The undo log of the locks, in the order in which they were granted. Each entry holds a key,
     /// and the modes that the transaction held on that key before the grant.
     log: Vec<(Bytes, ModeSet)>,
+    /// How often entries of `log` have been undone.
+    releases: u64,
     /// The row locks that the transaction took only to wait for its turn on contended keys. Each
     /// entry holds the lock request's sequence number and the key. These locks may be released
     /// before the transaction ends.
@@ -146,6 +148,7 @@ impl State {
     }
 
     fn forget_since(&mut self, mark: LockMark) {
+        self.releases += u64::from(mark.log < self.log.len());
         for (key, before) in self.log.drain(mark.log.min(self.log.len())..).rev() {
             match before == ModeSet::default() {
                 true => self.held.remove(&key),
@@ -180,6 +183,11 @@ impl<M, S> HeldLocks<M, S> {
 
     pub fn holds(&self, key: &[u8], mode: Mode) -> bool {
         self.state.lock().held.get(key).is_some_and(|held| held.covers(mode))
+    }
+
+    /// Changes whenever locks are released.
+    pub fn releases(&self) -> u64 {
+        self.state.lock().releases
     }
 
     pub fn has_permit(&self, key: &[u8]) -> bool {

@@ -1,0 +1,51 @@
+//! Chooses the mode in which an update locks its rows.
+//!
+//! A unique check waits for a row that is locked with [`Mode::NoKeyWrite`], and in PostgreSQL only for one
+//! that has been written. An update that may itself wait between the lock and the write could therefore
+//! deadlock. It takes [`Mode::NoKeyUpdate`], and calls [`note_updated`] afterwards.
+
+use bytes::Bytes;
+use catalog::Relation;
+use planner::expression::Expr;
+use planner::plan::Target;
+use planner::walk::has_effects;
+use types::SqlResult;
+
+use super::triggers::Event;
+use crate::Environment;
+use crate::inspect::mark_columns;
+use crate::locking::{self, Mode};
+
+/// The mode for a row that is updated directly after it is locked.
+pub(super) fn for_row(target: &Target, assignments: &[(usize, Expr)]) -> Mode {
+    let has_trigger = |table: &Relation| {
+        table.triggers.iter().any(|trigger| trigger.is_for(Event::Update.bit(), true, true))
+    };
+    let has_child_trigger = match &target.partitions {
+        Some(partitions) => partitions.leaves.iter().any(|leaf| has_trigger(leaf)),
+        None => target.relation.has_children(),
+    };
+    let may_wait = has_child_trigger
+        || has_trigger(&target.relation)
+        || assignments.iter().any(|(_, value)| has_effects(value));
+    if may_wait { Mode::NoKeyUpdate } else { Mode::NoKeyWrite }
+}
+
+/// The mode for rows that are locked together. The update of one may also wait for a unique value.
+pub(super) fn for_batch(target: &Target, assignments: &[(usize, Expr)]) -> Mode {
+    let mut is_key = vec![false; target.relation.columns.len()];
+    let unique = target.indexes.iter().filter(|one| one.index.unique);
+    for index in unique.chain(target.exclusions.iter().map(|one| &one.keys)) {
+        index.keys.iter().chain(&index.predicate).for_each(|key| mark_columns(key, &mut is_key));
+    }
+    match assignments.iter().chain(&target.generated).any(|(column, _)| is_key[*column]) {
+        true => Mode::NoKeyUpdate,
+        false => for_row(target, assignments),
+    }
+}
+
+/// Makes unique checks wait for the rows `keys`, which were locked in `mode` and have been updated.
+pub(super) fn note_updated(env: &dyn Environment, keys: &[Bytes], mode: Mode) -> SqlResult<()> {
+    let locks = locking::for_writes(env).filter(|_| mode == Mode::NoKeyUpdate);
+    locks.map_or(Ok(()), |locks| locks.note_updated(keys))
+}
