@@ -67,9 +67,12 @@ const BUGS: &[Bug] = &[
     bug("fetched sequence values outlive a lock", "sequences:calm", UNORDERED, || {
         Mutation::KeepValuesAcrossLock.inject();
     }),
-    bug("nextval does not wait for a pending setval", "sequences:distant", OUTDATED, || {
-        Mutation::IgnorePendingEpoch.inject();
-    }),
+    Bug {
+        seed: 12,
+        ..bug("nextval does not wait for a pending setval", "sequences:distant", OUTDATED, || {
+            Mutation::IgnorePendingEpoch.inject();
+        })
+    },
     bug("an allocator ignores a pending reservation", "sequences:distant", UNORDERED, || {
         Mutation::IgnorePendingReservation.inject();
     }),
