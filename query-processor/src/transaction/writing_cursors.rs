@@ -4,10 +4,9 @@
 //! therefore not use a table that the cursor has written, or write one that it has used. That includes
 //! the tables of its triggers and functions, partitions, and the tables that foreign keys cascade to.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use catalog::inheritance::closure;
 use catalog::{Catalog, ConstraintKind, ReferentialAction};
 use parking_lot::Mutex;
 use planner::plan::{Access, Statement};
@@ -29,62 +28,64 @@ struct State {
 enum Use {
     Read,
     Insert,
-    /// An update or a deletion, which may cascade.
-    Change,
+    Update,
+    Delete,
 }
 
-/// The strongest use of each table.
 #[derive(Default)]
-struct Tables(BTreeMap<Oid, Use>);
+struct Tables(BTreeSet<(Oid, Use)>);
 
 impl Tables {
-    fn add(&mut self, table: Oid, how: Use) {
-        self.0.entry(table).and_modify(|known| *known = how.max(*known)).or_insert(how);
-    }
-
     fn add_plan(&mut self, plan: &Statement) {
-        for used in &plan.relations {
+        self.0.extend(plan.relations.iter().map(|used| {
             let how = match used.access {
                 Access::Select | Access::Lock => Use::Read,
                 Access::Insert => Use::Insert,
-                Access::Update | Access::Delete => Use::Change,
+                Access::Update => Use::Update,
+                Access::Delete => Use::Delete,
             };
-            self.add(used.relation.oid, how);
-        }
+            (used.relation.oid, how)
+        }));
     }
 
     /// Adds the tables that these reach without a statement of their own.
     fn complete(&mut self, catalog: &Catalog) {
-        for (table, how) in self.0.clone() {
-            let reached = match how {
-                Use::Read | Use::Insert => catalog.with_descendants(table),
-                Use::Change => closure(table, |table| changed_with(catalog, table)),
-            };
-            reached.into_iter().for_each(|table| self.add(table, how));
+        let mut pending = Vec::from_iter(self.0.iter().copied());
+        while let Some((table, how)) = pending.pop() {
+            pending.extend(
+                reached_from(catalog, table, how).into_iter().filter(|one| self.0.insert(*one)),
+            );
         }
     }
 
     /// A table that both use, and at least one of them writes.
     fn conflict_with(&self, other: &Tables) -> Option<Oid> {
-        let conflicts = |(table, how): &(&Oid, &Use)| {
-            other.0.get(table).is_some_and(|theirs| theirs.max(how) != &Use::Read)
+        let conflicts = |(table, how): &&(Oid, Use)| {
+            let least = if *how == Use::Read { Use::Insert } else { Use::Read };
+            other.0.range((*table, least)..=(*table, Use::Delete)).next().is_some()
         };
         self.0.iter().find(conflicts).map(|(table, _)| *table)
     }
 }
 
-/// The children of `table`, and the tables whose foreign keys have an action on its changes.
-fn changed_with(catalog: &Catalog, table: Oid) -> Vec<Oid> {
+/// The children of `table` that the use includes, and the tables that foreign keys change with it.
+fn reached_from(catalog: &Catalog, table: Oid, how: Use) -> Vec<(Oid, Use)> {
     use ReferentialAction::{Cascade, NoAction, Restrict, SetDefault, SetNull};
-    let writes = |action| match action {
-        Cascade | SetNull | SetDefault => true,
-        NoAction | Restrict => false,
+    let Some(relation) = catalog.relation(table) else { return Vec::new() };
+    let mut reached = match how {
+        Use::Read => return relation.children().map(|child| (child, how)).collect(),
+        Use::Insert => return relation.partitions.iter().map(|child| (*child, how)).collect(),
+        Use::Update | Use::Delete => Vec::from_iter(relation.children().map(|child| (child, how))),
     };
-    let referencing = catalog.foreign_keys_into(table).into_iter().filter(|(_, constraint)| {
-        matches!(&constraint.kind, ConstraintKind::ForeignKey(key) if writes(key.on_delete) || writes(key.on_update))
-    });
-    let children = catalog.relation(table).into_iter().flat_map(|table| table.children());
-    children.chain(referencing.map(|(table, _)| table.oid)).collect()
+    for (child, constraint) in catalog.foreign_keys_into(table) {
+        let ConstraintKind::ForeignKey(key) = constraint.kind else { continue };
+        match if how == Use::Delete { key.on_delete } else { key.on_update } {
+            Cascade => reached.push((child.oid, how)),
+            SetNull | SetDefault => reached.push((child.oid, Use::Update)),
+            NoAction | Restrict => {}
+        }
+    }
+    reached
 }
 
 impl WritingCursor {

@@ -55,8 +55,12 @@ impl ModifyState {
         let buffer = match &mut self.returned {
             Some(buffer) => buffer,
             None => {
-                let mut run =
-                    Modification { context, buffer: RowBuffer::new(context), affected: 0 };
+                let mut run = Modification {
+                    context,
+                    buffer: RowBuffer::new(context),
+                    affected: 0,
+                    update_mode: Mode::NoKeyWrite,
+                };
                 let is_view = |target: &Target| target.relation.kind == RelationKind::View;
                 match operator {
                     Operator::Insert(insert) if is_view(&insert.target) => {
@@ -87,6 +91,8 @@ struct Modification<'a> {
     context: &'a Context,
     buffer: RowBuffer,
     affected: u64,
+    /// How ON CONFLICT or MERGE locks a row that it may update.
+    update_mode: Mode,
 }
 
 impl<'a> Modification<'a> {
@@ -245,6 +251,14 @@ impl<'a> Modification<'a> {
         }
         let own = self.group_count() - first;
         self.check_inserted_constants(insert)?;
+        if let Some(ConflictAction::Update { assignments, condition }) =
+            insert.on_conflict.as_ref().map(|one| &one.action)
+        {
+            self.update_mode = match condition {
+                Some(_) => Mode::NoKeyUpdate,
+                None => update_locks::for_row(self.context.env(), &insert.target, assignments),
+            };
+        }
         let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
         let (reads_remotely, mut expected) = (self.context.env().reads_remotely(), 0_usize);
         if reads_remotely {
@@ -276,7 +290,11 @@ impl<'a> Modification<'a> {
                 None => None,
                 Some(on_conflict) => {
                     let arbiters = destination.indexes(&on_conflict.arbiters);
-                    let mode = conflict_mode(&insert.target, &on_conflict.action);
+                    // DO NOTHING only waits for a writer of the row, which may yet delete it or change its key.
+                    let mode = match on_conflict.action {
+                        ConflictAction::Nothing => Mode::WriteProbe,
+                        ConflictAction::Update { .. } => self.update_mode,
+                    };
                     let mut found = writer.find_conflict(&row, &arbiters)?;
                     while let Some((key, _)) = &found
                         && locking::lock_key(self.context.env(), key, mode)?
@@ -379,8 +397,7 @@ impl<'a> Modification<'a> {
         let allowed =
             |new: &[Datum]| self.check_policies(checks, CheckedRow::Updated, &insert.target, new);
         let new = writers.update(destination, &key, (old, new), &[], &allowed)?;
-        let mode = conflict_mode(&insert.target, &on_conflict.action);
-        update_locks::note_updated(env, std::slice::from_ref(&key), mode)?;
+        update_locks::note_updated(env, std::slice::from_ref(&key), self.update_mode)?;
         if let Some((new, _)) = &new {
             self.check_view(&insert.view_checks, &insert.target, new)?;
         }
@@ -396,7 +413,7 @@ impl<'a> Modification<'a> {
         let width = update.target.relation.columns.len();
         self.check_constants(update.assignments.iter().map(|assignment| &assignment.1))?;
         let context = self.context;
-        TargetRows::of_update(update, width).for_each(context, |row, key| {
+        TargetRows::of_update(update, width, context).for_each(context, |row, key| {
             // A join can produce a target row more than once. Only the first match updates it.
             if self.context.env().written_by_statement(&key) {
                 return Ok(());
@@ -474,7 +491,13 @@ impl<'a> Modification<'a> {
         for action in &merge.actions {
             match &action.action {
                 MergeKind::Insert(values) => self.check_constants(values)?,
-                MergeKind::Update(set) => self.check_constants(set.iter().map(|one| &one.1))?,
+                MergeKind::Update(set) => {
+                    self.check_constants(set.iter().map(|one| &one.1))?;
+                    if self.update_mode == Mode::NoKeyWrite {
+                        self.update_mode =
+                            update_locks::for_row(self.context.env(), &merge.target, set);
+                    }
+                }
                 MergeKind::Delete | MergeKind::Nothing => {}
             }
         }
@@ -498,8 +521,7 @@ impl<'a> Modification<'a> {
                 if !holds(action.condition.as_ref(), &row, &scope)? {
                     continue;
                 }
-                is_outdated |=
-                    self.lock_matched(merge, &action.action, key.as_ref())? == Locked::Outdated;
+                is_outdated |= self.lock_matched(&action.action, key.as_ref())? == Locked::Outdated;
                 if is_outdated {
                     break;
                 }
@@ -524,14 +546,9 @@ impl<'a> Modification<'a> {
         Ok(())
     }
 
-    fn lock_matched(
-        &self,
-        merge: &Merge,
-        action: &MergeKind,
-        key: Option<&Bytes>,
-    ) -> SqlResult<Locked> {
+    fn lock_matched(&self, action: &MergeKind, key: Option<&Bytes>) -> SqlResult<Locked> {
         let mode = match action {
-            MergeKind::Update(assignments) => update_locks::for_row(&merge.target, assignments),
+            MergeKind::Update(_) => self.update_mode,
             MergeKind::Delete => Mode::KeyWrite,
             MergeKind::Insert(_) | MergeKind::Nothing => return Ok(Locked::Current),
         };
@@ -595,8 +612,11 @@ impl<'a> Modification<'a> {
                 let destination = writers.of_key(key)?;
                 let allowed = |new: &[Datum]| allowed(CheckedRow::Updated, new);
                 let new = writers.update(&destination, key, (old, new), &[], &allowed)?;
-                let mode = update_locks::for_row(&merge.target, assignments);
-                update_locks::note_updated(self.context.env(), std::slice::from_ref(key), mode)?;
+                update_locks::note_updated(
+                    self.context.env(),
+                    std::slice::from_ref(key),
+                    self.update_mode,
+                )?;
                 Ok(new.map(|(new, key)| (new, key, "UPDATE")))
             }
             (MergeKind::Delete, Some(key)) => {
@@ -606,18 +626,6 @@ impl<'a> Modification<'a> {
             }
             (_, None) => Err(internal("MERGE changes a row that did not match")),
         }
-    }
-}
-
-/// How ON CONFLICT locks the conflicting row. DO NOTHING only waits for a writer of the row, which may
-/// yet delete it or change its key.
-fn conflict_mode(target: &Target, action: &ConflictAction) -> Mode {
-    match action {
-        ConflictAction::Nothing => Mode::WriteProbe,
-        ConflictAction::Update { condition: None, assignments } => {
-            update_locks::for_row(target, assignments)
-        }
-        ConflictAction::Update { condition: Some(_), .. } => Mode::NoKeyUpdate,
     }
 }
 

@@ -58,7 +58,6 @@ impl EvalContext for StatementEnvironment {
     }
 
     fn clock_time(&self) -> i64 {
-        self.session.count_effect();
         self.services.now()
     }
 

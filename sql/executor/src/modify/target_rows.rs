@@ -25,8 +25,9 @@ impl<'a> TargetRows<'a> {
         TargetRows { plan, node: Node::new(plan), key_column, mode, update: None }
     }
 
-    pub fn of_update(update: &'a Update, key_column: usize) -> TargetRows<'a> {
-        let rows = TargetRows::new(&update.input, key_column, Mode::NoKeyWrite);
+    pub fn of_update(update: &'a Update, key_column: usize, context: &Context) -> TargetRows<'a> {
+        let mode = update_locks::for_row(context.env(), &update.target, &update.assignments);
+        let rows = TargetRows::new(&update.input, key_column, mode);
         TargetRows { update: Some(update), ..rows }
     }
 
@@ -49,13 +50,9 @@ impl<'a> TargetRows<'a> {
         let (mode, update, mut is_outdated) = (self.mode, self.update, false);
         let key_column = self.key_column;
         let mut change_batch = |rows: Batch, keys: Vec<Bytes>| -> SqlResult<()> {
-            let mode = match update.filter(|_| locks.is_some()) {
-                Some(one) if keys.len() == 1 => {
-                    update_locks::for_row(&one.target, &one.assignments)
-                }
-                Some(one) => update_locks::for_batch(&one.target, &one.assignments),
-                None => mode,
-            };
+            let has_key = |one: &Update| update_locks::assigns_key(&one.target, &one.assignments);
+            let may_wait = locks.is_some() && keys.len() > 1 && update.is_some_and(has_key);
+            let mode = if may_wait { Mode::NoKeyUpdate } else { mode };
             if let Some(locks) = locks {
                 is_outdated |= locks.lock_rows(&keys, mode, LockWait::Block)? == Locked::Outdated;
             }

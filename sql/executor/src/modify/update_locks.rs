@@ -17,7 +17,14 @@ use crate::inspect::mark_columns;
 use crate::locking::{self, Mode};
 
 /// The mode for a row that is updated directly after it is locked.
-pub(super) fn for_row(target: &Target, assignments: &[(usize, Expr)]) -> Mode {
+pub(super) fn for_row(
+    env: &dyn Environment,
+    target: &Target,
+    assignments: &[(usize, Expr)],
+) -> Mode {
+    if locking::for_writes(env).is_none() {
+        return Mode::NoKeyWrite;
+    }
     let has_trigger = |table: &Relation| {
         table.triggers.iter().any(|trigger| trigger.is_for(Event::Update.bit(), true, true))
     };
@@ -31,17 +38,14 @@ pub(super) fn for_row(target: &Target, assignments: &[(usize, Expr)]) -> Mode {
     if may_wait { Mode::NoKeyUpdate } else { Mode::NoKeyWrite }
 }
 
-/// The mode for rows that are locked together. The update of one may also wait for a unique value.
-pub(super) fn for_batch(target: &Target, assignments: &[(usize, Expr)]) -> Mode {
+/// Whether the update of one row may wait for a unique value, while later rows of its batch are locked.
+pub(super) fn assigns_key(target: &Target, assignments: &[(usize, Expr)]) -> bool {
     let mut is_key = vec![false; target.relation.columns.len()];
     let unique = target.indexes.iter().filter(|one| one.index.unique);
     for index in unique.chain(target.exclusions.iter().map(|one| &one.keys)) {
         index.keys.iter().chain(&index.predicate).for_each(|key| mark_columns(key, &mut is_key));
     }
-    match assignments.iter().chain(&target.generated).any(|(column, _)| is_key[*column]) {
-        true => Mode::NoKeyUpdate,
-        false => for_row(target, assignments),
-    }
+    assignments.iter().chain(&target.generated).any(|(column, _)| is_key[*column])
 }
 
 /// Makes unique checks wait for the rows `keys`, which were locked in `mode` and have been updated.

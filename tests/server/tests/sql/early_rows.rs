@@ -1,6 +1,7 @@
 //! Queries whose rows PostgreSQL computes as they are fetched, and Quorate partly before.
 
 use tests::connect::connect;
+use tests::wire::Wire;
 use tests::{Options, Server};
 
 use crate::cases::{Case, check_cases};
@@ -149,19 +150,37 @@ async fn condition_with_effects_runs_once_for_each_row() {
         set app.used = 0;
         create function in_quota() returns bool language plpgsql
           as $$begin return nextval('quota') <= 3; end$$;
+        create function has_room() returns bool language plpgsql
+          as $$begin return (select count(*) < 3 from done); end$$;
         create function in_budget() returns bool language plpgsql as $$
         declare used int := current_setting('app.used')::int + 1;
-        begin perform set_config('app.used', used::text, false); return used <= 2; end $$;
-        create function in_time() returns bool language plpgsql as $$
-        declare is_early bool := clock_timestamp() < statement_timestamp() + '2s';
-        begin perform pg_sleep_until(statement_timestamp() + '2s'); return is_early; end $$";
+        begin perform set_config('app.used', used::text, false); return used <= 2; end $$";
     let cases = [
         (setup, ""),
         ("select walk('select id from item where in_quota() for update', 'select $1')", "123"),
         ("select walk('select id from item where in_budget() for update', 'select $1')", "12"),
-        ("select walk('select id from item where in_time() for update', 'select $1')", "1"),
+        (
+            "select walk('select id from item where clock_timestamp() >= now() and has_room() for update',
+                         'insert into done values ($1)')",
+            "123",
+        ),
     ];
     check("locking", &cases).await;
+}
+
+#[test]
+fn condition_notifies_once_for_each_row() {
+    let server = Server::start(Options::default());
+    let mut session = Wire::start(&server);
+    session.run(SCHEMA);
+    session.run(
+        "set quorate.concurrency = locking; listen seen;
+         create function announce() returns bool language plpgsql
+           as $$begin perform pg_notify('seen', gen_random_uuid()::text); return true; end$$",
+    );
+    let walk = "select walk('select id from item where announce() for update', 'select $1')";
+    let messages = session.run(walk);
+    assert_eq!(messages.iter().filter(|message| message.kind == 'A').count(), 4);
 }
 
 #[tokio::test]
@@ -182,6 +201,10 @@ async fn tables_that_a_writing_cursor_reaches_cannot_be_used_before_its_first_fe
         ("select between_them('delete from part returning id', 'table whole')", REFUSED),
         ("select between_them('delete from item returning id', 'table done')", REFUSED),
         ("select between_them('delete from item returning id', 'table child')", REFUSED),
+        (
+            "select between_them('update item set v = 1 returning id', 'select count(*) from child')",
+            "0",
+        ),
         ("select between_them('delete from item returning id', 'select count(*) from part')", "0"),
     ];
     check("optimistic", &cases).await;

@@ -143,8 +143,11 @@ impl State {
 
     fn add(&mut self, key: &Bytes, mode: Mode) {
         let held = self.held.entry(key.clone()).or_default();
+        // An update of a locked row does not count against the limit again.
+        if mode != Mode::NoKeyWrite || !held.covers(Mode::NoKeyUpdate) {
+            self.usage.add(key);
+        }
         self.log.push((key.clone(), std::mem::replace(held, held.with(mode))));
-        self.usage.add(key);
     }
 
     fn forget_since(&mut self, mark: LockMark) {
@@ -210,13 +213,12 @@ impl<M, S> HeldLocks<M, S> {
     }
 
     /// Adds `mode` to the locks on `keys`, which already exclude every holder that conflicts with it.
-    /// The request is sent in the background, and the keys are not counted again.
+    /// The request is sent in the background.
     pub fn upgrade(&self, keys: &[Bytes], mode: Mode) {
         let state = &mut *self.state.lock();
         let Some(handle) = state.handle.clone() else { return };
-        let (usage, keys) = (state.usage, keys.to_vec());
+        let keys = keys.to_vec();
         keys.iter().for_each(|key| state.add(key, mode));
-        state.usage = usage;
         let (owner, sequence, wait) = (handle.owner(), handle.new_sequence(), Wait::Skip);
         let request = Acquire { owner, sequence, mode, keys, wait, since: 0, check_at: 0 };
         handle.acquire_in_background(request, state.awaited(false));
@@ -423,5 +425,18 @@ impl<M, S> HeldLocks<M, S> {
 impl<M, S> Drop for HeldLocks<M, S> {
     fn drop(&mut self) {
         self.roll_back_to(LockMark::default());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn update_of_a_locked_row_is_not_counted_again() {
+        let (mut state, key) = (State::default(), Bytes::from_static(b"row"));
+        state.add(&key, Mode::NoKeyUpdate);
+        state.add(&key, Mode::NoKeyWrite);
+        assert_eq!((state.usage.locks, state.usage.key_bytes), (1, key.len()));
     }
 }
