@@ -19,6 +19,7 @@ pub enum Mutation {
     JoinAnyEntry,
     DiscardKeptEntries,
     HideKeptEntries,
+    OverlookKeptEntries,
     CopyByIndex,
     LeaveHoles,
     PassUnstoredHole,

@@ -297,7 +297,16 @@ impl Node {
         network.reversions.connect(raft.clone());
         self.receiver.groups.lock().insert(journal, raft.clone());
         let (responses, reversions) = (network.responses.clone(), network.reversions.clone());
-        let elections = Elections::start(raft.clone(), self.log.clone(), network, &config.peers);
+        let repair = Arc::new(Repair {
+            raft: raft.clone(),
+            log: self.log.clone(),
+            journal,
+            transport: transport.clone(),
+            machine: shared.clone(),
+            peers: config.peers.clone(),
+            search: watch::Sender::default(),
+        });
+        let elections = Elections::start(raft.clone(), self.log.clone(), network, repair.clone());
         runtime::spawn(follow_membership(
             raft.clone(),
             journal,
@@ -315,15 +324,6 @@ impl Node {
             config.candidacy,
             elections.clone(),
         ));
-        let repair = Repair {
-            raft: raft.clone(),
-            log: self.log.clone(),
-            journal,
-            transport: transport.clone(),
-            machine: shared.clone(),
-            peers: config.peers.clone(),
-            search: watch::Sender::default(),
-        };
         let search = repair.search.subscribe();
         runtime::spawn(repair.run(self.closing.subscribe()));
         let notices =

@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
+use protocol::journal::Position;
 use runtime::files::{Files, SimulatedFiles};
 
-use super::{BASE, Cluster, segments};
+use super::{BASE, Cluster, Damage, damage, remove_outlines, segments};
 use crate::group::types::{Entry, Proposal, log_id, vote};
 use crate::log::EntryId;
 use crate::node_tests::{FIRST, ceiling, journal, until, within};
@@ -98,6 +99,59 @@ async fn election_waits_for_the_entry_in_doubt_of_a_silent_peer_until_it_is_decl
     cluster.assert_no_leader().await;
     cluster.node(0).declare_lost(FIRST, &[1].into()).expect("a majority survives");
     cluster.elect().await;
+    cluster.stop().await;
+}
+
+/// A running cluster in which only node 1 has the entries 21 to 25. It cannot connect them to its log, because
+/// it has lost entry 5, which the others have trimmed.
+async fn with_entries_that_are_only_kept() -> Cluster {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    for (node, _) in &cluster.running[1..] {
+        node.trim(FIRST, Position(10));
+        until("the log is trimmed", || node.log.bounds(0).0.is_some()).await;
+    }
+    let copy = copy_of(&cluster.disks[1]);
+    cluster.running.pop().expect("three nodes").0.shutdown().await;
+    // The copy does not know the term of those entries.
+    let term = cluster.node(0).local_term(FIRST);
+    cluster.stop().await;
+    cluster.start(1, 0).await;
+    cluster.start(2, 10).await;
+    cluster.node(1).set_may_campaign(FIRST, false);
+    within(journal(cluster.node(0), FIRST).lead()).await.expect("leads");
+    assert!(cluster.node(0).local_term(FIRST) > term);
+    cluster.append_five().await;
+    let in_doubt = cluster.node(0).committed_entry(FIRST);
+    cluster.stop().await;
+    cluster.disks[1] = copy;
+    remove_outlines(&cluster.disks[0], 1);
+    damage(&cluster.disks[0], Damage::Flip, 5);
+    cluster.start(1, 10).await;
+    cluster.peer_entry = Some(PeerEntry { committed: None, in_doubt });
+    cluster.start(2, 10).await;
+    cluster.start(3, 10).await;
+    cluster
+}
+
+#[tokio::test]
+async fn old_copy_fetches_the_commits_that_a_damaged_holder_only_keeps() {
+    let mut cluster = with_entries_that_are_only_kept().await;
+    let restarts =
+        || matches!(*cluster.node(1).failure().borrow(), Some(LogFailure::Restart { .. }));
+    until("node 2 has fetched the entries", restarts).await;
+    cluster.running.remove(1).0.shutdown().await;
+    cluster.start(2, 10).await;
+    until("node 3 has them", || cluster.node(1).end(FIRST) == Some(Position(25))).await;
+    cluster.stop().await;
+
+    Mutation::OverlookKeptEntries.inject();
+    let mut cluster = with_entries_that_are_only_kept().await;
+    cluster.elect().await;
+    until("the log ends before the kept entries", || {
+        cluster.node(1).end(FIRST) == Some(Position(20))
+    })
+    .await;
+    assert!(cluster.node(1).peers_ahead(FIRST).is_empty());
     cluster.stop().await;
 }
 

@@ -22,7 +22,7 @@
 //! | a peer's entry | is awaited |
 //! | --- | --- |
 //! | committed, reported at any time | for good; some node of every majority has it, unless one is an old copy |
-//! | later, reported at this node's start | as an entry in doubt |
+//! | later, reported at this node's start | as an entry in doubt; it is [fetched](Repair::settle_peer_doubt) if a damaged peer only keeps it |
 //!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
@@ -39,9 +39,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use protocol::JournalId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::network::{GroupNetwork, GroupRequest, GroupResponse};
+use super::repair::Repair;
 use super::types::{LogId, entry_id, stored_vote, vote};
 use crate::Mutation;
 use crate::log::{EntryId, Log, StoredVote};
@@ -49,6 +50,8 @@ use crate::node::RaftGroup;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a damaged peer gets to complete its own log, before this node fetches the entries that it keeps.
+const PEER_WAIT: Duration = Duration::from_secs(6);
 const ROUNDS_PER_WARNING: u64 = 100;
 
 /// Whether this node may vote for a candidate whose log ends with `last`.
@@ -90,12 +93,12 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    /// Must be called before the group's timer runs. `peers` are the nodes that can be voters.
+    /// Must be called before the group's timer runs.
     pub fn start(
         raft: RaftGroup,
         log: Log,
         network: GroupNetwork,
-        peers: &[u64],
+        repair: Arc<Repair>,
     ) -> Arc<Elections> {
         let (journal, is_willing) = (network.journal, Mutex::new(true));
         let (lost_nodes, is_waiting) = (Mutex::default(), log.awaited(journal.0).is_some().into());
@@ -103,7 +106,7 @@ impl Elections {
             Arc::new(Elections { raft, log, journal, is_willing, is_waiting, lost_nodes });
         if elections.is_waiting.load(Ordering::SeqCst) {
             elections.set_willing(true);
-            runtime::spawn(elections.clone().wait_for_entries(network, peers.to_vec()));
+            runtime::spawn(elections.clone().wait_for_entries(network, repair));
         }
         elections
     }
@@ -124,13 +127,14 @@ impl Elections {
         self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect()
     }
 
-    async fn wait_for_entries(self: Arc<Self>, network: GroupNetwork, peers: Vec<u64>) {
+    async fn wait_for_entries(self: Arc<Self>, network: GroupNetwork, repair: Arc<Repair>) {
         let (log, journal, own) = (&self.log, self.journal, *self.raft.node_id());
         // openraft publishes its configuration before it answers its first request.
         if self.raft.is_initialized().await.is_err() {
             return;
         }
         let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
+        let mut waiting_since = Instant::now();
         for round in 1_u64.. {
             let Some(missing) = log.awaited(journal.0) else { break };
             if log.refusal().is_some() {
@@ -139,7 +143,7 @@ impl Elections {
             if let Some(doubt) = missing.in_doubt.filter(|_| !Mutation::DoubtForever.is_active()) {
                 let mut voters = self.voters();
                 // The lost entries may have changed the voters.
-                voters.extend(peers.iter().filter(|_| missing.is_damage));
+                voters.extend(repair.peers.iter().filter(|_| missing.is_damage));
                 // So may those that an old copy lacks.
                 let mut ahead = log.peer_entries(journal.0);
                 ahead.retain(|_, entry| entry.in_doubt.is_some());
@@ -153,6 +157,11 @@ impl Elections {
                 let asked = voters.iter().map(|node| self.ask(&network, *node));
                 answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
+                if !voters.iter().all(|voter| answers.contains_key(voter)) {
+                    waiting_since = Instant::now();
+                } else if waiting_since.elapsed() >= PEER_WAIT {
+                    repair.settle_peer_doubt(&voters).await;
+                }
             }
             if round.is_multiple_of(ROUNDS_PER_WARNING) && log.missing(journal.0).is_some() {
                 tracing::warn!(

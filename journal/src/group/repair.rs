@@ -5,6 +5,7 @@
 //! | has a hole | a copy from this node's cache or from a peer, while Raft runs |
 //! | ends too early | the leader's appends |
 //! | ends too early, and there is no leader | copies of what is not kept; the node then restarts with the whole log |
+//! | lacks entries in doubt that a peer only keeps, and there is no leader | the same |
 //!
 //! The longer log is the one that this node had, or a part of a peer's. It is a prefix of the log of the
 //! leader that wrote its last entry, which is all that an election requires.
@@ -59,6 +60,10 @@ pub struct LogStatus {
     pub(super) last: Option<EntryId>,
     /// The last entry that the node may have acknowledged.
     pub(super) claimed: Option<EntryId>,
+    /// The last entry in doubt that a peer has reported to the node. An old copy may have acknowledged it.
+    awaited: Option<EntryId>,
+    /// The last intact entry that is not connected to the log.
+    kept: Option<EntryId>,
     is_leader: bool,
     /// The voters of the log's latest configuration: two sets if it is joint.
     voters: Vec<BTreeSet<u64>>,
@@ -72,6 +77,10 @@ impl LogStatus {
         LogStatus {
             last,
             claimed: last.max(missing),
+            awaited: log
+                .peer_doubt(journal.0)
+                .filter(|_| !Mutation::OverlookKeptEntries.is_active()),
+            kept: log.last_kept(journal.0),
             is_leader: metrics.state.is_leader(),
             voters: metrics.membership_config.membership().get_joint_config().clone(),
         }
@@ -82,7 +91,8 @@ impl LogStatus {
 fn committed_bound(all: &BTreeMap<u64, LogStatus>) -> Option<EntryId> {
     let longest = all.values().max_by_key(|status| status.last)?;
     let may_be_committed = |voters: &BTreeSet<u64>| {
-        let has_more = |node: &&u64| all.get(*node).is_none_or(|it| it.claimed > longest.last);
+        let has_more =
+            |node: &&u64| all.get(*node).is_none_or(|it| it.claimed.max(it.awaited) > longest.last);
         voters.iter().filter(has_more).count() * 2 > voters.len()
             && !Mutation::GiveUpLostEntries.is_active()
     };
@@ -122,8 +132,16 @@ struct Progress {
     last: Option<EntryId>,
 }
 
+/// The result of a search for the entries that connect a later one to the log.
+#[derive(Default)]
+struct Fetched {
+    is_complete: bool,
+    has_news: bool,
+    has_failure: bool,
+}
+
 impl Repair {
-    pub async fn run(self, mut closing: watch::Receiver<bool>) {
+    pub async fn run(self: Arc<Self>, mut closing: watch::Receiver<bool>) {
         let _guard = self.log.stop_on_panic("the repair of a journal");
         let repairs = async {
             loop {
@@ -184,7 +202,7 @@ impl Repair {
         if !self.is_short() || progress.leader_seen.elapsed() < LEADER_WAIT {
             return;
         }
-        // This comes first, because an old copy does not claim the entries that it has helped to commit.
+        // This comes first, because an old copy that no peer has told does not claim its commits.
         if self.connect_kept(&sources, progress).await && progress.has_news {
             return self.restart("has fetched the entries that its log lacked");
         }
@@ -315,6 +333,45 @@ impl Repair {
         let Some(target) = target.filter(|_| !Mutation::WaitForLeader.is_active()) else {
             return false;
         };
+        let fetched = self.fetch(target, end, sources).await;
+        progress.has_news |= fetched.has_news;
+        fetched.is_complete
+    }
+
+    /// Ends the wait for an entry that a peer has reported, and that no log of `voters` has. This node fetches
+    /// what its peers keep up to that entry and restarts, or gives up what cannot be connected.
+    pub async fn settle_peer_doubt(&self, voters: &BTreeSet<u64>) {
+        let (log, group) = (&self.log, self.journal.0);
+        let doubt = log.peer_doubt(group);
+        if doubt.is_none() || !log.may_copy() {
+            return;
+        }
+        let peers: BTreeSet<u64> = voters.iter().chain(&self.peers).copied().collect();
+        let answers = join_all(peers.iter().map(|node| self.ask(*node))).await;
+        let answers: BTreeMap<u64, LogStatus> = answers.into_iter().flatten().collect();
+        let lasts = voters.iter().map(|voter| Some(answers.get(voter)?.last));
+        let Some(lasts) = lasts.collect::<Option<Vec<_>>>() else { return };
+        let end = log.bounds(group).1;
+        let longest = lasts.into_iter().fold(end, Ord::max);
+        if longest >= doubt || answers.values().any(|status| status.is_leader) {
+            return;
+        }
+        let kept = answers.values().filter_map(|status| status.kept).max().min(doubt);
+        if let Some(target) = kept.filter(|_| kept > longest) {
+            let fetched = self.fetch(target, end, &Vec::from_iter(answers.into_keys())).await;
+            if fetched.is_complete && fetched.has_news {
+                self.restart("has fetched the entries that its log lacked");
+            }
+            if fetched.is_complete || fetched.has_failure {
+                return;
+            }
+        }
+        log.limit_peer_doubt(group, longest);
+    }
+
+    /// Keeps the entries between `end` and `target`, as far as `sources` have them.
+    async fn fetch(&self, target: EntryId, end: Option<EntryId>, sources: &[u64]) -> Fetched {
+        let (log, group, mut fetched) = (&self.log, self.journal.0, Fetched::default());
         // Each source is asked again after any other has supplied something.
         let mut in_vain = 0;
         for &node in sources.iter().cycle() {
@@ -322,11 +379,17 @@ impl Repair {
             if wanted.is_empty() || in_vain == sources.len() {
                 break;
             }
-            let is_new = self.copy(node, wanted.clone(), Some(end)).await == Some(true);
-            progress.has_news |= is_new;
+            let copied = self.copy(node, wanted.clone(), Some(end)).await;
+            let is_new = copied == Some(true);
+            fetched.has_news |= is_new;
+            fetched.has_failure |= copied.is_none();
             in_vain = if is_new { 0 } else { in_vain + 1 };
         }
-        log.bounds(group).1 == end && log.wanted_for(group, target).is_some_and(|it| it.is_empty())
+        let has_moved = log.bounds(group).1 != end;
+        fetched.has_failure |= has_moved;
+        fetched.is_complete =
+            !has_moved && log.wanted_for(group, target).is_some_and(|it| it.is_empty());
+        fetched
     }
 }
 
@@ -355,6 +418,8 @@ mod tests {
             let status = |&(last, claimed): &(u64, u64)| LogStatus {
                 last: id(last),
                 claimed: id(claimed),
+                awaited: None,
+                kept: None,
                 is_leader: false,
                 voters: voters.clone(),
             };

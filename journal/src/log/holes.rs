@@ -111,6 +111,13 @@ impl Log {
         self.shared.state.lock().groups.get(&group)?.holes.last().copied()
     }
 
+    pub(crate) fn last_kept(&self, group: u32) -> Option<EntryId> {
+        let state = self.shared.state.lock();
+        let (&index, kept) =
+            state.groups.get(&group)?.kept.iter().rfind(|it| it.1.slot.is_some())?;
+        Some(EntryId { term: kept.term, index })
+    }
+
     /// The group's first `count` holes from `index` on.
     pub(crate) fn holes(&self, group: u32, index: u64, count: usize) -> Vec<EntryId> {
         let state = self.shared.state.lock();

@@ -187,13 +187,23 @@ impl Log {
         self.limit_doubt(group, Some(bound));
     }
 
-    /// Records that no entry in doubt after `bound` needs to be waited for.
-    pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
+    /// The last entry in doubt that a peer has reported.
+    pub(crate) fn peer_doubt(&self, group: u32) -> Option<EntryId> {
+        self.peer_entries(group).into_values().filter_map(|entry| entry.in_doubt).max()
+    }
+
+    /// Like [`Log::limit_doubt`], but only for the entries that the peers have reported.
+    pub(crate) fn limit_peer_doubt(&self, group: u32, bound: Option<EntryId>) {
         self.update_peer_entries(|(of, _), entry| {
             if of == group {
                 entry.in_doubt = entry.in_doubt.min(bound);
             }
         });
+    }
+
+    /// Records that no entry in doubt after `bound` needs to be waited for.
+    pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
+        self.limit_peer_doubt(group, bound);
         let state = &mut *self.shared.state.lock();
         let Some(missing) = state.missing.remove(&group) else { return };
         let durable = state.groups.get(&group).and_then(|group| group.last_written());

@@ -25,6 +25,7 @@ use super::preflight::Expected;
 use super::recovery::{Recovered, recover};
 use super::salvage::Salvaged;
 use super::segment::segment_path;
+use super::state::StoredVote;
 use crate::Mutation;
 use crate::agreement::StoredPrefix;
 use crate::error::OpenError;
@@ -94,6 +95,13 @@ pub(super) fn recover_or_repair(
         let own = &mut recovered.groups.entry(*group).or_default().metadata.vote;
         if own.is_none_or(|own| (own.term, own.committed) < (vote.term, vote.committed)) {
             *own = Some(*vote);
+        }
+    }
+    // Fetched entries can be of a term that an old copy has never seen.
+    for found in recovered.groups.values_mut().filter(|_| damage.is_some()) {
+        let term = found.last().map_or(0, |last| last.term);
+        if found.metadata.vote.map_or(0, |vote| vote.term) < term {
+            found.metadata.vote = Some(StoredVote { term, node: config.node, committed: false });
         }
     }
     // openraft ends a restarted leader's term only if the log still lists the node as a member.
