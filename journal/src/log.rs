@@ -363,7 +363,10 @@ impl Log {
         }
         let groups = recovered.groups.into_iter().map(|(number, found)| {
             let recovery::RecoveredGroup { metadata, first, slots, holes, kept, .. } = found;
-            (number, Group { metadata, first, slots, holes, kept, blocked_at: None })
+            (
+                number,
+                Group { metadata, first, slots, holes, kept, searched: None, blocked_at: None },
+            )
         });
         let state = State {
             groups: groups.collect(),

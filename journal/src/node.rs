@@ -305,6 +305,7 @@ impl Node {
             machine: shared.clone(),
             peers: config.peers.clone(),
             search: watch::Sender::default(),
+            has_fetched: false.into(),
         });
         let elections = Elections::start(raft.clone(), self.log.clone(), network, repair.clone());
         runtime::spawn(follow_membership(

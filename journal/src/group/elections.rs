@@ -22,7 +22,7 @@
 //! | a peer's entry | is awaited |
 //! | --- | --- |
 //! | committed, reported at any time | for good; some node of every majority has it, unless one is an old copy |
-//! | later, reported at this node's start | as an entry in doubt; it is [fetched](Repair::settle_peer_doubt) if a damaged peer only keeps it |
+//! | later, reported at this node's start | as an entry in doubt; it is [fetched](Repair::fetch_from_peers) if a damaged peer only keeps it |
 //!
 //! Example: A and B commit entry 9 while C is down. B loses entries 8 and 9, and A stops. C has
 //! entry 7 and campaigns, but B refuses. When A returns, B votes for A and receives 8 and 9 again.
@@ -157,10 +157,11 @@ impl Elections {
                 let asked = voters.iter().map(|node| self.ask(&network, *node));
                 answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
-                if !voters.iter().all(|voter| answers.contains_key(voter)) {
+                let reporters = Vec::from_iter(ahead.into_keys().filter(|it| voters.contains(it)));
+                if !reporters.iter().all(|node| answers.contains_key(node)) {
                     waiting_since = Instant::now();
                 } else if waiting_since.elapsed() >= PEER_WAIT {
-                    repair.settle_peer_doubt(&voters).await;
+                    repair.fetch_from_peers(&voters, &reporters).await;
                 }
             }
             if round.is_multiple_of(ROUNDS_PER_WARNING) && log.missing(journal.0).is_some() {

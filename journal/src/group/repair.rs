@@ -24,6 +24,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -60,7 +61,7 @@ pub struct LogStatus {
     pub(super) last: Option<EntryId>,
     /// The last entry that the node may have acknowledged.
     pub(super) claimed: Option<EntryId>,
-    /// The last entry in doubt that a peer has reported to the node. An old copy may have acknowledged it.
+    /// The last entry in doubt that the node has heard of, and still hopes to fetch. An old copy may have acknowledged it.
     awaited: Option<EntryId>,
     /// The last intact entry that is not connected to the log.
     kept: Option<EntryId>,
@@ -77,9 +78,7 @@ impl LogStatus {
         LogStatus {
             last,
             claimed: last.max(missing),
-            awaited: log
-                .peer_doubt(journal.0)
-                .filter(|_| !Mutation::OverlookKeptEntries.is_active()),
+            awaited: log.sought(journal.0).filter(|_| !Mutation::OverlookKeptEntries.is_active()),
             kept: log.last_kept(journal.0),
             is_leader: metrics.state.is_leader(),
             voters: metrics.membership_config.membership().get_joint_config().clone(),
@@ -119,6 +118,8 @@ pub(crate) struct Repair {
     /// The nodes that can be voters, which a short log may not list.
     pub peers: Vec<u64>,
     pub search: watch::Sender<Search>,
+    /// Whether the kept entries have grown since the start.
+    pub has_fetched: AtomicBool,
 }
 
 /// What the rounds of one repair remember.
@@ -136,7 +137,6 @@ struct Progress {
 #[derive(Default)]
 struct Fetched {
     is_complete: bool,
-    has_news: bool,
     has_failure: bool,
 }
 
@@ -333,55 +333,63 @@ impl Repair {
         let Some(target) = target.filter(|_| !Mutation::WaitForLeader.is_active()) else {
             return false;
         };
-        let fetched = self.fetch(target, end, sources).await;
-        progress.has_news |= fetched.has_news;
+        let fetched = self.fetch(target, (end, 0), sources).await;
+        progress.has_news |= self.has_fetched.load(Ordering::Relaxed);
         fetched.is_complete
     }
 
-    /// Ends the wait for an entry that a peer has reported, and that no log of `voters` has. This node fetches
-    /// what its peers keep up to that entry and restarts, or gives up what cannot be connected.
-    pub async fn settle_peer_doubt(&self, voters: &BTreeSet<u64>) {
+    /// Searches for an entry that `reporters` have named, and that no log of `voters` has. If the peers' entries
+    /// extend this node's log, it restarts with them. Otherwise it lets the reporters give them up.
+    pub async fn fetch_from_peers(&self, voters: &BTreeSet<u64>, reporters: &[u64]) {
         let (log, group) = (&self.log, self.journal.0);
-        let doubt = log.peer_doubt(group);
-        if doubt.is_none() || !log.may_copy() {
-            return;
-        }
+        let Some(doubt) = log.sought(group).filter(|_| log.may_copy()) else { return };
         let peers: BTreeSet<u64> = voters.iter().chain(&self.peers).copied().collect();
         let answers = join_all(peers.iter().map(|node| self.ask(*node))).await;
         let answers: BTreeMap<u64, LogStatus> = answers.into_iter().flatten().collect();
-        let lasts = voters.iter().map(|voter| Some(answers.get(voter)?.last));
-        let Some(lasts) = lasts.collect::<Option<Vec<_>>>() else { return };
         let end = log.bounds(group).1;
-        let longest = lasts.into_iter().fold(end, Ord::max);
-        if longest >= doubt || answers.values().any(|status| status.is_leader) {
+        let lasts = voters.iter().filter_map(|voter| Some(answers.get(voter)?.last));
+        let longest = lasts.fold(end, Ord::max);
+        if longest >= Some(doubt)
+            || answers.values().any(|status| status.is_leader)
+            || !reporters.iter().all(|node| answers.contains_key(node))
+        {
             return;
         }
-        let kept = answers.values().filter_map(|status| status.kept).max().min(doubt);
-        if let Some(target) = kept.filter(|_| kept > longest) {
-            let fetched = self.fetch(target, end, &Vec::from_iter(answers.into_keys())).await;
-            if fetched.is_complete && fetched.has_news {
-                self.restart("has fetched the entries that its log lacked");
+        let newest = answers.values().filter_map(|status| status.kept.max(status.last)).max();
+        if let Some(target) = newest.min(Some(doubt)).filter(|target| Some(*target) > longest) {
+            // At the next start, a copy would replace this node's own entry, even if the rest is never found.
+            let first = end.map_or(0, |end| end.index + 1);
+            let fetched =
+                self.fetch(target, (end, first), &Vec::from_iter(answers.into_keys())).await;
+            if fetched.is_complete && self.has_fetched.load(Ordering::Relaxed) {
+                return self.restart("has fetched the entries that its log lacked");
             }
-            if fetched.is_complete || fetched.has_failure {
+            if fetched.has_failure {
                 return;
             }
         }
-        log.limit_peer_doubt(group, longest);
+        log.note_searched(group, doubt);
     }
 
-    /// Keeps the entries between `end` and `target`, as far as `sources` have them.
-    async fn fetch(&self, target: EntryId, end: Option<EntryId>, sources: &[u64]) -> Fetched {
+    /// Keeps the entries between `end` and `target`, as far as `sources` have them, from index `first` on.
+    async fn fetch(
+        &self,
+        target: EntryId,
+        (end, first): (Option<EntryId>, u64),
+        sources: &[u64],
+    ) -> Fetched {
         let (log, group, mut fetched) = (&self.log, self.journal.0, Fetched::default());
         // Each source is asked again after any other has supplied something.
         let mut in_vain = 0;
         for &node in sources.iter().cycle() {
-            let wanted = log.wanted_for(group, target).unwrap_or_default();
+            let mut wanted = log.wanted_for(group, target).unwrap_or_default();
+            wanted.retain(|id| id.index >= first);
             if wanted.is_empty() || in_vain == sources.len() {
                 break;
             }
-            let copied = self.copy(node, wanted.clone(), Some(end)).await;
+            let copied = self.copy(node, wanted, Some(end)).await;
             let is_new = copied == Some(true);
-            fetched.has_news |= is_new;
+            self.has_fetched.fetch_or(is_new, Ordering::Relaxed);
             fetched.has_failure |= copied.is_none();
             in_vain = if is_new { 0 } else { in_vain + 1 };
         }

@@ -113,9 +113,8 @@ impl Log {
 
     pub(crate) fn last_kept(&self, group: u32) -> Option<EntryId> {
         let state = self.shared.state.lock();
-        let (&index, kept) =
-            state.groups.get(&group)?.kept.iter().rfind(|it| it.1.slot.is_some())?;
-        Some(EntryId { term: kept.term, index })
+        let intact = state.groups.get(&group)?.kept.iter().filter(|it| it.1.slot.is_some());
+        intact.map(|(&index, kept)| EntryId { term: kept.term, index }).max()
     }
 
     /// The group's first `count` holes from `index` on.

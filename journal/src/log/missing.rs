@@ -165,6 +165,18 @@ impl Log {
         all.filter_map(|((of, peer), entry)| (of == group).then_some((peer, entry))).collect()
     }
 
+    /// The last entry in doubt that a peer has reported, unless this node has searched for it in vain.
+    pub(crate) fn sought(&self, group: u32) -> Option<EntryId> {
+        let doubt = self.peer_entries(group).into_values().filter_map(|entry| entry.in_doubt).max();
+        doubt.filter(|_| {
+            self.shared.state.lock().groups.get(&group).is_none_or(|it| doubt > it.searched)
+        })
+    }
+
+    pub(crate) fn note_searched(&self, group: u32, doubt: EntryId) {
+        self.shared.state.lock().groups.entry(group).or_default().searched = Some(doubt);
+    }
+
     /// The entries that a candidate needs for this node's vote: the [missing](Log::missing) ones, and
     /// those of the peers.
     pub(crate) fn awaited(&self, group: u32) -> Option<Missing> {
@@ -187,23 +199,13 @@ impl Log {
         self.limit_doubt(group, Some(bound));
     }
 
-    /// The last entry in doubt that a peer has reported.
-    pub(crate) fn peer_doubt(&self, group: u32) -> Option<EntryId> {
-        self.peer_entries(group).into_values().filter_map(|entry| entry.in_doubt).max()
-    }
-
-    /// Like [`Log::limit_doubt`], but only for the entries that the peers have reported.
-    pub(crate) fn limit_peer_doubt(&self, group: u32, bound: Option<EntryId>) {
+    /// Records that no entry in doubt after `bound` needs to be waited for.
+    pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
         self.update_peer_entries(|(of, _), entry| {
             if of == group {
                 entry.in_doubt = entry.in_doubt.min(bound);
             }
         });
-    }
-
-    /// Records that no entry in doubt after `bound` needs to be waited for.
-    pub(crate) fn limit_doubt(&self, group: u32, bound: Option<EntryId>) {
-        self.limit_peer_doubt(group, bound);
         let state = &mut *self.shared.state.lock();
         let Some(missing) = state.missing.remove(&group) else { return };
         let durable = state.groups.get(&group).and_then(|group| group.last_written());
