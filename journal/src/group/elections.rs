@@ -39,7 +39,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 use protocol::JournalId;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::network::{GroupNetwork, GroupRequest, GroupResponse};
 use super::repair::Repair;
@@ -50,8 +50,6 @@ use crate::node::RaftGroup;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a damaged peer gets to complete its own log, before this node fetches the entries that it keeps.
-const PEER_WAIT: Duration = Duration::from_secs(6);
 const ROUNDS_PER_WARNING: u64 = 100;
 
 /// Whether this node may vote for a candidate whose log ends with `last`.
@@ -134,7 +132,7 @@ impl Elections {
             return;
         }
         let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
-        let mut waiting_since = Instant::now();
+        let mut waiting_since = None;
         for round in 1_u64.. {
             let Some(missing) = log.awaited(journal.0) else { break };
             if log.refusal().is_some() {
@@ -158,10 +156,8 @@ impl Elections {
                 answers.extend(join_all(asked).await.into_iter().flatten());
                 log.limit_doubt(journal.0, limit(doubt, &voters, &answers));
                 let reporters = Vec::from_iter(ahead.into_keys().filter(|it| voters.contains(it)));
-                if !reporters.iter().all(|node| answers.contains_key(node)) {
-                    waiting_since = Instant::now();
-                } else if waiting_since.elapsed() >= PEER_WAIT {
-                    repair.fetch_from_peers(&voters, &reporters).await;
+                if reporters.iter().all(|node| answers.contains_key(node)) {
+                    repair.fetch_from_peers(&voters, &reporters, &mut waiting_since).await;
                 }
             }
             if round.is_multiple_of(ROUNDS_PER_WARNING) && log.missing(journal.0).is_some() {

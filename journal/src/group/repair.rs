@@ -51,6 +51,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a short log waits for a leader, which repairs it without a restart.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
+/// How long a damaged peer gets to complete its own log, before this node fetches the entries that it keeps.
+const PEER_WAIT: Duration = Duration::from_secs(6);
 /// How long a hole may block anything while a member that may have it is absent.
 const BLOCKED_MAX: Duration = Duration::from_secs(30);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -340,7 +342,15 @@ impl Repair {
 
     /// Searches for an entry that `reporters` have named, and that no log of `voters` has. If the peers' entries
     /// extend this node's log, it restarts with them. Otherwise it lets the reporters give them up.
-    pub async fn fetch_from_peers(&self, voters: &BTreeSet<u64>, reporters: &[u64]) {
+    pub async fn fetch_from_peers(
+        &self,
+        voters: &BTreeSet<u64>,
+        reporters: &[u64],
+        waiting_since: &mut Option<Instant>,
+    ) {
+        if waiting_since.get_or_insert_with(Instant::now).elapsed() < PEER_WAIT {
+            return;
+        }
         let (log, group) = (&self.log, self.journal.0);
         let Some(doubt) = log.sought(group).filter(|_| log.may_copy()) else { return };
         let peers: BTreeSet<u64> = voters.iter().chain(&self.peers).copied().collect();

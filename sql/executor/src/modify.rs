@@ -251,14 +251,7 @@ impl<'a> Modification<'a> {
         }
         let own = self.group_count() - first;
         self.check_inserted_constants(insert)?;
-        if let Some(ConflictAction::Update { assignments, condition }) =
-            insert.on_conflict.as_ref().map(|one| &one.action)
-        {
-            self.update_mode = match condition {
-                Some(_) => Mode::NoKeyUpdate,
-                None => update_locks::for_row(self.context.env(), &insert.target, assignments),
-            };
-        }
+        self.update_mode = update_locks::for_upsert(self.context.env(), insert);
         let (mut input, mut begins_batch) = (Input::new(&insert.input), true);
         let (reads_remotely, mut expected) = (self.context.env().reads_remotely(), 0_usize);
         if reads_remotely {

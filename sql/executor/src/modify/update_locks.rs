@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use catalog::Relation;
 use planner::expression::Expr;
-use planner::plan::Target;
+use planner::plan::{ConflictAction, Insert, Target};
 use planner::walk::has_effects;
 use types::SqlResult;
 
@@ -36,6 +36,17 @@ pub(super) fn for_row(
         || has_trigger(&target.relation)
         || assignments.iter().any(|(_, value)| has_effects(value));
     if may_wait { Mode::NoKeyUpdate } else { Mode::NoKeyWrite }
+}
+
+/// The mode for the conflicting row of ON CONFLICT DO UPDATE. A condition may leave it unchanged.
+pub(super) fn for_upsert(env: &dyn Environment, insert: &Insert) -> Mode {
+    match insert.on_conflict.as_ref().map(|one| &one.action) {
+        Some(ConflictAction::Update { assignments, condition: None }) => {
+            for_row(env, &insert.target, assignments)
+        }
+        Some(ConflictAction::Update { condition: Some(_), .. } | ConflictAction::Nothing)
+        | None => Mode::NoKeyUpdate,
+    }
 }
 
 /// Whether the update of one row may wait for a unique value, while later rows of its batch are locked.
