@@ -38,6 +38,26 @@ impl Cluster {
         self.wait_for(25).await;
     }
 
+    /// Gives node 2 entries in the leader's name. Returns the end of the leader's log.
+    async fn append_only_to_follower(&self, count: u64) -> EntryId {
+        let (leader, follower) = (self.node(0), self.node(1));
+        let last = leader.log.bounds(0).1.expect("it has entries");
+        let entry = |number: u64| Entry {
+            log_id: log_id(EntryId { index: last.index + number, ..last }),
+            payload: openraft::EntryPayload::Normal(
+                Proposal::new(ceiling(number)).expect("encoded"),
+            ),
+        };
+        let request = AppendEntriesRequest {
+            vote: vote(leader.log.vote(0).expect("it leads")),
+            prev_log_id: Some(log_id(last)),
+            entries: (1..=count).map(entry).collect(),
+            leader_commit: None,
+        };
+        follower.receiver().receive(FIRST, GroupRequest::Append(request)).await.expect("appended");
+        last
+    }
+
     async fn elect(&self) {
         let leads = self.running.iter().map(|(node, _)| journal(node, FIRST).lead());
         assert!(within(futures::future::select_ok(leads)).await.is_ok());
@@ -103,18 +123,22 @@ async fn election_waits_for_the_entry_in_doubt_of_a_silent_peer_until_it_is_decl
 }
 
 /// A running cluster in which only node 1 has the entries 21 to 25. It cannot connect them to its log, because
-/// it has lost entry 5, which the others have trimmed.
-async fn with_entries_that_are_only_kept() -> Cluster {
+/// it has lost entry 5, which the others have trimmed, and the entries `lost`. The log of the old copy ends
+/// with `uncommitted` entries that those have replaced.
+async fn with_entries_that_are_only_kept(uncommitted: u64, lost: &[u64]) -> Cluster {
     let mut cluster = Cluster::with_twenty_entries().await;
     for (node, _) in &cluster.running[1..] {
         node.trim(FIRST, Position(10));
         until("the log is trimmed", || node.log.bounds(0).0.is_some()).await;
     }
-    let copy = copy_of(&cluster.disks[1]);
+    let truncated = copy_of(&cluster.disks[1]);
     cluster.running.pop().expect("three nodes").0.shutdown().await;
     // The copy does not know the term of those entries.
     let term = cluster.node(0).local_term(FIRST);
+    cluster.transport.disconnect(2);
+    cluster.append_only_to_follower(uncommitted).await;
     cluster.stop().await;
+    let copy = std::mem::replace(&mut cluster.disks[1], truncated);
     cluster.start(1, 0).await;
     cluster.start(2, 10).await;
     cluster.node(1).set_may_campaign(FIRST, false);
@@ -125,7 +149,7 @@ async fn with_entries_that_are_only_kept() -> Cluster {
     cluster.stop().await;
     cluster.disks[1] = copy;
     remove_outlines(&cluster.disks[0], 1);
-    damage(&cluster.disks[0], Damage::Flip, 5);
+    lost.iter().chain(&[5]).for_each(|number| damage(&cluster.disks[0], Damage::Flip, *number));
     cluster.start(1, 10).await;
     cluster.peer_entry = Some(PeerEntry { committed: None, in_doubt });
     cluster.start(2, 10).await;
@@ -135,17 +159,22 @@ async fn with_entries_that_are_only_kept() -> Cluster {
 
 #[tokio::test]
 async fn old_copy_fetches_the_commits_that_a_damaged_holder_only_keeps() {
-    let mut cluster = with_entries_that_are_only_kept().await;
-    let restarts =
-        || matches!(*cluster.node(1).failure().borrow(), Some(LogFailure::Restart { .. }));
-    until("node 2 has fetched the entries", restarts).await;
-    cluster.running.remove(1).0.shutdown().await;
-    cluster.start(2, 10).await;
-    until("node 3 has them", || cluster.node(1).end(FIRST) == Some(Position(25))).await;
-    cluster.stop().await;
+    for (uncommitted, lost, last) in
+        [(0, &[][..], 25), (3, &[], 25), (9, &[], 25), (0, &[24], 23), (3, &[23, 25], 22)]
+    {
+        let mut cluster = with_entries_that_are_only_kept(uncommitted, lost).await;
+        let restarts =
+            || matches!(*cluster.node(1).failure().borrow(), Some(LogFailure::Restart { .. }));
+        until("node 2 has fetched the entries", restarts).await;
+        cluster.running.remove(1).0.shutdown().await;
+        cluster.start(2, 10).await;
+        let applied = || cluster.running[1].1.of(FIRST).last() == Some(&(last, BASE + last));
+        until("node 3 has them", applied).await;
+        cluster.stop().await;
+    }
 
     Mutation::OverlookKeptEntries.inject();
-    let mut cluster = with_entries_that_are_only_kept().await;
+    let mut cluster = with_entries_that_are_only_kept(0, &[]).await;
     cluster.elect().await;
     until("the log ends before the kept entries", || {
         cluster.node(1).end(FIRST) == Some(Position(20))
@@ -172,27 +201,14 @@ async fn leader_sends_no_entry_to_a_follower_that_is_an_old_copy() {
     cluster.stop().await;
 }
 
-/// Node 2 gets entries in the leader's name, as if the leader had sent them and then forgotten them.
+/// Node 2 has entries that the leader has sent and then forgotten.
 #[tokio::test]
 async fn leader_that_is_put_back_with_its_memory_acknowledges_nothing() {
     for (forgotten, is_mutant) in [(3, false), (1, false), (1, true)] {
         let mut cluster = Cluster::with_twenty_entries().await;
         is_mutant.then(|| Mutation::LeadAsOldCopy.inject());
         let (leader, follower) = (cluster.node(0), cluster.node(1));
-        let last = leader.log.bounds(0).1.expect("it has entries");
-        let entry = |number: u64| Entry {
-            log_id: log_id(EntryId { index: last.index + number, ..last }),
-            payload: openraft::EntryPayload::Normal(
-                Proposal::new(ceiling(number)).expect("encoded"),
-            ),
-        };
-        let request = AppendEntriesRequest {
-            vote: vote(leader.log.vote(0).expect("it leads")),
-            prev_log_id: Some(log_id(last)),
-            entries: (1..=forgotten).map(entry).collect(),
-            leader_commit: None,
-        };
-        follower.receiver().receive(FIRST, GroupRequest::Append(request)).await.expect("appended");
+        let last = cluster.append_only_to_follower(forgotten).await;
         [2, 3].into_iter().for_each(|node| cluster.transport.disconnect(node));
         let appended = tokio::spawn(journal(leader, FIRST).append(ceiling(BASE + 21)));
         until("the entry is written", || leader.log.bounds(0).1 > Some(last)).await;

@@ -65,8 +65,8 @@ pub struct LogStatus {
     pub(super) claimed: Option<EntryId>,
     /// The last entry in doubt that the node has heard of, and still hopes to fetch. An old copy may have acknowledged it.
     awaited: Option<EntryId>,
-    /// The last intact entry that is not connected to the log.
-    kept: Option<EntryId>,
+    /// The ends of the runs of intact entries that are not connected to the log.
+    kept: Vec<EntryId>,
     is_leader: bool,
     /// The voters of the log's latest configuration: two sets if it is joint.
     voters: Vec<BTreeSet<u64>>,
@@ -81,7 +81,7 @@ impl LogStatus {
             last,
             claimed: last.max(missing),
             awaited: log.sought(journal.0).filter(|_| !Mutation::OverlookKeptEntries.is_active()),
-            kept: log.last_kept(journal.0),
+            kept: log.kept_ends(journal.0),
             is_leader: metrics.state.is_leader(),
             voters: metrics.membership_config.membership().get_joint_config().clone(),
         }
@@ -226,14 +226,8 @@ impl Repair {
         Some((node, status))
     }
 
-    /// Stores what `node` has of the entries `ids`, and returns whether any of it is new. `None` if that
-    /// fails. See [`Log::add_copies`] for `end`.
-    async fn copy(
-        &self,
-        node: u64,
-        ids: Vec<EntryId>,
-        end: Option<Option<EntryId>>,
-    ) -> Option<bool> {
+    /// What `node` has of the entries `ids`. `None` if it does not answer.
+    async fn request(&self, node: u64, ids: Vec<EntryId>) -> Option<Vec<EntryCopy>> {
         let asked: BTreeSet<EntryId> = ids.iter().copied().collect();
         let mut copies = if node == *self.raft.node_id() {
             self.log.copies(self.journal.0, &ids)
@@ -255,6 +249,18 @@ impl Repair {
             copies
         };
         copies.retain(|copy| asked.contains(&copy.id) && is_valid(copy));
+        Some(copies)
+    }
+
+    /// Stores what `node` has of the entries `ids`, and returns whether any of it is new. `None` if that
+    /// fails. See [`Log::add_copies`] for `end`.
+    async fn copy(
+        &self,
+        node: u64,
+        ids: Vec<EntryId>,
+        end: Option<Option<EntryId>>,
+    ) -> Option<bool> {
+        let copies = self.request(node, ids).await?;
         let sizes = copies.iter().filter_map(|copy| Some(copy.payload.as_ref()?.len()));
         let sizes: Vec<usize> = sizes.collect();
         let _reserved = match sizes.is_empty() {
@@ -335,7 +341,7 @@ impl Repair {
         let Some(target) = target.filter(|_| !Mutation::WaitForLeader.is_active()) else {
             return false;
         };
-        let fetched = self.fetch(target, (end, 0), sources).await;
+        let fetched = self.fetch(target, end, sources).await;
         progress.has_news |= self.has_fetched.load(Ordering::Relaxed);
         fetched.is_complete
     }
@@ -365,35 +371,65 @@ impl Repair {
         {
             return;
         }
-        let newest = answers.values().filter_map(|status| status.kept.max(status.last)).max();
-        if let Some(target) = newest.min(Some(doubt)).filter(|target| Some(*target) > longest) {
-            // At the next start, a copy would replace this node's own entry, even if the rest is never found.
-            let first = end.map_or(0, |end| end.index + 1);
-            let fetched =
-                self.fetch(target, (end, first), &Vec::from_iter(answers.into_keys())).await;
-            if fetched.is_complete && self.has_fetched.load(Ordering::Relaxed) {
-                return self.restart("has fetched the entries that its log lacked");
-            }
-            if fetched.has_failure {
-                return;
+        let ends = answers.values().flat_map(|status| status.kept.iter().chain(&status.last));
+        let ends = ends.map(|id| doubt.min(*id)).filter(|id| Some(*id) > longest);
+        let sources = Vec::from_iter(answers.keys().copied());
+        for target in BTreeSet::from_iter(ends).into_iter().rev() {
+            // At the next start, a copy replaces this node's own entry. So none is written in vain.
+            let Some(is_whole) = self.is_chain_whole(target, &sources).await else { return };
+            if is_whole {
+                let fetched = self.fetch(target, end, &sources).await;
+                if fetched.is_complete && self.has_fetched.load(Ordering::Relaxed) {
+                    return self.restart("has fetched the entries that its log lacked");
+                }
+                if fetched.has_failure {
+                    return;
+                }
             }
         }
         log.note_searched(group, doubt);
     }
 
-    /// Keeps the entries between `end` and `target`, as far as `sources` have them, from index `first` on.
-    async fn fetch(
-        &self,
-        target: EntryId,
-        (end, first): (Option<EntryId>, u64),
-        sources: &[u64],
-    ) -> Fetched {
+    /// Whether this node and `sources` together have all entries from this node's log up to `target`.
+    /// Stores nothing. `None` if a source does not answer.
+    async fn is_chain_whole(&self, target: EntryId, sources: &[u64]) -> Option<bool> {
+        // Whether anyone has the contents of an entry, and the term of its predecessor.
+        let (mut found, mut id) = (BTreeMap::<EntryId, (bool, Option<u64>)>::new(), target);
+        let is_linked = |found: &BTreeMap<_, (bool, Option<u64>)>, id: EntryId| {
+            let follows = found.contains_key(&EntryId { index: id.index.wrapping_sub(1), ..id });
+            found
+                .get(&id)
+                .is_some_and(|(is_intact, term)| *is_intact && (follows || term.is_some()))
+        };
+        loop {
+            match self.log.can_continue(self.journal.0, id) {
+                Some(false) => {}
+                end => return Some(end.is_some()),
+            }
+            for &node in [self.raft.node_id()].into_iter().chain(sources) {
+                if is_linked(&found, id) {
+                    break;
+                }
+                let ids = (0..=id.index).rev().map(|index| EntryId { index, ..id });
+                for copy in self.request(node, ids.take(COPIES_MAX).collect()).await? {
+                    let (is_intact, term) = found.entry(copy.id).or_default();
+                    (*is_intact, *term) =
+                        (*is_intact || copy.payload.is_some(), term.or(copy.previous_term));
+                }
+            }
+            let Some((true, term)) = found.remove(&id) else { return Some(false) };
+            let Some(index) = id.index.checked_sub(1) else { return Some(true) };
+            id = EntryId { term: term.unwrap_or(id.term), index };
+        }
+    }
+
+    /// Keeps the entries between `end` and `target`, as far as `sources` have them.
+    async fn fetch(&self, target: EntryId, end: Option<EntryId>, sources: &[u64]) -> Fetched {
         let (log, group, mut fetched) = (&self.log, self.journal.0, Fetched::default());
         // Each source is asked again after any other has supplied something.
         let mut in_vain = 0;
         for &node in sources.iter().cycle() {
-            let mut wanted = log.wanted_for(group, target).unwrap_or_default();
-            wanted.retain(|id| id.index >= first);
+            let wanted = log.wanted_for(group, target).unwrap_or_default();
             if wanted.is_empty() || in_vain == sources.len() {
                 break;
             }
@@ -437,7 +473,7 @@ mod tests {
                 last: id(last),
                 claimed: id(claimed),
                 awaited: None,
-                kept: None,
+                kept: Vec::new(),
                 is_leader: false,
                 voters: voters.clone(),
             };

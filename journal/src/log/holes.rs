@@ -111,10 +111,25 @@ impl Log {
         self.shared.state.lock().groups.get(&group)?.holes.last().copied()
     }
 
-    pub(crate) fn last_kept(&self, group: u32) -> Option<EntryId> {
+    /// The intact kept entries that no intact entry of the same term follows.
+    pub(crate) fn kept_ends(&self, group: u32) -> Vec<EntryId> {
         let state = self.shared.state.lock();
-        let intact = state.groups.get(&group)?.kept.iter().filter(|it| it.1.slot.is_some());
-        intact.map(|(&index, kept)| EntryId { term: kept.term, index }).max()
+        let Some(group) = state.groups.get(&group) else { return Vec::new() };
+        let is_intact = |id| group.kept(id).is_some_and(|kept| kept.slot.is_some());
+        let all = group.kept.iter().map(|(&index, kept)| EntryId { term: kept.term, index });
+        let is_end =
+            |id: &EntryId| is_intact(*id) && !is_intact(EntryId { index: id.index + 1, ..*id });
+        all.filter(is_end).take(COPIES_MAX).collect()
+    }
+
+    /// Whether a later entry can be joined to the log at `id`. `None` if neither `id` nor an earlier
+    /// entry allows that, because the log is committed up to its index.
+    pub(crate) fn can_continue(&self, group: u32, id: EntryId) -> Option<bool> {
+        let state = self.shared.state.lock();
+        let group = state.groups.get(&group)?;
+        let settled = group.metadata.committed.max(group.metadata.purged);
+        let is_in_log = group.has(id) || Some(id) == settled;
+        (is_in_log || settled.is_none_or(|settled| id.index > settled.index)).then_some(is_in_log)
     }
 
     /// The group's first `count` holes from `index` on.
