@@ -106,6 +106,24 @@ impl Peers {
         record.others().filter_map(needed_by).reduce(archive::stream::earliest)
     }
 
+    /// The timestamp up to which all standbys that follow this primary have stored its commits. It is
+    /// zero while one of them has not reported a checkpoint, because it may already be able to take over.
+    pub fn replicated_up_to(&self, record: &Record) -> Option<Timestamp> {
+        let stored = |cluster| {
+            let Some(summary) = self.get(cluster) else { return Some(Timestamp::ZERO) };
+            match &summary.announcement.checkpoint {
+                Some(at) => {
+                    (at.timeline == record.state.timeline()).then_some(at.position.watermark)
+                }
+                None => {
+                    matches!(summary.announcement.role, ClusterRole::Standby | ClusterRole::Seeding)
+                        .then_some(Timestamp::ZERO)
+                }
+            }
+        };
+        record.others().filter_map(stored).min()
+    }
+
     /// Whether this primary has standbys, and all of them lag by more than the configured recovery
     /// point objective (RPO).
     pub fn exceeds_rpo_limit(&self, record: &Record, now: Timestamp) -> bool {
@@ -177,10 +195,23 @@ impl Peers {
 
 #[cfg(test)]
 mod tests {
+    use archive::stream::StreamPosition;
+
     use super::*;
     use crate::directory::Directory;
     use crate::state::State;
     use crate::timeline::Checkpoint;
+
+    fn summary(announcement: Announcement) -> Summary {
+        Summary {
+            announcement,
+            nodes: Vec::new(),
+            complete: None,
+            lag_seconds: None,
+            active_version: ClusterVersion::LATEST,
+            supported_version: ClusterVersion::LATEST,
+        }
+    }
 
     /// The primary A switches over to B, and B then hands the primary role to C. A has not learned
     /// of either change yet, and must still keep its journal entries.
@@ -199,18 +230,29 @@ mod tests {
         let state = primary.receive(&request, None).expect("it stops writes");
         let later = TimelineId { epoch: 3, is_forced: false, primary: Uuid::from_u128(3) };
         let checkpoint = Some(Checkpoint::of_snapshot(later, Default::default()));
-        let summary = Summary {
-            announcement: Announcement { timeline: later, checkpoint, ..request },
-            nodes: Vec::new(),
-            complete: None,
-            lag_seconds: None,
-            active_version: ClusterVersion::LATEST,
-            supported_version: ClusterVersion::LATEST,
-        };
+        let summary = summary(Announcement { timeline: later, checkpoint, ..request });
         let directory = Directory::new(own).observe(&summary, timeline);
         let directory = directory.expect("there is room").expect("the target is new");
         let mut peers = Peers::default();
         peers.note(summary, Duration::ZERO);
         assert_eq!(peers.needed(&Record { state, directory }), Some(Positions::new()));
+    }
+
+    #[test]
+    fn standby_has_stored_nothing_until_it_reports_a_checkpoint() {
+        let (own, standby) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let state = State::first_primary(own, Default::default());
+        let timeline = state.timeline();
+        let mut summary = summary(State::new_standby(standby).announce(timeline));
+        let directory = Directory::new(own).observe(&summary, timeline);
+        let directory = directory.expect("there is room").expect("the standby is new");
+        let (record, mut peers) = (Record { state, directory }, Peers::default());
+        assert_eq!(peers.replicated_up_to(&record), Some(Timestamp::ZERO));
+        peers.note(summary.clone(), Duration::ZERO);
+        assert_eq!(peers.replicated_up_to(&record), Some(Timestamp::ZERO));
+        let position = StreamPosition { watermark: Timestamp(7), ..Default::default() };
+        summary.announcement.checkpoint = Some(Checkpoint::of_snapshot(timeline, position));
+        peers.note(summary, Duration::ZERO);
+        assert_eq!(peers.replicated_up_to(&record), Some(Timestamp(7)));
     }
 }

@@ -36,13 +36,8 @@ impl Replication {
 
     /// The timestamp up to which all standbys that follow this primary have stored its commits.
     pub fn replicated_up_to(&self) -> Option<Timestamp> {
-        let (record, memory) =
-            (self.record().filter(|_| self.carries_slots())?, self.memory.lock());
-        let stored = record.others().filter_map(|cluster| {
-            let at = memory.peers.get(cluster)?.announcement.checkpoint.as_ref()?;
-            (at.timeline == record.state.timeline()).then_some(at.position.watermark)
-        });
-        stored.min()
+        let record = self.record().filter(|_| self.carries_slots())?;
+        self.memory.lock().peers.replicated_up_to(&record)
     }
 
     /// The slots to send with the commits up to `end`. They are read no earlier, so a standby knows
