@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use memchr::memmem;
 use tests::bank::connect_soon;
@@ -15,6 +15,7 @@ use tests::connect::{failure, rows};
 use tests::server::{http_get, metric};
 use tests::wait::poll;
 use tests::{Options, Server, forming, wal};
+use tokio_postgres::error::SqlState;
 use xxhash_rust::xxh3::xxh3_128;
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -339,7 +340,13 @@ async fn range_without_a_donor_takes_writes_and_keeps_them_when_a_lagging_donor_
             .iter()
             .for_each(|it| wait_for(it, "ready", |it| it["state"] == "ready"));
         let client = connect_soon(&fixture.servers[round]).await;
-        rows(&client, "insert into log select -i, '' from generate_series(1, 50) i").await;
+        // A snapshot from before a change of leaders is validated against the damaged rows.
+        let (insert, began) =
+            ("insert into log select -i, '' from generate_series(1, 50) i", Instant::now());
+        while let Err(error) = client.batch_execute(insert).await {
+            assert_eq!(error.code(), Some(&SqlState::CANNOT_CONNECT_NOW), "{error:?}");
+            assert!(began.elapsed() < LIMIT, "{error:?}");
+        }
         for server in &mut fixture.servers[..2] {
             poll(LIMIT, || server.log().contains("no intact copy").then_some(()))
                 .expect("set aside");
