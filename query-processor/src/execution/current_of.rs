@@ -192,12 +192,7 @@ pub fn current_row(
             .map_err(errors::from_read)?;
     if is_deleted {
         transaction.note_unlisted_read();
-        let rekeyed = key_changes::tables(&environment.services.storage, interval)
-            .map_err(errors::from_read)?;
-        let catalog = &environment.catalog;
-        let tables = catalog.with_descendants(of).into_iter();
-        if tables.filter_map(|oid| catalog.relation(oid)).any(|one| rekeyed.contains(&one.table_id))
-        {
+        if key_changes::is_rekeyed(environment, of, interval)? {
             return Err(executor::locking::outdated()
                 .detail(format!("The row of cursor \"{cursor}\" may have a new primary key."))
                 .hint("Declare the cursor FOR UPDATE."));

@@ -146,8 +146,6 @@ pub struct SessionCell {
     login: Oid,
     server: Option<ServerInfo>,
     spilled_bytes: Arc<AtomicU64>,
-    /// The notifications that the session has sent, or has tried to.
-    notifications: AtomicU64,
     inner: Mutex<Inner>,
     /// A copy of [`Inner::epoch`] that is read without the lock. [`SessionCell::change`] updates
     /// it.
@@ -202,7 +200,6 @@ impl SessionCell {
             login: state.session_user_oid,
             server: state.server,
             spilled_bytes: Arc::default(),
-            notifications: AtomicU64::new(0),
             inner: Mutex::new(Inner {
                 settings,
                 transaction: None,
@@ -593,17 +590,6 @@ impl SessionCell {
         inner.sequence_values.insert(sequence, value);
         inner.last_sequence = Some(sequence);
         inner.sequence_changes += 1;
-    }
-
-    pub fn count_notification(&self) {
-        self.notifications.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Changes with each notice, change of a setting, sequence value, random number and notification.
-    pub fn effects_mark(&self) -> [u64; 5] {
-        let (notices, settings) = (self.notices.mark(), self.setting_mark());
-        let (inner, sent) = (self.inner.lock(), self.notifications.load(Ordering::Relaxed));
-        [notices as u64, settings as u64, inner.sequence_changes, inner.random, sent]
     }
 
     pub fn drawn_values(&self) -> DrawnValues {

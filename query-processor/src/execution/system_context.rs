@@ -260,7 +260,6 @@ impl SystemContext for StatementEnvironment {
 
     fn notify(&self, channel: &str, payload: &str) -> SqlResult<()> {
         self.services.require_primary("NOTIFY")?;
-        self.session.count_notification();
         notify::gather(&self.services, &self.transaction, channel, payload)
     }
 

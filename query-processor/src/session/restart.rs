@@ -168,8 +168,7 @@ impl Restartable for ClientStatement<'_> {
     async fn execute(&mut self) -> SqlResult<Box<Running>> {
         let running = run_bound(self.session, self.bound.clone()).await?;
         match self.locks_rows {
-            // SKIP LOCKED never restarts, so it can lock its rows as they are fetched.
-            true if self.locks_first() && !self.bound.plan().effects.waits_for_rows => Ok(running),
+            true if executor::locks_at_fetch(self.bound.plan()) => Ok(running),
             true if self.locks_first() => Box::pin(lock_rows_first(self.session, running)).await,
             true => Box::pin(run_to_end(self.session, running)).await,
             false => Ok(running),

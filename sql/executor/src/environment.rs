@@ -187,11 +187,6 @@ pub trait Environment: EvalContext {
         None
     }
 
-    /// Changes whenever a function has an effect other than a write, such as a notice or `nextval`.
-    fn effects_mark(&self) -> [u64; 5] {
-        [0; 5]
-    }
-
     /// Adds a write to the transaction's write set. Fails with SQLSTATE 25006 in a read-only
     /// transaction, and with 54000 if the transaction exceeds its size limits.
     fn write(&self, write: Write) -> SqlResult<()>;

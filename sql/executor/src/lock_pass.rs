@@ -11,14 +11,14 @@
 //!
 //! What lies below a LockRows node therefore runs once. The query's own select list is usually
 //! [left to the fetches](SelectList). A node that may depend on an outer row is not recorded. It runs
-//! again on the same snapshot, and finds its rows locked. So does a node whose condition
-//! [reads what the transaction writes](sees_later_writes), unless the lock pass has written or
-//! had another effect, which a second run would repeat.
+//! again on the same snapshot, and finds its rows locked.
+//!
+//! A query on one table with SKIP LOCKED or a volatile condition [has no lock pass](crate::lock_at_fetch).
 
 use std::cell::{Cell, RefCell};
 
 use planner::expression::Expr;
-use planner::plan::{LockStrength, LockTarget, Operator, Plan, Statement};
+use planner::plan::{LockTarget, Operator, Plan, Statement};
 use planner::walk::{has_effects, has_subplan};
 use types::{Datum, SqlResult};
 
@@ -26,11 +26,12 @@ use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::early_rows::{WriteWatch, note_locked};
 use crate::evaluate::evaluate;
-use crate::inspect::{calls_volatile_routine, is_pure};
+use crate::inspect::is_pure;
 use crate::keys::FastMap;
 use crate::node::{BATCH_ROWS, Node};
 use crate::operators::lock_rows::{LockRowsState, is_changed};
 use crate::spill::{BufferCursor, RowBuffer};
+use crate::{lock_at_fetch, locking};
 
 /// Whether the statement is a locking query that can run twice without calling a volatile function
 /// twice. With `makes_calls`, the lock pass must also make all calls of user-defined functions.
@@ -86,26 +87,6 @@ fn main_lock(statement: &Statement) -> Option<&Plan> {
             }
             // Any other node may call a volatile function.
             _ => return None,
-        };
-    }
-}
-
-/// Whether the LockRows node `lock` tests each row, as it is fetched, with a volatile user-defined
-/// function. Such a function sees the writes since the previous fetch.
-fn sees_later_writes(lock: &Plan) -> bool {
-    let Operator::LockRows { input, tables, .. } = &lock.operator else { return false };
-    // FOR KEY SHARE lets others update its rows, which a second run would report as a conflict.
-    if tables.iter().any(|table| table.strength == LockStrength::KeyShare) {
-        return false;
-    }
-    let mut plan: &Plan = input;
-    loop {
-        plan = match &plan.operator {
-            Operator::Filter { condition, .. } if calls_volatile_routine(condition) => return true,
-            Operator::Filter { input, .. } | Operator::Project { input, .. } => input,
-            Operator::Scan(scan) => return scan.filter.iter().any(calls_volatile_routine),
-            // Below other nodes, PostgreSQL's plan decides when a condition runs.
-            _ => return false,
         };
     }
 }
@@ -206,8 +187,6 @@ pub(crate) struct LockPass {
     is_running: Cell<bool>,
     /// Whether the lock pass must make all calls of user-defined functions.
     makes_calls: bool,
-    /// The address of the plan node that the fetches run again instead of replaying it.
-    repeated: Option<usize>,
     /// By the address of the plan node. A node takes its recording out while it uses it.
     recordings: RefCell<FastMap<usize, Box<Recording>>>,
     /// The context of the finished lock pass, and the transaction's step at its end.
@@ -223,7 +202,7 @@ pub(crate) fn run(
     context.lock_pass.makes_calls = makes_calls;
     let plan = locking_part(context.statement());
     context.lock_pass.is_running.set(true);
-    let (mut node, effects) = (Node::new(plan), context.env().effects_mark());
+    let mut node = Node::new(plan);
     while watch.count(node.next(plan, context)?.as_ref(), context) {}
     context.lock_pass.is_running.set(false);
     for recording in context.lock_pass.recordings.get_mut().values_mut() {
@@ -231,14 +210,9 @@ pub(crate) fn run(
         recording.rest.end_candidates();
         recording.rest.returns_changed = recording.select_list.is_some();
     }
-    let had_effects = watch.has_written() || context.env().effects_mark() != effects;
-    let repeated = main_lock(context.statement())
-        .filter(|lock| !makes_calls && !had_effects && sees_later_writes(lock))
-        .map(|lock| std::ptr::from_ref(lock) as usize);
     let (step, fresh) = (context.env().current_step(), context.again());
     let finished = Box::new(std::mem::replace(context, fresh));
     context.lock_pass.finished = Some((finished, step));
-    context.lock_pass.repeated = repeated;
     Ok(())
 }
 
@@ -262,16 +236,18 @@ impl LockRowsNode {
 
     fn begin(&mut self, plan: &Plan, input: &Plan, context: &Context) -> Role {
         let (pass, address) = (&context.lock_pass, std::ptr::from_ref(plan) as usize);
-        if pass.repeated == Some(address) {
-            self.state.end_candidates();
-            return Role::Plain;
-        }
         if let Some((finished, _)) = &pass.finished {
             let recording = finished.lock_pass.recordings.borrow_mut().remove(&address);
             return recording
                 .map_or(Role::Plain, |one| Role::Replays(one, BufferCursor::default()));
         }
         let statement = context.statement();
+        if !pass.is_running.get()
+            && let Some(locks) = locking::for_writes(context.env())
+            && lock_at_fetch::lock_node(statement).is_some_and(|lock| std::ptr::eq(lock, plan))
+        {
+            self.state.lock_at_fetch(locks);
+        }
         let is_uncorrelated = || {
             statement.exec_parameters == 0 && context.working_tables.borrow().is_empty()
                 || main_lock(statement).is_some_and(|main| std::ptr::eq(main, plan))

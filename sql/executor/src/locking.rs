@@ -13,6 +13,7 @@ use bytes::Bytes;
 use catalog::Relation;
 pub use locks::Mode;
 use planner::plan::LockWait;
+use protocol::Timestamp;
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::environment::Environment;
@@ -29,6 +30,14 @@ pub enum Locked {
     /// should lock its remaining rows and then fail with [`outdated`]. The statement is then
     /// retried at a later snapshot.
     Outdated,
+}
+
+/// What other transactions have done to a row since the statement's snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowChange {
+    None,
+    Updated,
+    Deleted,
 }
 
 /// What the statement does if a unique key that it inserts already exists.
@@ -54,6 +63,8 @@ pub struct OfferedKeys {
     /// One key for each row.
     pub keys: Vec<Bytes>,
     pub mode: Mode,
+    /// Whether a row is locked even if it has changed, as by [`Locks::lock_latest`].
+    pub accepts_changes: bool,
 }
 
 /// The result of [`Locks::choose_rows`].
@@ -75,6 +86,18 @@ pub trait Locks {
     /// Locks the rows at `keys`, in the given order. The statement has read these rows at its
     /// snapshot.
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked>;
+
+    /// Under READ COMMITTED, locks the row at `key` even if it has changed. Returns `false` if it is busy.
+    fn lock_latest(&self, key: &Bytes, mode: Mode, wait: LockWait) -> SqlResult<bool>;
+
+    /// The change of a locked row of `table`. Fails with [`outdated`] if the row is gone and may have another
+    /// key now. `keys_unchanged_until` is zero at first, and remembers how far that has been ruled out.
+    fn change_of(
+        &self,
+        key: &Bytes,
+        table: &Relation,
+        keys_unchanged_until: &mut Timestamp,
+    ) -> SqlResult<RowChange>;
 
     /// Raises the [`Mode::NoKeyUpdate`] locks on `keys` to [`Mode::NoKeyWrite`], which needs no wait.
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()>;

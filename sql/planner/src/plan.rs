@@ -227,6 +227,9 @@ pub struct Effects {
     pub calls_volatile_below_output: bool,
     /// The statement has a locking clause without SKIP LOCKED.
     pub waits_for_rows: bool,
+    /// The statement is interleaved, and has one locking clause that it may have to apply at each fetch.
+    /// The filter of a scan that returns row keys then has all conditions, so that it can test a row again.
+    pub may_lock_at_fetch: bool,
     /// The plan may reuse a result that would differ after a change of a setting.
     pub assumes_fixed_settings: bool,
     /// Other statements may run between two rows of the result, as for a cursor or a FOR loop.

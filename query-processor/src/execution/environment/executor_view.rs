@@ -151,10 +151,6 @@ impl Environment for StatementEnvironment {
         Some(&self.transaction.state.early_writes)
     }
 
-    fn effects_mark(&self) -> [u64; 5] {
-        self.session.effects_mark()
-    }
-
     fn write(&self, write: Write) -> SqlResult<()> {
         self.transaction.state.early_writes.count_write();
         if self.modes.is_read_only() && !is_temporary(&write.key) {

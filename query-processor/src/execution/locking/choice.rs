@@ -66,7 +66,9 @@ pub(super) fn choose_rows(
     count: usize,
 ) -> SqlResult<Option<ChosenRows>> {
     let skips_changed = environment.locks_writes() == environment.reads_latest();
-    let since = if skips_changed { environment.snapshot() } else { Timestamp::MAX };
+    let accepts_changes = tables.iter().all(|table| table.accepts_changes);
+    let since =
+        if skips_changed && !accepts_changes { environment.snapshot() } else { Timestamp::MAX };
     let rows = tables.first().map_or(0, |first| first.keys.len());
     let mut answers = vec![vec![Answer::NONE; rows]; tables.len()];
     let ask_for = |answers: &mut [Vec<Answer>],
@@ -77,13 +79,13 @@ pub(super) fn choose_rows(
         if rows.is_empty() {
             return Ok(());
         }
-        let OfferedKeys { keys, mode } = keys_at(&tables[table], &rows);
+        let OfferedKeys { keys, mode, .. } = keys_at(&tables[table], &rows);
         for (row, answer) in rows.into_iter().zip(ask(environment, &keys, mode, count, since)?) {
             answers[table][row] = answer;
         }
         share_busy_verdicts(&tables[table].keys, &mut answers[table]);
         // The snapshot may have moved, and COMMIT validates the rows only from there on.
-        find_changes(environment, tables, answers)
+        if accepts_changes { Ok(()) } else { find_changes(environment, tables, answers) }
     };
     ask_for(&mut answers, 0, (0..rows).collect(), since)?;
     let is_suspected = |row: &usize| {
@@ -113,7 +115,7 @@ pub(super) fn choose_rows(
     }
     release_surplus(environment, &answers, &chosen.locked);
     for table in tables {
-        let OfferedKeys { keys, mode } = keys_at(table, &chosen.locked);
+        let OfferedKeys { keys, mode, .. } = keys_at(table, &chosen.locked);
         environment.transaction.locks.add(&keys, mode);
         note_locked(environment, keys.into(), mode);
     }
@@ -132,10 +134,7 @@ fn share_busy_verdicts(keys: &[Bytes], answers: &mut [Answer]) {
 }
 
 fn keys_at(table: &OfferedKeys, rows: &[usize]) -> OfferedKeys {
-    OfferedKeys {
-        keys: rows.iter().map(|row| table.keys[*row].clone()).collect(),
-        mode: table.mode,
-    }
+    OfferedKeys { keys: rows.iter().map(|row| table.keys[*row].clone()).collect(), ..*table }
 }
 
 /// See [`Locks::lock_ahead`]. If a lock is busy, a second request takes those before it.
@@ -230,7 +229,7 @@ fn find_changes(
     tables: &[OfferedKeys],
     answers: &mut [Vec<Answer>],
 ) -> SqlResult<()> {
-    for (OfferedKeys { keys, mode }, answers) in tables.iter().zip(answers) {
+    for (OfferedKeys { keys, mode, .. }, answers) in tables.iter().zip(answers) {
         let free = keys.iter().zip(answers.iter()).filter(|(_, answer)| answer.is_free());
         let mut free = Vec::from_iter(free.map(|(key, _)| key.clone()));
         free.sort_unstable();

@@ -17,6 +17,10 @@ use protocol::key::{prefix, table_of};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{Check, ConflictClass};
 use protocol::{TableId, Timestamp};
+use types::{Oid, SqlResult};
+
+use crate::errors;
+use crate::execution::environment::StatementEnvironment;
 
 /// The key that a transaction locks to record that it has changed primary keys in `table`. It
 /// starts with the table's key prefix for index number zero, which no index uses. A final byte
@@ -27,6 +31,18 @@ fn marker_key(table: TableId) -> Bytes {
 
 pub(super) fn marker(table: TableId) -> Check {
     Check { key: marker_key(table), class: ConflictClass::KeyShare }
+}
+
+/// Whether a primary key was updated in `table` or one of its descendants during `interval`.
+pub fn is_rekeyed(
+    environment: &StatementEnvironment,
+    table: Oid,
+    interval: (Timestamp, Timestamp),
+) -> SqlResult<bool> {
+    let rekeyed = tables(&environment.services.storage, interval).map_err(errors::from_read)?;
+    let (catalog, is_listed) = (&environment.catalog, |id| rekeyed.contains(&id));
+    let family = catalog.with_descendants(table).into_iter();
+    Ok(family.filter_map(|oid| catalog.relation(oid)).any(|one| is_listed(one.table_id)))
 }
 
 /// The tables in which a primary key was updated during `interval`, which excludes its start and

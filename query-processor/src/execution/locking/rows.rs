@@ -7,23 +7,24 @@
 //! | locking, READ COMMITTED | wait | wait | the statement runs again |
 //!
 //! SKIP LOCKED skips a changed row in an optimistic transaction and under READ COMMITTED, because
-//! the row was locked at some time while the statement ran.
+//! the row was locked at some time while the statement ran. That does not hold for FOR KEY SHARE, which
+//! restarts instead. A cursor may stay open for long, so it tests such a row again ([`Locks::lock_latest`]).
 
 use bytes::Bytes;
 use catalog::Relation;
 use coordination::collection::class_of;
 use executor::environment::Environment;
 use executor::locking::{
-    CandidatesEnd, ChosenRows, Locked, Locks, OfferedKeys, OnDuplicate, outdated,
+    CandidatesEnd, ChosenRows, Locked, Locks, OfferedKeys, OnDuplicate, RowChange, outdated,
 };
 use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
-use protocol::Feature;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::threshold::Threshold;
 use protocol::transaction::Check;
+use protocol::{Feature, Timestamp};
 use smallvec::SmallVec;
 use types::SqlResult;
 
@@ -117,6 +118,11 @@ pub(super) fn conflict_on(environment: &StatementEnvironment, key: &[u8]) -> typ
     environment.session.trace.explained(outdated(), Finding::of_key(key, environment.snapshot()))
 }
 
+/// Whether SKIP LOCKED cannot skip a changed row, because its update did not conflict with `mode`.
+fn restarts_for_change(environment: &StatementEnvironment, mode: Mode) -> bool {
+    environment.reads_latest() && mode.is_weak()
+}
+
 fn lock_without_waiting(
     environment: &StatementEnvironment,
     keys: &[Bytes],
@@ -159,8 +165,9 @@ impl Locks for StatementEnvironment {
         if wait == LockWait::SkipLocked {
             collection::confirm(self)?;
         }
-        let skips_changed =
-            wait == LockWait::SkipLocked && self.locks_writes() == self.reads_latest();
+        let skips_changed = wait == LockWait::SkipLocked
+            && self.locks_writes() == self.reads_latest()
+            && !restarts_for_change(self, mode);
         let mark = skips_changed.then(|| transaction.concurrency_mark());
         let before = self.reads_latest().then(|| transaction.locks.mark());
         match wait {
@@ -194,6 +201,46 @@ impl Locks for StatementEnvironment {
         }
     }
 
+    fn lock_latest(&self, key: &Bytes, mode: Mode, wait: LockWait) -> SqlResult<bool> {
+        let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
+        self.transaction.spill_timestamps(self.spill_directory())?;
+        // The caller reads the row next, so the lock must really be held.
+        collection::stop(self)?;
+        match wait {
+            LockWait::Block => drop(acquire_in_place(self, &keys, mode, Awaited::Rows)?),
+            LockWait::NoWait | LockWait::SkipLocked => {
+                if !lock_without_waiting(self, &keys, mode, wait)? {
+                    return Ok(false);
+                }
+            }
+        }
+        note_locked(self, keys, mode);
+        Ok(true)
+    }
+
+    fn change_of(
+        &self,
+        key: &Bytes,
+        table: &Relation,
+        keys_unchanged_until: &mut Timestamp,
+    ) -> SqlResult<RowChange> {
+        let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
+        match changed_keys(self, &keys, Mode::Update)?.first() {
+            None => Ok(RowChange::None),
+            Some(changed) if !changed.is_deleted => Ok(RowChange::Updated),
+            Some(_) => {
+                let now = self.transaction.tau_start();
+                let since = std::mem::replace(keys_unchanged_until, now).max(self.snapshot());
+                if since < now && key_changes::is_rekeyed(self, table.oid, (since, now))? {
+                    return Err(
+                        outdated().detail("A row of the cursor may have a new primary key.")
+                    );
+                }
+                Ok(RowChange::Deleted)
+            }
+        }
+    }
+
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()> {
         let (held, mode) = (&self.transaction.locks, known_mode(self, Mode::NoKeyWrite));
         let lacks_mode =
@@ -215,6 +262,7 @@ impl Locks for StatementEnvironment {
             shared_keys(&self.transaction, &self.modes, keys).len() == keys.len()
         };
         if !tables.iter().all(is_shared)
+            || tables.iter().any(|one| !one.accepts_changes && restarts_for_change(self, one.mode))
             || !self.transaction.locks.has_room()
             || self.attempt.is_outdated()
         {

@@ -98,9 +98,10 @@ impl Fetching {
         if !plan.only_reads() || matches!(self, Fetching::Now(_)) {
             return Start::Complete;
         }
-        // A query that waits for a row may have to be restarted, so no row of it can be used before
-        // all are locked.
-        let may_restart = plan.effects.waits_for_rows && environment.transaction.is_locking();
+        // No row of a query that may be restarted can be used before all are locked.
+        let may_restart = plan.has_locking_clause()
+            && environment.transaction.is_locking()
+            && !executor::locks_at_fetch(plan);
         let makes_calls = self == Fetching::ByCursor
             && !plan.routines.is_empty()
             && environment.calls.routine_depth() > MAXIMUM_CURSOR_DEPTH;

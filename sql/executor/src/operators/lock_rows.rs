@@ -11,6 +11,7 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use crate::batch::{Batch, BatchReader};
 use crate::candidates;
 use crate::context::{Context, internal};
+use crate::lock_at_fetch::Recheck;
 use crate::locking::{CandidatesEnd, Locked, Locks, Mode, OfferedKeys, outdated};
 use crate::node::{BATCH_ROWS, Input};
 use crate::pace::Pace;
@@ -41,6 +42,10 @@ pub struct LockRowsState {
     locked_ahead: Option<usize>,
     /// Whether the caller skips the changed rows itself, after it has computed their select list.
     pub(crate) returns_changed: bool,
+    /// Whether a row must not be waited for before it is fetched.
+    waits_singly: bool,
+    /// Set if a row that another transaction has changed is tested again, instead of a restart.
+    recheck: Option<Recheck>,
 }
 
 impl LockRowsState {
@@ -57,6 +62,8 @@ impl LockRowsState {
             offered_spares: None,
             locked_ahead: None,
             returns_changed: false,
+            waits_singly: false,
+            recheck: None,
         }
     }
 
@@ -78,6 +85,12 @@ impl LockRowsState {
     /// Records that the statement can no longer be restarted, so that it needs no candidates.
     pub(crate) fn end_candidates(&mut self) {
         self.has_candidates = Some(false);
+    }
+
+    /// Makes this node follow [`crate::lock_at_fetch`].
+    pub(crate) fn lock_at_fetch(&mut self, locks: &dyn Locks) {
+        self.waits_singly = true;
+        self.recheck = locks.reads_latest().then(Recheck::default);
     }
 
     /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), the rows beyond the
@@ -102,9 +115,16 @@ impl LockRowsState {
                     && self.offered_spares.is_some()
                     && self.locked_at != releases()
                 {
-                    batch.retain(|row| {
-                        Ok(lock(&[row.to_vec()], tables, context)? != Locked::Busy)
-                    })?;
+                    let is_free = |row: &[Datum]| {
+                        Ok(lock(&[row.to_vec()], tables, self.recheck.is_some(), context)?
+                            != Locked::Busy)
+                    };
+                    batch.retain(is_free)?;
+                }
+                if let (Some(recheck), [table], Some(locks)) =
+                    (&mut self.recheck, tables, context.env().locks())
+                {
+                    batch = recheck.latest(batch, (input, table), locks, context)?;
                 }
                 if !batch.is_empty() {
                     return Ok(Some(batch));
@@ -140,6 +160,7 @@ impl LockRowsState {
         let has_candidates = *self.has_candidates.get_or_insert_with(|| {
             // A node that may run once for each outer row has no single set of candidates.
             all_use(LockWait::Block)
+                && !self.waits_singly
                 && (context.statement().exec_parameters == 0 || candidates::has_own_filter(input))
                 && candidates::claim(input, context).is_some()
         });
@@ -249,7 +270,9 @@ impl LockRowsState {
                 let Some(key) = key_of(row, table)? else { return Ok(None) };
                 keys.push(key);
             }
-            tables.push(OfferedKeys { keys, mode: source.chosen_mode(table, locks) });
+            let (mode, accepts_changes) =
+                (source.chosen_mode(table, locks), self.recheck.is_some());
+            tables.push(OfferedKeys { keys, mode, accepts_changes });
         }
         let Some(chosen) = locks.choose_rows(&tables, count)? else { return Ok(None) };
         let mut rows = Vec::with_capacity(chosen.locked.len());
@@ -272,7 +295,9 @@ impl LockRowsState {
 
     fn lock_next(&mut self, source: &Rows<'_>, is_limited: bool) -> SqlResult<Option<Batch>> {
         let tables = source.tables;
-        let may_batch = !is_limited && matches!(tables, [only] if only.wait == LockWait::Block);
+        let may_batch = !is_limited
+            && !self.waits_singly
+            && matches!(tables, [only] if only.wait == LockWait::Block);
         let mut is_outdated = false;
         while let Some(first) = source.next(&mut self.input)? {
             if is_changed(&first, tables, None, source.context)? {
@@ -302,10 +327,10 @@ impl LockRowsState {
                 }
                 self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
-            match lock(&rows, tables, source.context)? {
+            match lock(&rows, tables, self.recheck.is_some(), source.context)? {
                 Locked::Current => return Ok(Some(Batch::from_iter(rows))),
                 Locked::Busy => {}
-                Locked::Outdated if is_limited => return Err(outdated()),
+                Locked::Outdated if is_limited || self.waits_singly => return Err(outdated()),
                 Locked::Outdated => is_outdated = true,
             }
         }
@@ -359,14 +384,28 @@ impl Rows<'_> {
     }
 }
 
-fn lock(rows: &[Row], tables: &[LockTarget], context: &Context) -> SqlResult<Locked> {
+/// With `accepts_changes` there is one row, and it is locked even if it has changed.
+fn lock(
+    rows: &[Row],
+    tables: &[LockTarget],
+    accepts_changes: bool,
+    context: &Context,
+) -> SqlResult<Locked> {
     let (env, mut checks, mut result) = (context.env(), Vec::new(), Locked::Current);
     for table in tables {
         let (keys, (mode, class)) = (keys_of(rows, table)?, mode_and_class(table));
-        match env
-            .locks()
-            .map_or(Ok(Locked::Current), |all| all.lock_rows(&keys, mode, table.wait))?
-        {
+        let locked = match (env.locks(), keys.as_slice()) {
+            (None, _) => Locked::Current,
+            (Some(locks), [key]) if accepts_changes => {
+                if locks.lock_latest(key, mode, table.wait)? {
+                    Locked::Current
+                } else {
+                    Locked::Busy
+                }
+            }
+            (Some(locks), _) => locks.lock_rows(&keys, mode, table.wait)?,
+        };
+        match locked {
             Locked::Current => checks.extend(keys.into_iter().map(|key| Check { key, class })),
             Locked::Outdated => result = Locked::Outdated,
             Locked::Busy if table.wait == LockWait::SkipLocked => return Ok(Locked::Busy),

@@ -34,8 +34,8 @@ pub fn plan_statement(
     let BoundStatement { root: mut bound, mut columns, parameter_types: parameters } = statement;
     let assumptions =
         reusable_for.map(|values| Assumptions::apply(&mut bound, &mut columns, values, catalog));
-    columns.effects = crate::tree::effects(&mut bound, &mut columns);
-    columns.effects.is_interleaved = options.is_cursor || options.is_interleaved;
+    let is_interleaved = options.is_cursor || options.is_interleaved;
+    columns.effects = crate::tree::effects(&mut bound, &mut columns, is_interleaved);
     let mut planner = Planner::new(catalog, columns);
     planner.settings.rules = planner.settings.rules.without(options.without_rules);
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);

@@ -464,6 +464,13 @@ impl<'a> Planner<'a> {
     /// Builds the scan operator for an access path. The scan outputs the columns that the parent
     /// node needs and the columns that its own filter uses.
     fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
+        let is_row_key = |id| need.has(id) && table.scan_column(id) == ScanColumn::RowKey;
+        if self.columns.effects.may_lock_at_fetch && (table.first..table.end()).any(is_row_key) {
+            match access.consumed.iter().any(walk::has_effects) {
+                true => self.columns.effects.may_lock_at_fetch = false,
+                false => (access.rest, access.index_only) = (table.filter.clone(), false),
+            }
+        }
         // Move conditions with subqueries to a separate filter above the scan. Leaving them in the
         // scan's own filter would prevent that whole filter from being pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some() || access.nearest.is_some();

@@ -28,10 +28,9 @@ const SCHEMA: &str = "
       close c;
       return seen;
     end $$;
-    create view locked as select id from (select * from item order by id for update) s
-      where random() < 2;
-    create view finishing as select id from (select * from item order by id for update) s
-      where finish(id) > 0";
+    create view joined as select id from item a join item b using (id) order by id for update of a;
+    create view locked as select id from joined where random() < 2;
+    create view finishing as select id from joined where finish(id) > 0";
 
 async fn check(mode: &str, cases: &[Case]) {
     let server = Server::start(Options::default());
@@ -95,9 +94,9 @@ async fn writes_for_rows_that_were_not_fetched_are_not_committed() {
         ("commit", REFUSED),
         ("select walk('table finishing', 'select $1', 4)", "1234"),
         ("select walk('select finish(id) from item order by id for update', 'select $1', 1)", "1"),
-        ("select walk('select id from item where finish(id) > 0 for update', 'select $1', 1)", REFUSED),
+        ("select walk('select id from item where finish(id) > 0 for update', 'select $1', 1)", "1"),
         ("select walk('table locked', 'select finish($1)', 2)", "12"),
-        ("select count(*) from done", "7"),
+        ("select count(*) from done", "8"),
             ("select walk('delete from done returning id', 'select $1', 0)", REFUSED),
             ("select length(walk('delete from done returning id', 'select $1', 1))", "1"),
     ])
@@ -164,6 +163,28 @@ async fn condition_with_effects_runs_once_for_each_row() {
                          'insert into done values ($1)')",
             "123",
         ),
+        (
+            "truncate done; select walk('select id from item where random() < 2 and has_room() for key share',
+                                        'insert into done values ($1)')",
+            "123",
+        ),
+        (
+            "truncate done; select walk('select id from item where id > (select min(id) from item)
+                                           and nextval(''quota'') > 0 and has_room() for update',
+                                        'insert into done values ($1), ($1)')",
+            "23",
+        ),
+        (
+            "set app.deadline = infinity;
+             create function in_time() returns bool language plpgsql
+               as $$begin return clock_timestamp() < current_setting('app.deadline')::timestamptz; end$$",
+            "",
+        ),
+        (
+            "select walk('select id from (select * from item for update) s where in_time()',
+                         $$select set_config('app.deadline', now()::text, false) where $1 = 2$$)",
+            "12",
+        ),
     ];
     check("locking", &cases).await;
 }
@@ -222,6 +243,11 @@ async fn advisory_locks_for_rows_that_were_not_fetched_are_not_kept_silently() {
         (
             "select walk('select id from item where pg_try_advisory_lock(id) for update',
                          'select $1', 1)",
+            "1",
+        ),
+        ("select count(*) from pg_locks where locktype = 'advisory'", "1"),
+        (
+            "select walk('select id from joined where pg_try_advisory_lock(id)', 'select $1', 1)",
             REFUSED,
         ),
     ];
