@@ -7,12 +7,10 @@
 //! cursor's row may have been deleted and its key reused by another row. It may also have got another
 //! key, which storage cannot tell from a deletion. If that is possible, the statement fails with 40001.
 
-use bytes::Bytes;
 use catalog::RelationKind;
 use planner::CatalogView;
 use planner::plan::OutputColumn;
 use protocol::Timestamp;
-use protocol::storage::{ReadError, ReadStorage};
 use syntax::ast::{ColumnRef, Distinct, Expr, FromItem, Query, QueryBody, SelectItem, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
@@ -188,7 +186,7 @@ pub fn current_row(
         (&environment.transaction, (cursor_position.snapshot, environment.snapshot()));
     let is_deleted = transaction.is_read_committed()
         && transaction.is_shared(&key)
-        && was_deleted(&*environment.services.storage, &key, interval)
+        && key_changes::was_deleted(&*environment.services.storage, &key, interval)
             .map_err(errors::from_read)?;
     if is_deleted {
         transaction.note_unlisted_read();
@@ -199,38 +197,4 @@ pub fn current_row(
         }
     }
     Ok((!is_deleted).then_some(key))
-}
-
-/// Whether the row stored under `key` at time `start` was deleted by time `end`, even if the key is
-/// in use again.
-///
-/// Storage cannot list a key's versions, so this bisects the interval. Each stored value includes a
-/// stamp of the transaction that wrote it, so a subinterval with equal values at both ends contains
-/// no deletion.
-fn was_deleted(
-    storage: &dyn ReadStorage,
-    key: &[u8],
-    (start, end): (Timestamp, Timestamp),
-) -> Result<bool, ReadError> {
-    if start >= end {
-        return Ok(false);
-    }
-    // If storage has no such row at the timestamp `start`, this transaction wrote the row itself,
-    // so no other transaction can have deleted it.
-    let Some(first) = storage.get(key, start)? else { return Ok(false) };
-    let Some(last) = storage.get(key, end)? else { return Ok(true) };
-    let mut earlier = (start, first);
-    let mut later: Vec<(Timestamp, Bytes)> = vec![(end, last)];
-    while let Some(next) = later.pop() {
-        limits::check();
-        let length = next.0.nanos_since(earlier.0);
-        if next.1 == earlier.1 || length <= 1 {
-            earlier = next;
-            continue;
-        }
-        let middle = earlier.0.plus_nanos(length / 2);
-        let Some(value) = storage.get(key, middle)? else { return Ok(true) };
-        later.extend([next, (middle, value)]);
-    }
-    Ok(false)
 }

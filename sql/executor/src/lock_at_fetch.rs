@@ -4,172 +4,139 @@
 //! sessions that may never be fetched. With a volatile condition, it tests the rows too early.
 //!
 //! Such a query cannot be restarted once it has returned a row. So under READ COMMITTED, a row that another
-//! transaction has updated since the snapshot is [rechecked](Recheck), like by PostgreSQL's EvalPlanQual.
-//! That is possible if the locking clause reads one table.
+//! transaction has updated since the snapshot goes through the node's [`Recheck`] plan, as in PostgreSQL's
+//! EvalPlanQual. The tables that are not locked keep the snapshot.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use encoding::RowView;
-use planner::plan::{LockStrength, LockTarget, Operator, Plan, Statement};
-use planner::walk::is_volatile;
+use encoding::row::RowView;
+use planner::plan::{LockStrength, LockTarget, Operator, Plan, Recheck, Statement};
 use protocol::Timestamp;
 use types::{Datum, Row, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::{Context, internal};
-use crate::evaluate::{evaluate, is_true};
-use crate::locking::{Locks, RowChange};
-use crate::operators::scan::Decoder;
+use crate::locking::RowChange;
+use crate::node::BATCH_ROWS;
+use crate::operators::lock_rows::key_of;
+use crate::operators::scan::decode_columns;
 use crate::rows::RowCodec;
+use crate::spill::{BufferCursor, RowBuffer};
 
 /// Whether the query takes its row locks at its fetches, even in locking mode.
 pub fn locks_at_fetch(statement: &Statement) -> bool {
-    lock_node(statement).is_some()
+    statement.effects.locks_at_fetch && statement.only_reads()
 }
 
-/// The only LockRows node of such a query.
-pub(crate) fn lock_node(statement: &Statement) -> Option<&Plan> {
-    if !statement.effects.may_lock_at_fetch || !statement.only_reads() {
-        return None;
-    }
-    let (mut plan, mut is_needed) = (&statement.root, !statement.effects.waits_for_rows);
-    loop {
-        plan = match &plan.operator {
-            Operator::LockRows { input, tables, .. } => {
-                let is_possible = can_recheck(input, &mut is_needed) && tables.len() == 1;
-                return (is_possible && is_needed).then_some(plan);
-            }
-            Operator::Filter { input, condition, .. } => {
-                is_needed |= is_volatile(condition);
-                input
-            }
-            Operator::Project { input, .. } | Operator::Limit { input, .. } => input,
-            Operator::CteScan { id } => &statement.ctes.get(*id)?.plan,
-            // Any other node may run its input several times, or to its end.
-            _ => return None,
-        };
-    }
-}
-
-/// Whether [`output_for`] supports `plan`. Sets `has_volatile_test` if one of its conditions is volatile.
-fn can_recheck(plan: &Plan, has_volatile_test: &mut bool) -> bool {
-    match &plan.operator {
-        Operator::Scan(scan) => {
-            *has_volatile_test |= scan.filter.iter().any(is_volatile);
-            scan.limit.is_none()
-        }
-        Operator::Filter { input, condition, .. } => {
-            *has_volatile_test |= is_volatile(condition);
-            can_recheck(input, has_volatile_test)
-        }
-        Operator::Project { input, .. } | Operator::Sort { input, .. } => {
-            can_recheck(input, has_volatile_test)
-        }
-        Operator::Append { inputs, .. } => {
-            inputs.iter().all(|input| can_recheck(input, has_volatile_test))
-        }
-        // The result of any other node may depend on several rows.
-        _ => false,
-    }
-}
-
-/// What `plan` returns for the row `value` at `key`, if it passes the conditions.
-fn output_for(plan: &Plan, key: &[u8], value: &[u8], context: &Context) -> SqlResult<Option<Row>> {
-    let below = |input| output_for(input, key, value, context);
-    match &plan.operator {
-        Operator::Scan(scan) => {
-            let (codec, mut rows) = (context.codec(&scan.relation)?, Batch::new());
-            if key.starts_with(&codec.row_prefix()) {
-                let mut decoder = Decoder::new(scan, &codec, scan.filter.as_ref(), context);
-                decoder.push_row(key, value, &mut rows)?;
-            }
-            Ok(rows.into_iter().next())
-        }
-        Operator::Filter { input, condition, .. } => {
-            let Some(row) = below(input)? else { return Ok(None) };
-            Ok(is_true(condition, &row, &context.scope())?.then_some(row))
-        }
-        Operator::Project { input, expressions } => {
-            let Some(row) = below(input)? else { return Ok(None) };
-            let values = expressions.iter().map(|value| evaluate(value, &row, &context.scope()));
-            values.collect::<SqlResult<_>>().map(Some)
-        }
-        Operator::Sort { input, .. } => below(input),
-        Operator::Append { inputs, .. } => {
-            inputs.iter().find_map(|input| below(input).transpose()).transpose()
-        }
-        _ => Err(internal("a locked row cannot be rechecked in this plan")),
-    }
+pub(crate) fn recheck_of(lock: &Plan) -> Option<&Recheck> {
+    let Operator::LockRows { recheck, .. } = &lock.operator else { return None };
+    recheck.as_deref()
 }
 
 /// Replaces locked rows by their latest versions.
 #[derive(Default)]
-pub(crate) struct Recheck {
-    /// See [`Locks::change_of`].
-    keys_unchanged_until: Timestamp,
+pub(crate) struct LatestRows {
+    /// For each locked table; see [`Locks::change_of`](crate::locking::Locks::change_of).
+    keys_unchanged_until: Vec<Timestamp>,
+    /// The keys whose recheck has returned rows. A join may give the same keys again.
+    returned: HashSet<Vec<Option<Bytes>>>,
 }
 
-impl Recheck {
-    /// The locked `rows` of `input` as they are now, without those that no longer qualify.
-    pub fn latest(
+/// The version of a locked row that the query uses.
+enum Version {
+    Snapshot,
+    Latest(Bytes),
+    /// The table has no row here, as on the nullable side of a join.
+    Null,
+}
+
+impl LatestRows {
+    /// The locked `rows` as they are now, without those that no longer qualify.
+    pub fn replace(
         &mut self,
         rows: Batch,
-        (input, table): (&Plan, &LockTarget),
-        locks: &dyn Locks,
+        tables: &[LockTarget],
+        recheck: &Recheck,
         context: &Context,
     ) -> SqlResult<Batch> {
+        self.keys_unchanged_until.resize(tables.len(), Timestamp::ZERO);
         let mut latest = Batch::new();
         for row in rows {
-            let key = row.get(table.key_column).unwrap_or(&Datum::Null);
-            let Some(key) = Context::row_key(key)? else {
-                latest.push(row);
-                continue;
-            };
-            let change = locks.change_of(&key, &table.relation, &mut self.keys_unchanged_until)?;
-            let row = match change {
-                RowChange::None => Some(row),
-                RowChange::Deleted => None,
-                RowChange::Updated => updated_row(row, &key, (input, table), context)?,
-            };
-            row.into_iter().for_each(|row| latest.push(row));
+            match self.replacement(&row, tables, recheck, context)? {
+                Some(rows) => rows.into_iter().for_each(|row| latest.push(row)),
+                None => latest.push(row),
+            }
         }
         Ok(latest)
     }
+
+    /// The rows that take the place of `row`; `None` if it is current.
+    fn replacement(
+        &mut self,
+        row: &[Datum],
+        tables: &[LockTarget],
+        recheck: &Recheck,
+        context: &Context,
+    ) -> SqlResult<Option<Vec<Row>>> {
+        let locks = context.env().locks().ok_or_else(|| internal("a recheck needs locks"))?;
+        let keys = tables.iter().map(|table| key_of(row, table)).collect::<SqlResult<Vec<_>>>()?;
+        let (mut versions, mut repeated) = (Vec::with_capacity(keys.len()), Vec::new());
+        for ((key, table), until) in keys.iter().zip(tables).zip(&mut self.keys_unchanged_until) {
+            let Some(key) = key else {
+                versions.push(Version::Null);
+                continue;
+            };
+            let change = locks.change_of(key, &table.relation, until)?;
+            repeated.extend((change == RowChange::Repeated).then_some(key));
+            versions.push(match change {
+                RowChange::None => Version::Snapshot,
+                RowChange::Deleted => return Ok(Some(Vec::new())),
+                RowChange::Updated | RowChange::Repeated => {
+                    updated_version(key, table, recheck, context)?
+                }
+            });
+        }
+        let is_current = !versions.iter().any(|version| matches!(version, Version::Latest(_)));
+        let rows = match is_current {
+            true => None,
+            false if self.returned.contains(&keys) => return Ok(Some(Vec::new())),
+            false => Some(run(recheck, &keys, &versions, context)?),
+        };
+        if rows.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(rows);
+        }
+        for key in repeated {
+            if locks.was_deleted(key)? {
+                return Ok(Some(Vec::new()));
+            }
+        }
+        self.returned.extend(rows.is_some().then_some(keys));
+        Ok(rows)
+    }
 }
 
-fn updated_row(
-    old_row: Row,
+fn updated_version(
     key: &Bytes,
-    (input, table): (&Plan, &LockTarget),
+    table: &LockTarget,
+    recheck: &Recheck,
     context: &Context,
-) -> SqlResult<Option<Row>> {
-    let Some(new) = context.env().get_latest(key)? else { return Ok(None) };
+) -> SqlResult<Version> {
+    let env = context.env();
+    let new = env.get_latest(key)?.ok_or_else(|| internal("a locked row is gone"))?;
     // FOR KEY SHARE does not conflict with an update that keeps the keys, and returns the old version.
     if table.strength == LockStrength::KeyShare
-        && let (Some(codec), Some(old)) = (codec_of(input, key, context)?, context.env().get(key)?)
-        && has_same_keys(&codec, &old, &new)?
+        && let Some(old) = env.get(key)?
     {
-        return Ok(Some(old_row));
-    }
-    output_for(input, key, &new, context)
-}
-
-/// The codec of the table or partition below `plan` that holds `key`.
-fn codec_of(plan: &Plan, key: &[u8], context: &Context) -> SqlResult<Option<Arc<RowCodec>>> {
-    match &plan.operator {
-        Operator::Scan(scan) => {
-            let codec = context.codec(&scan.relation)?;
-            Ok(key.starts_with(&codec.row_prefix()).then_some(codec))
+        for source in &recheck.sources {
+            let codec = context.codec(&source.relation)?;
+            if key.starts_with(&codec.row_prefix()) && has_same_keys(&codec, &old, &new)? {
+                return Ok(Version::Snapshot);
+            }
         }
-        Operator::Filter { input, .. }
-        | Operator::Project { input, .. }
-        | Operator::Sort { input, .. } => codec_of(input, key, context),
-        Operator::Append { inputs, .. } => {
-            inputs.iter().find_map(|input| codec_of(input, key, context).transpose()).transpose()
-        }
-        _ => Err(internal("a locked row cannot be rechecked in this plan")),
     }
+    Ok(Version::Latest(new))
 }
 
 fn has_same_keys(codec: &RowCodec, old: &[u8], new: &[u8]) -> SqlResult<bool> {
@@ -181,4 +148,38 @@ fn has_same_keys(codec: &RowCodec, old: &[u8], new: &[u8]) -> SqlResult<bool> {
         }
     }
     Ok(true)
+}
+
+/// Runs the recheck plan for one row of each locked table.
+fn run(
+    recheck: &Recheck,
+    keys: &[Option<Bytes>],
+    versions: &[Version],
+    context: &Context,
+) -> SqlResult<Vec<Row>> {
+    for source in &recheck.sources {
+        let (codec, mut buffer) = (context.codec(&source.relation)?, RowBuffer::new(context));
+        let key = keys[source.target].as_ref().filter(|key| key.starts_with(&codec.row_prefix()));
+        let value = match (key, &versions[source.target]) {
+            (None, _) | (_, Version::Null) => None,
+            (Some(key), Version::Snapshot) => context.env().get(key)?,
+            (Some(_), Version::Latest(value)) => Some(value.clone()),
+        };
+        if let Some((key, value)) = key.zip(value) {
+            let mut row = Row::new();
+            decode_columns(&source.columns, &codec, &RowView::new(&value)?, key, &mut row)?;
+            buffer.push(context, row)?;
+        }
+        buffer.finish()?;
+        context.working_tables.borrow_mut().insert(source.working_table, Arc::new(buffer));
+    }
+    let result = context.collect(&recheck.plan);
+    for source in &recheck.sources {
+        context.working_tables.borrow_mut().remove(&source.working_table);
+    }
+    let (result, mut cursor, mut rows) = (result?, BufferCursor::default(), Vec::new());
+    while let Some(batch) = result.read(&mut cursor, BATCH_ROWS.get())? {
+        rows.extend(batch);
+    }
+    Ok(rows)
 }

@@ -13,7 +13,7 @@
 //! [left to the fetches](SelectList). A node that may depend on an outer row is not recorded. It runs
 //! again on the same snapshot, and finds its rows locked.
 //!
-//! A query on one table with SKIP LOCKED or a volatile condition [has no lock pass](crate::lock_at_fetch).
+//! A query with SKIP LOCKED or a volatile condition [has no lock pass](crate::lock_at_fetch).
 
 use std::cell::{Cell, RefCell};
 
@@ -28,10 +28,11 @@ use crate::early_rows::{WriteWatch, note_locked};
 use crate::evaluate::evaluate;
 use crate::inspect::is_pure;
 use crate::keys::FastMap;
+use crate::lock_at_fetch::{self, LatestRows, recheck_of};
+use crate::locking;
 use crate::node::{BATCH_ROWS, Node};
 use crate::operators::lock_rows::{LockRowsState, is_changed};
 use crate::spill::{BufferCursor, RowBuffer};
-use crate::{lock_at_fetch, locking};
 
 /// Whether the statement is a locking query that can run twice without calling a volatile function
 /// twice. With `makes_calls`, the lock pass must also make all calls of user-defined functions.
@@ -221,6 +222,8 @@ pub(crate) struct LockRowsNode {
     pub state: LockRowsState,
     /// `None` before the first row.
     role: Option<Role>,
+    /// Set if a row that another transaction has changed is tested again, instead of a restart.
+    latest: Option<LatestRows>,
 }
 
 enum Role {
@@ -231,7 +234,7 @@ enum Role {
 
 impl LockRowsNode {
     pub fn new(input: &Plan) -> LockRowsNode {
-        LockRowsNode { state: LockRowsState::new(input), role: None }
+        LockRowsNode { state: LockRowsState::new(input), role: None, latest: None }
     }
 
     fn begin(&mut self, plan: &Plan, input: &Plan, context: &Context) -> Role {
@@ -244,9 +247,11 @@ impl LockRowsNode {
         let statement = context.statement();
         if !pass.is_running.get()
             && let Some(locks) = locking::for_writes(context.env())
-            && lock_at_fetch::lock_node(statement).is_some_and(|lock| std::ptr::eq(lock, plan))
+            && lock_at_fetch::locks_at_fetch(statement)
+            && recheck_of(plan).is_some()
         {
             self.state.lock_at_fetch(locks);
+            self.latest = locks.reads_latest().then(LatestRows::default);
         }
         let is_uncorrelated = || {
             statement.exec_parameters == 0 && context.working_tables.borrow().is_empty()
@@ -259,6 +264,24 @@ impl LockRowsNode {
         let recording = Box::new(Recording::new(plan, input, state, context));
         pass.recordings.borrow_mut().insert(address, recording);
         Role::Records
+    }
+
+    fn next_unrecorded(
+        &mut self,
+        (plan, input): (&Plan, &Plan),
+        tables: &[LockTarget],
+        is_limited: bool,
+        context: &Context,
+    ) -> SqlResult<Option<Batch>> {
+        while let Some(mut rows) = self.state.next(input, tables, is_limited, context)? {
+            if let Some((latest, recheck)) = self.latest.as_mut().zip(recheck_of(plan)) {
+                rows = latest.replace(rows, tables, recheck, context)?;
+            }
+            if !rows.is_empty() {
+                return Ok(Some(rows));
+            }
+        }
+        Ok(None)
     }
 
     pub fn next(
@@ -308,7 +331,7 @@ impl LockRowsNode {
                 }
             }
             (None | Some(Role::Plain | Role::Replays(..)), _) => {
-                let batch = self.state.next(input, tables, is_limited, context)?;
+                let batch = self.next_unrecorded((plan, input), tables, is_limited, context)?;
                 batch.iter().try_for_each(|rows| note_locked(rows, tables, context))?;
                 Ok(batch)
             }

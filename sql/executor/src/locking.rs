@@ -37,6 +37,8 @@ pub enum Locked {
 pub enum RowChange {
     None,
     Updated,
+    /// The key has changed more than once, so its row may be another one: see [`Locks::was_deleted`].
+    Repeated,
     Deleted,
 }
 
@@ -90,7 +92,7 @@ pub trait Locks {
     /// Under READ COMMITTED, locks the row at `key` even if it has changed. Returns `false` if it is busy.
     fn lock_latest(&self, key: &Bytes, mode: Mode, wait: LockWait) -> SqlResult<bool>;
 
-    /// The change of a locked row of `table`. Fails with [`outdated`] if the row is gone and may have another
+    /// The change of a locked row of `table`. Fails with [`outdated`] if a changed row may have another
     /// key now. `keys_unchanged_until` is zero at first, and remembers how far that has been ruled out.
     fn change_of(
         &self,
@@ -98,6 +100,9 @@ pub trait Locks {
         table: &Relation,
         keys_unchanged_until: &mut Timestamp,
     ) -> SqlResult<RowChange>;
+
+    /// Whether the row that `key` had at the snapshot has been deleted. This takes many reads.
+    fn was_deleted(&self, key: &Bytes) -> SqlResult<bool>;
 
     /// Raises the [`Mode::NoKeyUpdate`] locks on `keys` to [`Mode::NoKeyWrite`], which needs no wait.
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()>;

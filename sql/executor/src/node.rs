@@ -307,7 +307,7 @@ impl Node {
             (State::Materialize(state), Operator::Materialize { input }) => {
                 state.next(input, context)
             }
-            (State::LockRows(state), Operator::LockRows { input, tables, is_limited }) => {
+            (State::LockRows(state), Operator::LockRows { input, tables, is_limited, .. }) => {
                 state.next((plan, input), tables, *is_limited, context)
             }
             (State::Modify(state), operator) => state.next(operator, context),

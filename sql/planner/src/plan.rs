@@ -3,6 +3,8 @@
 //! Each node yields rows; an expression of a node sees its input's row (joins: left columns, then
 //! right columns).
 
+mod row_locks;
+
 use std::sync::Arc;
 
 use catalog::partitions::Members;
@@ -10,6 +12,7 @@ use catalog::{AttributeNumber, Constraint, Index, Relation};
 pub use syntax::ast::{LockStrength, LockWait};
 use types::{Oid, SqlError, SqlType, sqlstate};
 
+pub use self::row_locks::{LockTarget, Recheck, RecheckSource};
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::optimize::Rules;
 use crate::partitions::Pruning;
@@ -178,6 +181,8 @@ pub enum Operator {
         /// Whether the parent node may stop reading early, for example under LIMIT. Rows are then
         /// locked one at a time.
         is_limited: bool,
+        /// Set if the statement [locks at its fetches](Effects::locks_at_fetch).
+        recheck: Option<Box<Recheck>>,
     },
     Insert(Box<Insert>),
     Update(Box<Update>),
@@ -227,9 +232,9 @@ pub struct Effects {
     pub calls_volatile_below_output: bool,
     /// The statement has a locking clause without SKIP LOCKED.
     pub waits_for_rows: bool,
-    /// The statement is interleaved, and has one locking clause that it may have to apply at each fetch.
-    /// The filter of a scan that returns row keys then has all conditions, so that it can test a row again.
-    pub may_lock_at_fetch: bool,
+    /// The statement is interleaved, and must not lock its rows before they are fetched, because it has
+    /// SKIP LOCKED or a volatile condition.
+    pub locks_at_fetch: bool,
     /// The plan may reuse a result that would differ after a change of a setting.
     pub assumes_fixed_settings: bool,
     /// Other statements may run between two rows of the result, as for a cursor or a FOR loop.
@@ -623,16 +628,6 @@ pub enum SetKind {
     Union,
     Intersect,
     Except,
-}
-
-#[derive(Clone)]
-pub struct LockTarget {
-    pub relation: Arc<Relation>,
-    /// The input column that holds the row's key. If it is NULL, as for an unmatched row of an
-    /// outer join, nothing is locked.
-    pub key_column: usize,
-    pub strength: LockStrength,
-    pub wait: LockWait,
 }
 
 /// The target table of a write, with its constraints and indexes. Expressions are over the table's

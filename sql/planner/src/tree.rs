@@ -86,7 +86,8 @@ pub fn causes_effects(node: &mut Logical, effects: Effects) -> bool {
 
 /// The effects of a whole statement, with its subqueries and WITH queries.
 pub fn effects(root: &mut Bound, columns: &mut Columns, is_interleaved: bool) -> Effects {
-    let (mut found, mut locking_clauses) = (Effects { is_interleaved, ..Effects::default() }, 0);
+    let mut found = Effects { is_interleaved, ..Effects::default() };
+    let (mut has_lock, mut has_volatile_test) = (false, false);
     let top: &Logical = root.input_mut();
     let is_select_list = matches!(top, Logical::Project { items, .. }
         if !items.iter().any(|(_, value)| walk::has_subplan(value)));
@@ -102,14 +103,16 @@ pub fn effects(root: &mut Bound, columns: &mut Columns, is_interleaved: bool) ->
                 && is_volatile_by(node, walk::calls_volatile_function);
             found.calls_volatile |= calls;
             found.calls_volatile_below_output |= calls && output != Some(std::ptr::from_ref(node));
-            locking_clauses += usize::from(locks_rows);
+            has_lock |= locks_rows;
+            has_volatile_test |= calls
+                && matches!(node, Logical::Filter { .. } | Logical::Join(_) | Logical::Table(_));
             found.is_volatile |= found.calls_volatile || locks_rows;
             found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
                 if tables.iter().any(|table| table.3 != LockWait::SkipLocked));
         });
     }
-    found.may_lock_at_fetch =
-        is_interleaved && locking_clauses == 1 && (!found.waits_for_rows || found.calls_volatile);
+    found.locks_at_fetch =
+        is_interleaved && has_lock && (!found.waits_for_rows || has_volatile_test);
     found
 }
 

@@ -33,6 +33,40 @@ pub(super) fn marker(table: TableId) -> Check {
     Check { key: marker_key(table), class: ConflictClass::KeyShare }
 }
 
+/// Whether the row stored under `key` at time `start` was deleted by time `end`, even if the key is
+/// in use again.
+///
+/// Storage cannot list a key's versions, so this bisects the interval. Each stored value includes a
+/// stamp of the transaction that wrote it, so a subinterval with equal values at both ends contains
+/// no deletion.
+pub fn was_deleted(
+    storage: &dyn ReadStorage,
+    key: &[u8],
+    (start, end): (Timestamp, Timestamp),
+) -> Result<bool, ReadError> {
+    if start >= end {
+        return Ok(false);
+    }
+    // If storage has no such row at the timestamp `start`, this transaction wrote the row itself,
+    // so no other transaction can have deleted it.
+    let Some(first) = storage.get(key, start)? else { return Ok(false) };
+    let Some(last) = storage.get(key, end)? else { return Ok(true) };
+    let mut earlier = (start, first);
+    let mut later: Vec<(Timestamp, Bytes)> = vec![(end, last)];
+    while let Some(next) = later.pop() {
+        limits::check();
+        let length = next.0.nanos_since(earlier.0);
+        if next.1 == earlier.1 || length <= 1 {
+            earlier = next;
+            continue;
+        }
+        let middle = earlier.0.plus_nanos(length / 2);
+        let Some(value) = storage.get(key, middle)? else { return Ok(true) };
+        later.extend([next, (middle, value)]);
+    }
+    Ok(false)
+}
+
 /// Whether a primary key was updated in `table` or one of its descendants during `interval`.
 pub fn is_rekeyed(
     environment: &StatementEnvironment,

@@ -225,20 +225,24 @@ impl Locks for StatementEnvironment {
         keys_unchanged_until: &mut Timestamp,
     ) -> SqlResult<RowChange> {
         let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
-        match changed_keys(self, &keys, Mode::Update)?.first() {
-            None => Ok(RowChange::None),
-            Some(changed) if !changed.is_deleted => Ok(RowChange::Updated),
-            Some(_) => {
-                let now = self.transaction.tau_start();
-                let since = std::mem::replace(keys_unchanged_until, now).max(self.snapshot());
-                if since < now && key_changes::is_rekeyed(self, table.oid, (since, now))? {
-                    return Err(
-                        outdated().detail("A row of the cursor may have a new primary key.")
-                    );
-                }
-                Ok(RowChange::Deleted)
-            }
+        let Some(changed) = changed_keys(self, &keys, Mode::Update)?.pop() else {
+            return Ok(RowChange::None);
+        };
+        let now = self.transaction.tau_start();
+        let since = std::mem::replace(keys_unchanged_until, now).max(self.snapshot());
+        if since < now && key_changes::is_rekeyed(self, table.oid, (since, now))? {
+            return Err(outdated().detail("A row of the cursor may have a new primary key."));
         }
+        Ok(match changed {
+            Changed { is_deleted: true, .. } => RowChange::Deleted,
+            Changed { is_repeated: true, .. } => RowChange::Repeated,
+            Changed { .. } => RowChange::Updated,
+        })
+    }
+
+    fn was_deleted(&self, key: &Bytes) -> SqlResult<bool> {
+        let interval = (self.snapshot(), self.transaction.tau_start());
+        key_changes::was_deleted(&*self.services.storage, key, interval).map_err(errors::from_read)
     }
 
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()> {

@@ -11,7 +11,6 @@ use types::{Datum, Row, SqlError, SqlResult, sqlstate};
 use crate::batch::{Batch, BatchReader};
 use crate::candidates;
 use crate::context::{Context, internal};
-use crate::lock_at_fetch::Recheck;
 use crate::locking::{CandidatesEnd, Locked, Locks, Mode, OfferedKeys, outdated};
 use crate::node::{BATCH_ROWS, Input};
 use crate::pace::Pace;
@@ -44,8 +43,8 @@ pub struct LockRowsState {
     pub(crate) returns_changed: bool,
     /// Whether a row must not be waited for before it is fetched.
     waits_singly: bool,
-    /// Set if a row that another transaction has changed is tested again, instead of a restart.
-    recheck: Option<Recheck>,
+    /// Whether a row is returned even if another transaction has changed it. The caller tests it again.
+    accepts_changes: bool,
 }
 
 impl LockRowsState {
@@ -63,7 +62,7 @@ impl LockRowsState {
             locked_ahead: None,
             returns_changed: false,
             waits_singly: false,
-            recheck: None,
+            accepts_changes: false,
         }
     }
 
@@ -90,7 +89,7 @@ impl LockRowsState {
     /// Makes this node follow [`crate::lock_at_fetch`].
     pub(crate) fn lock_at_fetch(&mut self, locks: &dyn Locks) {
         self.waits_singly = true;
-        self.recheck = locks.reads_latest().then(Recheck::default);
+        self.accepts_changes = locks.reads_latest();
     }
 
     /// Locks and returns the next batch of rows. Under a LIMIT (`is_limited`), the rows beyond the
@@ -116,15 +115,10 @@ impl LockRowsState {
                     && self.locked_at != releases()
                 {
                     let is_free = |row: &[Datum]| {
-                        Ok(lock(&[row.to_vec()], tables, self.recheck.is_some(), context)?
+                        Ok(lock(&[row.to_vec()], tables, self.accepts_changes, context)?
                             != Locked::Busy)
                     };
                     batch.retain(is_free)?;
-                }
-                if let (Some(recheck), [table], Some(locks)) =
-                    (&mut self.recheck, tables, context.env().locks())
-                {
-                    batch = recheck.latest(batch, (input, table), locks, context)?;
                 }
                 if !batch.is_empty() {
                     return Ok(Some(batch));
@@ -270,8 +264,7 @@ impl LockRowsState {
                 let Some(key) = key_of(row, table)? else { return Ok(None) };
                 keys.push(key);
             }
-            let (mode, accepts_changes) =
-                (source.chosen_mode(table, locks), self.recheck.is_some());
+            let (mode, accepts_changes) = (source.chosen_mode(table, locks), self.accepts_changes);
             tables.push(OfferedKeys { keys, mode, accepts_changes });
         }
         let Some(chosen) = locks.choose_rows(&tables, count)? else { return Ok(None) };
@@ -327,7 +320,7 @@ impl LockRowsState {
                 }
                 self.batch_rows = (self.batch_rows * 2).min(BATCH_ROWS.get());
             }
-            match lock(&rows, tables, self.recheck.is_some(), source.context)? {
+            match lock(&rows, tables, self.accepts_changes, source.context)? {
                 Locked::Current => return Ok(Some(Batch::from_iter(rows))),
                 Locked::Busy => {}
                 Locked::Outdated if is_limited || self.waits_singly => return Err(outdated()),
@@ -447,7 +440,7 @@ fn keys_of(rows: &[Row], table: &LockTarget) -> SqlResult<Vec<Bytes>> {
     Ok(keys)
 }
 
-fn key_of(row: &[Datum], table: &LockTarget) -> SqlResult<Option<Bytes>> {
+pub(crate) fn key_of(row: &[Datum], table: &LockTarget) -> SqlResult<Option<Bytes>> {
     Context::row_key(row.get(table.key_column).ok_or_else(|| internal("a locked row has no key"))?)
 }
 

@@ -98,6 +98,7 @@ pub mod limiting;
 pub mod modify;
 pub mod order;
 pub mod physical;
+mod recheck;
 pub mod shaping;
 mod windows;
 

@@ -196,6 +196,11 @@ impl<'a> Planner<'a> {
         self.working_rows.get(id).copied().unwrap_or(UNPLANNED_ROWS)
     }
 
+    pub(super) fn expect_working_rows(&mut self, id: usize, rows: f64) {
+        self.working_rows.resize(self.working_rows.len().max(id + 1), UNPLANNED_ROWS);
+        self.working_rows[id] = rows;
+    }
+
     pub fn statistics(&self, table: types::Oid) -> Option<Arc<Statistics>> {
         self.catalog.statistics(table)
     }
@@ -335,10 +340,7 @@ impl<'a> Planner<'a> {
     fn recursive(&mut self, recursive: Recursive) -> SqlResult<Physical> {
         let start = self.plan(recursive.start, &Need::of(&recursive.start_columns))?;
         let start = self.project_to(start, &recursive.start_columns)?;
-        while self.working_rows.len() <= recursive.id {
-            self.working_rows.push(UNPLANNED_ROWS);
-        }
-        self.working_rows[recursive.id] = start.plan.estimate.rows * 10.0;
+        self.expect_working_rows(recursive.id, start.plan.estimate.rows * 10.0);
         let need = Need::of(&recursive.step_columns);
         let step = self.repeating(10.0, |planner| planner.plan(recursive.step, &need))?;
         let step = self.project_to(step, &recursive.step_columns)?;
@@ -366,7 +368,14 @@ impl<'a> Planner<'a> {
         inner.columns.extend(tables.iter().map(|table| table.1));
         inner.columns.sort_unstable();
         inner.columns.dedup();
+        let copy = self.columns.effects.locks_at_fetch.then(|| input.clone());
         let input = self.plan(input, &inner)?;
+        let keys = Vec::from_iter(tables.iter().map(|table| table.1));
+        let recheck = match copy {
+            Some(copy) => super::recheck::plan(self, copy, &keys, &input.layout)?.map(Box::new),
+            None => None,
+        };
+        self.columns.effects.locks_at_fetch &= recheck.is_some();
         let targets = tables
             .into_iter()
             .map(|(relation, key, strength, wait)| {
@@ -382,7 +391,7 @@ impl<'a> Planner<'a> {
         estimate.total_cost += estimate.rows * self.settings.cpu_row;
         let (layout, order) = (input.layout, input.order);
         let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
-        let operator = Operator::LockRows { input, tables: targets, is_limited };
+        let operator = Operator::LockRows { input, tables: targets, is_limited, recheck };
         Ok(self.physical(operator, layout, estimate, order))
     }
 
@@ -464,13 +473,6 @@ impl<'a> Planner<'a> {
     /// Builds the scan operator for an access path. The scan outputs the columns that the parent
     /// node needs and the columns that its own filter uses.
     fn scan(&mut self, table: &Table, mut access: Access, need: &Need) -> SqlResult<Physical> {
-        let is_row_key = |id| need.has(id) && table.scan_column(id) == ScanColumn::RowKey;
-        if self.columns.effects.may_lock_at_fetch && (table.first..table.end()).any(is_row_key) {
-            match access.consumed.iter().any(walk::has_effects) {
-                true => self.columns.effects.may_lock_at_fetch = false,
-                false => (access.rest, access.index_only) = (table.filter.clone(), false),
-            }
-        }
         // Move conditions with subqueries to a separate filter above the scan. Leaving them in the
         // scan's own filter would prevent that whole filter from being pushed down to storage.
         let stays = table.guarded || access.bitmap.is_some() || access.nearest.is_some();

@@ -28,9 +28,9 @@ const SCHEMA: &str = "
       close c;
       return seen;
     end $$;
-    create view joined as select id from item a join item b using (id) order by id for update of a;
-    create view locked as select id from joined where random() < 2;
-    create view finishing as select id from joined where finish(id) > 0";
+    create view ordered as select * from item order by id for update;
+    create view locked as select id from (select id, random() r from ordered) s where r < 2;
+    create view finishing as select id from (select id, finish(id) f from ordered) s where f > 0";
 
 async fn check(mode: &str, cases: &[Case]) {
     let server = Server::start(Options::default());
@@ -247,7 +247,8 @@ async fn advisory_locks_for_rows_that_were_not_fetched_are_not_kept_silently() {
         ),
         ("select count(*) from pg_locks where locktype = 'advisory'", "1"),
         (
-            "select walk('select id from joined where pg_try_advisory_lock(id)', 'select $1', 1)",
+            "select walk('select id from (select id, pg_try_advisory_lock(id) got from ordered) s where got',
+                         'select $1', 1)",
             REFUSED,
         ),
     ];

@@ -1,0 +1,35 @@
+//! The parts of a [LockRows](super::Operator::LockRows) node.
+
+use std::sync::Arc;
+
+use catalog::Relation;
+
+use super::{LockStrength, LockWait, Plan, ScanColumn};
+
+#[derive(Clone)]
+pub struct LockTarget {
+    pub relation: Arc<Relation>,
+    /// The input column that holds the row's key. If it is NULL, as for an unmatched row of an
+    /// outer join, nothing is locked.
+    pub key_column: usize,
+    pub strength: LockStrength,
+    pub wait: LockWait,
+}
+
+/// Computes the node's input again for given versions of the locked rows.
+#[derive(Clone)]
+pub struct Recheck {
+    /// The input, with working tables in place of the locked tables.
+    pub plan: Plan,
+    pub sources: Vec<RecheckSource>,
+}
+
+/// A working table of a [`Recheck`]. It holds the locked row if that belongs to `relation`.
+#[derive(Clone)]
+pub struct RecheckSource {
+    /// The position of the [`LockTarget`]. A partitioned table has a source for each partition.
+    pub target: usize,
+    pub working_table: usize,
+    pub relation: Arc<Relation>,
+    pub columns: Vec<ScanColumn>,
+}
