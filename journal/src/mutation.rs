@@ -20,6 +20,7 @@ pub enum Mutation {
     DiscardKeptEntries,
     HideKeptEntries,
     OverlookKeptEntries,
+    KeepAbandonedCopies,
     CopyByIndex,
     LeaveHoles,
     PassUnstoredHole,

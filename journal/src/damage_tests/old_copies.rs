@@ -2,6 +2,7 @@
 //!
 //! Checks: D1, R2
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
@@ -10,9 +11,10 @@ use runtime::files::{Files, SimulatedFiles};
 
 use super::{BASE, Cluster, Damage, damage, remove_outlines, segments};
 use crate::group::types::{Entry, Proposal, log_id, vote};
-use crate::log::EntryId;
-use crate::node_tests::{FIRST, ceiling, journal, until, within};
-use crate::{GroupRequest, LogFailure, Mutation, Node, PeerEntry};
+use crate::log::holes::EntryCopy;
+use crate::log::{EntryId, Log, LogEntry, StoredVote};
+use crate::node_tests::{FIRST, ceiling, config, journal, until, within};
+use crate::{GroupRequest, JournalConfig, LogFailure, Mutation, Node, PeerEntry};
 
 /// Longer than an election takes.
 const ELECTION: Duration = Duration::from_millis(900);
@@ -182,6 +184,32 @@ async fn old_copy_fetches_the_commits_that_a_damaged_holder_only_keeps() {
     .await;
     assert!(cluster.node(1).peers_ahead(FIRST).is_empty());
     cluster.stop().await;
+}
+
+/// The node has fetched entries 3 to 9 of term 2. Then another leader is elected for that term.
+#[test]
+fn copies_of_an_abandoned_fetch_do_not_join_a_log_that_has_reused_their_term() {
+    let id = |term, index| EntryId { term, index };
+    let entry = |id| LogEntry { id, payload: "x".into(), decoded: None, reservation: None };
+    let copy =
+        |index| EntryCopy { id: id(2, index), previous_term: None, payload: Some("y".into()) };
+    let config = JournalConfig { peers: vec![2, 3], may_repair: true, ..config(1) };
+    for is_mutant in [false, true] {
+        is_mutant.then(|| Mutation::KeepAbandonedCopies.inject());
+        let files = SimulatedFiles::new();
+        let open = || Log::open(Arc::new(files.clone()), config.log_config(1)).expect("opens");
+        let log = open();
+        log.save_vote(0, StoredVote { term: 1, node: 2, committed: true }, Box::new(drop));
+        log.append(0, vec![entry(id(1, 0)), entry(id(1, 1))], Box::new(drop));
+        let (copies, end) = ((3..=9).map(copy).collect(), Some(id(1, 1)));
+        assert!(log.add_copies(0, copies, Some(end), Box::new(drop)));
+        log.save_vote(0, StoredVote { term: 2, node: 3, committed: true }, Box::new(drop));
+        log.append(0, vec![entry(id(2, 2))], Box::new(drop));
+        log.close();
+        let log = open();
+        assert_eq!(log.bounds(0).1, Some(id(2, if is_mutant { 9 } else { 2 })));
+        log.close();
+    }
 }
 
 #[tokio::test]

@@ -142,6 +142,15 @@ struct Fetched {
     has_failure: bool,
 }
 
+/// Whether the entries that lead to a later one can be fetched.
+enum Chain {
+    /// With the copies that replace entries of this node's log, in their order.
+    Whole(Vec<EntryCopy>),
+    Broken,
+    /// A peer has not answered.
+    Unknown,
+}
+
 impl Repair {
     pub async fn run(self: Arc<Self>, mut closing: watch::Receiver<bool>) {
         let _guard = self.log.stop_on_panic("the repair of a journal");
@@ -260,7 +269,10 @@ impl Repair {
         ids: Vec<EntryId>,
         end: Option<Option<EntryId>>,
     ) -> Option<bool> {
-        let copies = self.request(node, ids).await?;
+        self.store(self.request(node, ids).await?, end).await
+    }
+
+    async fn store(&self, copies: Vec<EntryCopy>, end: Option<Option<EntryId>>) -> Option<bool> {
         let sizes = copies.iter().filter_map(|copy| Some(copy.payload.as_ref()?.len()));
         let sizes: Vec<usize> = sizes.collect();
         let _reserved = match sizes.is_empty() {
@@ -341,7 +353,7 @@ impl Repair {
         let Some(target) = target.filter(|_| !Mutation::WaitForLeader.is_active()) else {
             return false;
         };
-        let fetched = self.fetch(target, end, sources).await;
+        let fetched = self.fetch(target, (end, 0), sources).await;
         progress.has_news |= self.has_fetched.load(Ordering::Relaxed);
         fetched.is_complete
     }
@@ -375,61 +387,97 @@ impl Repair {
         let ends = ends.map(|id| doubt.min(*id)).filter(|id| Some(*id) > longest);
         let sources = Vec::from_iter(answers.keys().copied());
         for target in BTreeSet::from_iter(ends).into_iter().rev() {
-            // At the next start, a copy replaces this node's own entry. So none is written in vain.
-            let Some(is_whole) = self.is_chain_whole(target, &sources).await else { return };
-            if is_whole {
-                let fetched = self.fetch(target, end, &sources).await;
-                if fetched.is_complete && self.has_fetched.load(Ordering::Relaxed) {
-                    return self.restart("has fetched the entries that its log lacked");
-                }
-                if fetched.has_failure {
-                    return;
-                }
+            let has_failure = match self.find_chain(target, end, &sources).await {
+                Chain::Broken => false,
+                Chain::Unknown => true,
+                Chain::Whole(replacing) => self.adopt(target, end, replacing, &sources).await,
+            };
+            if has_failure {
+                *waiting_since = None;
+            }
+            if has_failure || log.refusal().is_some() {
+                return;
             }
         }
         log.note_searched(group, doubt);
     }
 
-    /// Whether this node and `sources` together have all entries from this node's log up to `target`.
-    /// Stores nothing. `None` if a source does not answer.
-    async fn is_chain_whole(&self, target: EntryId, sources: &[u64]) -> Option<bool> {
-        // Whether anyone has the contents of an entry, and the term of its predecessor.
-        let (mut found, mut id) = (BTreeMap::<EntryId, (bool, Option<u64>)>::new(), target);
-        let is_linked = |found: &BTreeMap<_, (bool, Option<u64>)>, id: EntryId| {
+    /// Fetches the entries up to `target`, and restarts with them. Returns whether it is worth another try.
+    async fn adopt(
+        &self,
+        target: EntryId,
+        end: Option<EntryId>,
+        replacing: Vec<EntryCopy>,
+        sources: &[u64],
+    ) -> bool {
+        let first = end.map_or(0, |end| end.index + 1);
+        let fetched = self.fetch(target, (end, first), sources).await;
+        if fetched.has_failure {
+            return true;
+        }
+        // These copies hide this node's own entries at the next start, so Raft must not commit those now.
+        let Some(has_replaced) = self.store(replacing, Some(end)).await else { return true };
+        if has_replaced || fetched.is_complete && self.has_fetched.load(Ordering::Relaxed) {
+            self.restart("has fetched the entries that its log lacked");
+        }
+        self.log.bounds(self.journal.0).1 != end
+    }
+
+    /// Whether this node and `sources` together have all entries from the log, which ends with `end`, up
+    /// to `target`. Stores nothing.
+    async fn find_chain(&self, target: EntryId, end: Option<EntryId>, sources: &[u64]) -> Chain {
+        let (mut found, mut replacing) = (BTreeMap::<EntryId, EntryCopy>::new(), Vec::new());
+        let is_linked = |found: &BTreeMap<_, EntryCopy>, id: EntryId| {
             let follows = found.contains_key(&EntryId { index: id.index.wrapping_sub(1), ..id });
-            found
-                .get(&id)
-                .is_some_and(|(is_intact, term)| *is_intact && (follows || term.is_some()))
+            let copy = found.get(&id).filter(|copy| copy.payload.is_some());
+            copy.is_some_and(|copy| follows || copy.previous_term.is_some())
         };
-        loop {
+        let mut next = Some(target);
+        while let Some(id) = next {
             match self.log.can_continue(self.journal.0, id) {
                 Some(false) => {}
-                end => return Some(end.is_some()),
+                Some(true) => break,
+                None => return Chain::Broken,
             }
             for &node in [self.raft.node_id()].into_iter().chain(sources) {
                 if is_linked(&found, id) {
                     break;
                 }
                 let ids = (0..=id.index).rev().map(|index| EntryId { index, ..id });
-                for copy in self.request(node, ids.take(COPIES_MAX).collect()).await? {
-                    let (is_intact, term) = found.entry(copy.id).or_default();
-                    (*is_intact, *term) =
-                        (*is_intact || copy.payload.is_some(), term.or(copy.previous_term));
+                let Some(copies) = self.request(node, ids.take(COPIES_MAX).collect()).await else {
+                    return Chain::Unknown;
+                };
+                for copy in copies {
+                    let known = found.entry(copy.id).or_insert_with(|| copy.clone());
+                    known.previous_term = known.previous_term.or(copy.previous_term);
+                    known.payload = known.payload.take().or(copy.payload);
                 }
             }
-            let Some((true, term)) = found.remove(&id) else { return Some(false) };
-            let Some(index) = id.index.checked_sub(1) else { return Some(true) };
-            id = EntryId { term: term.unwrap_or(id.term), index };
+            let Some(copy) = found.remove(&id).filter(|copy| copy.payload.is_some()) else {
+                return Chain::Broken;
+            };
+            let term = copy.previous_term.unwrap_or(id.term);
+            next = id.index.checked_sub(1).map(|index| EntryId { term, index });
+            replacing.extend(end.is_some_and(|end| id.index <= end.index).then_some(copy));
         }
+        // A torn write then leaves a prefix of the other log.
+        replacing.reverse();
+        Chain::Whole(replacing)
     }
 
-    /// Keeps the entries between `end` and `target`, as far as `sources` have them.
-    async fn fetch(&self, target: EntryId, end: Option<EntryId>, sources: &[u64]) -> Fetched {
+    /// Keeps the entries between `end` and `target`, as far as `sources` have them, from index `first` on.
+    async fn fetch(
+        &self,
+        target: EntryId,
+        (end, first): (Option<EntryId>, u64),
+        sources: &[u64],
+    ) -> Fetched {
         let (log, group, mut fetched) = (&self.log, self.journal.0, Fetched::default());
         // Each source is asked again after any other has supplied something.
         let mut in_vain = 0;
         for &node in sources.iter().cycle() {
-            let wanted = log.wanted_for(group, target).unwrap_or_default();
+            let mut wanted = log.wanted_for(group, target).unwrap_or_default();
+            wanted.retain(|id| id.index >= first);
             if wanted.is_empty() || in_vain == sources.len() {
                 break;
             }

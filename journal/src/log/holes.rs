@@ -119,7 +119,7 @@ impl Log {
         let all = group.kept.iter().map(|(&index, kept)| EntryId { term: kept.term, index });
         let is_end =
             |id: &EntryId| is_intact(*id) && !is_intact(EntryId { index: id.index + 1, ..*id });
-        all.filter(is_end).take(COPIES_MAX).collect()
+        all.filter(is_end).rev().take(COPIES_MAX).collect()
     }
 
     /// Whether a later entry can be joined to the log at `id`. `None` if neither `id` nor an earlier

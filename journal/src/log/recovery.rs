@@ -32,7 +32,7 @@ use super::{EntryLocation, load};
 use crate::error::OpenError;
 
 /// Only [`super::salvage`] reads the records of a repair.
-const REPAIRED: &str = "earlier damage was repaired here";
+pub(super) const REPAIRED: &str = "earlier damage was repaired here";
 
 /// A segment that recovery has read.
 pub(crate) struct RecoveredSegment {

@@ -22,7 +22,7 @@ use super::inventory::Inventory;
 use super::missing::Missing;
 use super::outline::Outlines;
 use super::preflight::Expected;
-use super::recovery::{Recovered, recover};
+use super::recovery::{REPAIRED, Recovered, recover};
 use super::salvage::Salvaged;
 use super::segment::segment_path;
 use super::state::StoredVote;
@@ -80,8 +80,14 @@ pub(super) fn recover_or_repair(
     let missing = ends.missing(last, &newest, is_damage, is_torn && config.peers != Peers::None);
     expected.check(config, &recovered, &inventory.outlines, &missing)?;
     let is_complete = missing.is_empty() && recovered.groups.values().all(|it| it.holes.is_empty());
+    let is_intact = !recovered.segments.iter().any(|segment| segment.is_damaged);
     match &damage {
         None => {}
+        Some(OpenError::Corrupt { problem, .. })
+            if is_complete && is_intact && problem == REPAIRED =>
+        {
+            tracing::info!("the WAL has entries that were fetched from other nodes");
+        }
         Some(damage) if is_complete || config.peers == Peers::None => {
             tracing::warn!(%damage, "the WAL is damaged, but no commit is lost; check the disk");
         }

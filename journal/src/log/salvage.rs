@@ -7,6 +7,8 @@
 //!    [hole](super::holes).
 //! 2. A later entry continues the log if it has the same term as the last one, or is known to follow it.
 //! 3. The log ends where neither applies. The intact entries beyond that are *kept*.
+//! 4. A copy of a term above the node's vote is dropped if a leader appends before it joins the log. The
+//!    node is an old copy then, and that term may have been used again.
 //!
 //! Example: entries 1 to 90 are in the WAL, the snapshot is at 40, and the outline ends at 60. Damage in
 //! entry 7 does not matter, and entry 50 becomes a hole. If entry 70 is damaged, the log ends at 69,
@@ -14,7 +16,7 @@
 //!
 //! Upholds: D1, R1
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -44,6 +46,8 @@ struct Found {
     known: Option<(u64, EntryId)>,
     /// The end of the log, according to the last intact record that moves it.
     newest: Option<EntryId>,
+    /// The indexes of the copies under rule 4.
+    of_later_term: BTreeSet<u64>,
 }
 
 impl Found {
@@ -51,8 +55,17 @@ impl Found {
     fn add(&mut self, at: Address, header: RecordHeader, payload: Option<&[u8]>) {
         let id = EntryId { term: header.term, index: header.index };
         let slot = payload.map(|_| Slot::stored(at, header));
+        if matches!(header.kind, RecordKind::Copy | RecordKind::Link)
+            && self.metadata.vote.is_some_and(|vote| vote.term < id.term)
+            && !Mutation::KeepAbandonedCopies.is_active()
+        {
+            self.of_later_term.insert(id.index);
+        }
         match (header.kind, payload) {
             (RecordKind::Entry, _) => {
+                for index in self.of_later_term.split_off(&id.index) {
+                    self.entries.remove(&index);
+                }
                 let is_before = |other: &EntryId| other.index + 1 == id.index;
                 let known = self.known.filter(|(_, last)| is_before(last));
                 let previous =
@@ -69,6 +82,7 @@ impl Found {
                 if !header.is_cut() || Mutation::DiscardKeptEntries.is_active() {
                     self.entries.split_off(&next);
                 }
+                self.of_later_term = self.of_later_term.split_off(&next);
                 let first = self.known.map_or(next, |(first, _)| first.min(next));
                 (self.known, self.newest) = (last.map(|last| (first, last)), last);
             }

@@ -57,7 +57,7 @@ impl RecoverOptions {
         match &plan.data_loss {
             Some(loss) => self.describe(loss),
             None => self.print(
-                "the survivors have every acknowledged commit, unless a WAL of theirs is damaged",
+                "the survivors have every acknowledged commit, unless one of them is an old copy or has a damaged WAL",
             ),
         }
         let (outcome, result) = if self.dry_run {
