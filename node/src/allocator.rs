@@ -1,7 +1,7 @@
 //! The allocator: mimalloc, and its options.
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::ffi::{c_int, c_long};
+use std::ffi::{c_int, c_long, c_void};
 use std::sync::{Mutex, PoisonError};
 
 use mimalloc::MiMalloc;
@@ -19,6 +19,20 @@ const ANY_OBJECT_KIB: c_long = 2 << 20;
 unsafe extern "C" {
     safe fn mi_option_set(option: c_int, value: c_long);
     safe fn mi_option_get(option: c_int) -> c_long;
+}
+
+// SAFETY: these are the signatures in mimalloc.h.
+#[expect(unsafe_code, reason = "the binding only has the slower functions that take an alignment")]
+unsafe extern "C" {
+    safe fn mi_malloc(size: usize) -> *mut c_void;
+    safe fn mi_zalloc(size: usize) -> *mut c_void;
+    fn mi_realloc(block: *mut c_void, size: usize) -> *mut c_void;
+}
+
+/// Whether every block of mimalloc is aligned enough.
+#[inline]
+fn is_word_aligned(layout: Layout) -> bool {
+    layout.align() <= align_of::<usize>()
 }
 
 /// Sets an option, unless its environment variable does.
@@ -57,17 +71,26 @@ fn in_arena(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        or_in_arena(|| unsafe { MiMalloc.alloc(layout) })
+        or_in_arena(|| match is_word_aligned(layout) {
+            true => mi_malloc(layout.size()).cast(),
+            false => unsafe { MiMalloc.alloc(layout) },
+        })
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        or_in_arena(|| unsafe { MiMalloc.alloc_zeroed(layout) })
+        or_in_arena(|| match is_word_aligned(layout) {
+            true => mi_zalloc(layout.size()).cast(),
+            false => unsafe { MiMalloc.alloc_zeroed(layout) },
+        })
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        or_in_arena(|| unsafe { MiMalloc.realloc(block, layout, size) })
+        or_in_arena(|| match is_word_aligned(layout) {
+            true => unsafe { mi_realloc(block.cast(), size).cast() },
+            false => unsafe { MiMalloc.realloc(block, layout, size) },
+        })
     }
 
     #[inline]
