@@ -26,6 +26,7 @@ use crate::config::Config;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
 use crate::published::{Addressed, Published};
+use crate::read_lead::{self, Activity};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::routed_commit::{InDoubtCommit, RoutedCommit};
 use crate::routing::{Inboxes, LocalShard, Router};
@@ -107,6 +108,7 @@ impl Cluster {
             delivered: Mutex::new(Timestamp::ZERO),
             floor: AtomicU64::new(0),
             pending_waits: AtomicU64::new(0),
+            close_requests: Default::default(),
             failed,
         };
         Cluster { router: Arc::new(router) }
@@ -204,6 +206,7 @@ impl Cluster {
         let Some(shard) = self.router.shards.get(journal.0 as usize) else {
             return Box::pin(std::future::ready(Err(CloseTimestampError::UnknownJournal)));
         };
+        self.count_close_request();
         if let Some(closed) = shard.published.close_directly(at_least) {
             return Box::pin(std::future::ready(Ok(closed)));
         }
@@ -220,6 +223,30 @@ impl Cluster {
                 Err(_) => Err(unavailable("the adjudicator is stopping")),
             }
         })
+    }
+
+    fn count_close_request(&self) {
+        let requests = &self.router.close_requests;
+        let count = requests.count.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_multiple_of(read_lead::REQUESTS_MIN) {
+            let writes = self.activity().writes;
+            if requests.writes.swap(writes, Ordering::Relaxed) == writes {
+                requests.without_writes.notify_one();
+            }
+        }
+    }
+
+    pub(crate) fn activity(&self) -> Activity {
+        let shards = self.router.shards.iter();
+        Activity {
+            close_requests: self.router.close_requests.count.load(Ordering::Relaxed),
+            writes: shards.map(|shard| shard.published.writes.load(Ordering::Relaxed)).sum(),
+        }
+    }
+
+    /// Returns when many closed timestamps have been requested without a write between them.
+    pub(crate) async fn many_reads_have_waited(&self) {
+        self.router.close_requests.without_writes.notified().await;
     }
 
     /// The leader of each shard, as far as this node knows.

@@ -58,6 +58,7 @@ mod outcomes;
 mod pending_writes;
 mod published;
 pub mod push;
+mod read_lead;
 pub mod remote;
 mod routed_commit;
 mod routing;

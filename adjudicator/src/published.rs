@@ -15,7 +15,7 @@
 //! performs them in the machine's order.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use protocol::adjudication::{ClosedTimestamp, ShardMessage};
@@ -98,6 +98,8 @@ pub(crate) struct Published {
     /// The number of decisions in the inbox. A prepare that overtook one could meet the fences of
     /// a transaction that is already acknowledged.
     pub queued_decisions: AtomicUsize,
+    /// The number of commits and prepares so far.
+    pub writes: AtomicU64,
     /// [`Adjudicator::vote_range`], as of its last step.
     pub vote_range: Mutex<Option<VoteRange>>,
     /// The highest closed timestamp so far. A closed timestamp stays valid forever, so a request to
@@ -126,6 +128,7 @@ impl Published {
             metrics,
             open_votes,
             queued_decisions,
+            writes: AtomicU64::new(0),
             vote_range: Mutex::default(),
             closed,
             append_nanos,
@@ -147,6 +150,9 @@ impl Published {
     /// Steps the machine for the shard's task. `outputs` first gets what direct calls have left.
     pub fn step(&self, input: Input, outputs: &mut Vec<Output>) {
         let is_large = matches!(&input, Input::Message(one) if keys_of(one) > INLINE_KEYS.get());
+        if matches!(input, Input::Message(ShardMessage::Commit(_) | ShardMessage::Prepare(_))) {
+            self.writes.fetch_add(1, Ordering::Relaxed);
+        }
         let mut locked = self.locked.lock();
         if matches!(input, Input::Tick) {
             locked.timer = None;
@@ -183,6 +189,7 @@ impl Published {
             return Err(message);
         };
         let locked = &mut *guard;
+        self.writes.fetch_add(u64::from(prepared.is_some()), Ordering::Relaxed);
         // A decision may let a waiting commit join the next entry, which has no output.
         let may_commit = prepared.is_none() && locked.machine.sizes().waiting > 0;
         locked.machine.step(self.clock.now(), Input::Message(message), &mut locked.outputs);

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service, Transport};
 
 use crate::cluster::Cluster;
+use crate::read_lead::ReadLead;
 use crate::remote::ShardLeader;
 use crate::short_lead::ShortLead;
 use crate::timestamp_lead::{Quantile, Readers};
@@ -86,6 +87,8 @@ pub struct ClosedTimestampPusher {
     readers: Mutex<Readers>,
     short_lead: Mutex<ShortLead>,
     may_shorten_lead: OnceLock<ShortLeadCondition>,
+    /// Set if the read lead is permitted.
+    read_lead: OnceLock<Mutex<ReadLead>>,
     covers_uncertainty: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     push_now: Notify,
     /// Whether any subscribed node is distant, which means that pushed closed timestamps take at
@@ -136,6 +139,7 @@ impl ClosedTimestampPusher {
             readers: Mutex::default(),
             short_lead: Mutex::default(),
             may_shorten_lead: OnceLock::new(),
+            read_lead: OnceLock::new(),
             covers_uncertainty: OnceLock::new(),
             push_now: Notify::new(),
             has_distant_readers,
@@ -178,6 +182,11 @@ impl ClosedTimestampPusher {
     /// counts. This node's own readers then need [`Cluster::last_pending_write`] to avoid waits.
     pub fn shorten_lead_if(&self, condition: impl Fn(&[u64]) -> bool + Send + Sync + 'static) {
         self.may_shorten_lead.get_or_init(|| Box::new(condition));
+    }
+
+    /// Permits a longer lead while many reads wait and nothing commits.
+    pub fn permit_read_lead(&self) {
+        self.read_lead.get_or_init(Mutex::default);
     }
 
     /// Raises the lead by what the clocks' uncertainty would make reads wait, whenever `condition` holds.
@@ -302,8 +311,12 @@ impl ClosedTimestampPusher {
         let is_covered = self.covers_uncertainty.get().is_some_and(|condition| condition());
         let uncertainty =
             is_covered.then(|| self.clock.now()).map(|now| now.latest.nanos_since(now.earliest));
+        let read_lead = self.read_lead.get();
+        let has_read_lead =
+            read_lead.is_some_and(|lead| lead.lock().update(now_ms, self.cluster.activity()));
         let (nodes, mut readers) = {
             let mut readers = self.readers.lock();
+            readers.set_read_lead(has_read_lead);
             readers.cover_uncertainty(uncertainty);
             (readers.active_nodes(now_ms), readers.clone())
         };
@@ -341,12 +354,22 @@ impl ClosedTimestampPusher {
                 if readers.is_empty() {
                     break;
                 }
+                if readers.has_read_lead() && !closed.is_empty() {
+                    self.sink.push(closed.clone());
+                }
                 if !closed.is_empty() && !nodes.is_empty() {
                     self.notify_all(&nodes, &PushMessage::Closed { closed_at, closed });
                 }
                 let pause = Duration::from_nanos(readers.interval());
                 // Wait until the next push is due. A new subscriber ends the wait early.
-                let _ = tokio::time::timeout(pause, self.push_now.notified()).await;
+                let is_due = async {
+                    tokio::select! {
+                        biased;
+                        () = self.push_now.notified() => {}
+                        () = self.cluster.many_reads_have_waited(), if self.read_lead.get().is_some() => {}
+                    }
+                };
+                let _ = tokio::time::timeout(pause, is_due).await;
             }
         }
     }

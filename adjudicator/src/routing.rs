@@ -110,8 +110,19 @@ pub(crate) struct Router {
     pub floor: AtomicU64,
     /// How often a reader has been told of a listed commit that it must wait for.
     pub pending_waits: AtomicU64,
+    pub close_requests: CloseRequests,
     /// A shard whose task has panicked.
     pub failed: watch::Sender<Option<ShardId>>,
+}
+
+/// Counts the requests for closed timestamps, for the [read lead](crate::read_lead).
+#[derive(Default)]
+pub(crate) struct CloseRequests {
+    pub count: AtomicU64,
+    /// The shards' writes at the end of the last batch of requests.
+    pub writes: AtomicU64,
+    /// Notified after a batch of requests without a write.
+    pub without_writes: tokio::sync::Notify,
 }
 
 impl Router {

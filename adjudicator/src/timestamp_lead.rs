@@ -25,9 +25,11 @@
 //! and only commits wait.
 //!
 //! While other regions commit, the lead may be [shortened](crate::short_lead) to what their readers need.
+//! While nothing commits, it may be [raised](crate::read_lead) so that nearby readers need no requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::read_lead;
 use crate::short_lead::LeadMode;
 
 const MILLI: u64 = 1_000_000;
@@ -121,6 +123,7 @@ pub struct Readers {
     mode: LeadMode,
     /// The distance from this node's `earliest` to its `latest`, if the lead must cover the clocks' uncertainty.
     uncertainty: Option<u64>,
+    has_read_lead: bool,
 }
 
 impl Readers {
@@ -146,6 +149,14 @@ impl Readers {
 
     pub fn set_mode(&mut self, mode: LeadMode) {
         self.mode = mode;
+    }
+
+    pub fn set_read_lead(&mut self, is_used: bool) {
+        self.has_read_lead = is_used;
+    }
+
+    pub fn has_read_lead(&self) -> bool {
+        self.has_read_lead
     }
 
     pub fn cover_uncertainty(&mut self, uncertainty: Option<u64>) {
@@ -183,6 +194,7 @@ impl Readers {
         };
         match self.longest_delay() {
             Some(delay) => (delay / pushes).clamp(INTERVAL_MIN, INTERVAL_MAX),
+            None if self.has_read_lead => read_lead::INTERVAL_NANOS,
             None if is_new => INTERVAL_MAX,
             None => INTERVAL_NEAR,
         }
@@ -201,6 +213,7 @@ impl Readers {
                 let to_voter = delay.max(normal.saturating_sub(delay));
                 normal.min(to_voter + self.interval())
             }
+            None if self.has_read_lead && !self.is_empty() => normal.max(read_lead::LEAD_NANOS),
             None => normal,
         }
     }

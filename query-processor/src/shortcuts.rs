@@ -33,6 +33,8 @@ define_shortcuts! {
     BatchedCommits "batched_commits";
     /// While other regions commit, a leader shortens its timestamp lead and reads above its watermark.
     ShortLead "short_lead";
+    /// While nothing commits, a leader lengthens its timestamp lead, so that nearby reads send no request.
+    ReadLead "read_lead";
     /// Sessions and functions take their plans from one cache.
     SharedPlans "shared_plans";
     /// Statements that differ only in their literals share a syntax tree.

@@ -656,6 +656,42 @@ async fn closed_timestamps_are_renewed_before_the_clock_passes_the_watermark() {
     assert!(sink.0.lock().iter().all(|closed| closed.len() == 2), "one for each journal");
 }
 
+#[tokio::test(start_paused = true)]
+async fn many_waiting_reads_get_a_lead_until_the_next_commit() {
+    for is_permitted in [true, false] {
+        let (Fixture { cluster, clock, .. }, other) = (fixture(2), fixture(2));
+        let (sink, (is_far, reading_nodes)) = (Arc::new(Renewals::default()), Default::default());
+        let transport = Arc::new(InProcess::default().join(1, Services::default()));
+        let (shards, time) = (cluster.clone(), clock.clone());
+        let pusher = ClosedTimestampPusher::start(
+            shards,
+            transport,
+            time,
+            sink.clone(),
+            is_far,
+            reading_nodes,
+        );
+        is_permitted.then(|| pusher.permit_read_lead());
+        pusher.reader_begins();
+        let pause = || tokio::time::sleep(Duration::from_millis(50));
+        pause().await;
+        for _ in 0..300 {
+            cluster.close_timestamp(JournalId(0), clock.now().latest).await.expect("closed");
+        }
+        let ahead = clock.now().earliest.plus_nanos(15_000_000);
+        pause().await;
+        let is_ahead = |closed: &PushedClosedTimestamp| closed.closed.up_to > ahead;
+        assert_eq!(sink.0.lock().iter().flatten().any(is_ahead), is_permitted);
+
+        let tau = committed(&cluster.commit(other.request(&[other.key(1, 0)])).await);
+        assert!(sink.0.lock().iter().flatten().next().is_none_or(|first| first.closed.up_to < tau));
+        pause().await;
+        sink.0.lock().clear();
+        pause().await;
+        assert_eq!(sink.0.lock().len(), 0);
+    }
+}
+
 struct PanickingJournal(Handle);
 
 impl Journal for PanickingJournal {

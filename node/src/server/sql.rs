@@ -61,6 +61,9 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     if options.qp_isolation == Isolation::Thread && Shortcut::ShortLead.is_on() {
         member.permit_short_lead();
     }
+    if Shortcut::ReadLead.is_on() {
+        member.pusher().permit_read_lead();
+    }
     let fleet = status.processors.get_or_init(|| processors).fleet.clone();
     let (access, sessions) = (status.access.clone(), status.sessions.clone());
     let replication = status.replication.clone();
