@@ -1,7 +1,7 @@
 //! The benchmarks behind `docs/reference/benchmarks.md`. `cargo xtask bench` builds and runs this
 //! program.
 //!
-//! [`scripts`], [`writes`], [`versus_postgres`], [`tpcc`], [`backup`], [`logical`], [`import`] and [`cluster`]
+//! [`scripts`], [`writes`], [`peers`], [`versus_postgres`], [`tpcc`], [`backup`], [`logical`], [`import`] and [`cluster`]
 //! each describe their method. Progress goes to stderr, so that stdout holds only the report.
 //! `cargo xtask release-check` copies the reports into the page.
 #![expect(clippy::print_stdout, reason = "the figures are the program's output")]
@@ -11,6 +11,7 @@ mod cluster;
 mod disk;
 mod import;
 mod logical;
+mod peers;
 mod replicas;
 mod scripts;
 mod servers;
@@ -33,6 +34,8 @@ enum Benchmark {
     Untuned(scripts::UntunedOptions),
     /// The CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
     Writes(writes::Options),
+    /// sysbench on three nodes, beside MariaDB Galera and PostgreSQL with two standbys.
+    Peers(peers::Options),
     /// The CPU time to load rows with random keys and indexes, beside PostgreSQL.
     UuidLoad(scripts::UuidOptions),
     /// Compare the recall and the CPU time of an hnsw index with pgvector's.
@@ -65,6 +68,7 @@ fn main() -> ExitCode {
         Benchmark::App(options) => scripts::app(&options),
         Benchmark::Untuned(options) => scripts::untuned(&options),
         Benchmark::Writes(options) => writes::run(&options),
+        Benchmark::Peers(options) => peers::run(&options),
         Benchmark::Vectors(options) => scripts::vectors(&options),
         Benchmark::UuidLoad(options) => scripts::uuid_load(&options),
         Benchmark::Tpch(options) => scripts::tpch(&options),
