@@ -362,10 +362,12 @@ impl Log {
             });
         }
         let groups = recovered.groups.into_iter().map(|(number, found)| {
-            let recovery::RecoveredGroup { metadata, first, slots, holes, kept, .. } = found;
+            let recovery::RecoveredGroup {
+                metadata, first, slots, holes, kept, of_later_term, ..
+            } = found;
             (
                 number,
-                Group { metadata, first, slots, holes, kept, searched: None, blocked_at: None },
+                Group { metadata, first, slots, holes, kept, of_later_term, ..Group::default() },
             )
         });
         let state = State {
@@ -416,6 +418,9 @@ impl Log {
             return done(Err(failure));
         }
         let target = state.groups.entry(group).or_default();
+        if !target.of_later_term.is_empty() && !entries.is_empty() {
+            holes::drop_copies(&mut target.kept, &mut target.of_later_term, 0);
+        }
         let mut numbered = Vec::with_capacity(entries.len());
         for entry in entries {
             if target.slots.is_empty() {

@@ -222,6 +222,11 @@ impl Node {
         });
     }
 
+    /// Whether `node` was passed to [`Node::stop_waiting_for`].
+    pub fn is_declared_lost(&self, node: u64) -> bool {
+        self.running.values().any(|group| group.elections.lost_nodes.lock().contains(&node))
+    }
+
     /// Checks whether [`Node::declare_lost`] would succeed, without changing anything.
     pub fn check_lost(
         &self,

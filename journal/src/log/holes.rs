@@ -14,6 +14,7 @@
 //!
 //! Upholds: D1, R1
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -83,12 +84,19 @@ impl Group {
 }
 
 /// The place of `id` in `all`. It replaces another entry with its index.
-pub(super) fn keep(all: &mut std::collections::BTreeMap<u64, Kept>, id: EntryId) -> &mut Kept {
+pub(super) fn keep(all: &mut BTreeMap<u64, Kept>, id: EntryId) -> &mut Kept {
     let kept = all.entry(id.index).or_default();
     if kept.term != id.term {
         *kept = Kept { term: id.term, ..Kept::default() };
     }
     kept
+}
+
+/// Removes the entries at `indexes`, from `first` on.
+pub(super) fn drop_copies(all: &mut BTreeMap<u64, Kept>, indexes: &mut BTreeSet<u64>, first: u64) {
+    for index in indexes.split_off(&first) {
+        all.remove(&index);
+    }
 }
 
 /// Whether a read has failed on damage, which a copy can repair.
@@ -228,6 +236,9 @@ impl Log {
         let mut records = Vec::new();
         for EntryCopy { id, previous_term, payload } in copies.into_iter().filter(|_| may_write) {
             if end == Some(target.last()) && !target.has(id) {
+                if target.metadata.vote.is_none_or(|vote| vote.term < id.term) {
+                    target.of_later_term.insert(id.index);
+                }
                 let kept = keep(&mut target.kept, id);
                 if let Some(term) = previous_term.filter(|_| kept.previous_term.is_none()) {
                     kept.previous_term = Some(term);

@@ -75,6 +75,7 @@ pub(crate) struct RecoveredGroup {
     pub truncated_at: Option<Address>,
     pub holes: BTreeSet<u64>,
     pub kept: BTreeMap<u64, Kept>,
+    pub of_later_term: BTreeSet<u64>,
 }
 
 #[derive(Default)]

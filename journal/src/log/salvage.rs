@@ -25,7 +25,7 @@ use super::end::Address;
 use super::format::{
     DATA_START, KEEP_NONE, RECORD_HEADER_BYTES, RecordHeader, RecordKind, checksum, record_bytes,
 };
-use super::holes::{Kept, keep};
+use super::holes::{Kept, drop_copies, keep};
 use super::inventory::{FoundSegment, Inventory};
 use super::outline::Outline;
 use super::recovery::{Recovered, RecoveredGroup, RecoveredSegment, later_batch};
@@ -56,16 +56,14 @@ impl Found {
         let id = EntryId { term: header.term, index: header.index };
         let slot = payload.map(|_| Slot::stored(at, header));
         if matches!(header.kind, RecordKind::Copy | RecordKind::Link)
-            && self.metadata.vote.is_some_and(|vote| vote.term < id.term)
+            && self.metadata.vote.is_none_or(|vote| vote.term < id.term)
             && !Mutation::KeepAbandonedCopies.is_active()
         {
             self.of_later_term.insert(id.index);
         }
         match (header.kind, payload) {
             (RecordKind::Entry, _) => {
-                for index in self.of_later_term.split_off(&id.index) {
-                    self.entries.remove(&index);
-                }
+                drop_copies(&mut self.entries, &mut self.of_later_term, id.index);
                 let is_before = |other: &EntryId| other.index + 1 == id.index;
                 let known = self.known.filter(|(_, last)| is_before(last));
                 let previous =
@@ -89,6 +87,10 @@ impl Found {
             (RecordKind::Purged, _) => {
                 self.metadata.purged = Some(id);
                 let next = id.index + 1;
+                if self.newest.is_some_and(|newest| newest.index < id.index) {
+                    // A leader has sent a snapshot.
+                    drop_copies(&mut self.entries, &mut self.of_later_term, next);
+                }
                 if self.known.is_some_and(|(first, last)| (first..=last.index).contains(&next))
                     && let Some(kept) = self.entries.get_mut(&next)
                 {
@@ -117,7 +119,7 @@ impl Found {
     }
 
     fn finish(self, outline: Option<&Outline>) -> io::Result<RecoveredGroup> {
-        let Found { mut metadata, mut entries, .. } = self;
+        let Found { mut metadata, mut entries, of_later_term, .. } = self;
         // The snapshot that allowed a purge may be lost, so the intact snapshot decides.
         let state = metadata.snapshot.as_deref().map(MachineState::decode).transpose()?;
         let mut base = state.and_then(|state| state.applied);
@@ -126,7 +128,8 @@ impl Found {
         }
         metadata.purged = base.as_ref().map(entry_id);
         let first = base.map_or(0, |id| id.index + 1);
-        let mut group = RecoveredGroup { metadata, first, ..RecoveredGroup::default() };
+        let mut group =
+            RecoveredGroup { metadata, first, of_later_term, ..RecoveredGroup::default() };
         for index in first.. {
             let (last, found) = (group.last(), entries.get_mut(&index));
             let slot = match outline.and_then(|outline| outline.term_of(index)) {

@@ -112,6 +112,8 @@ pub(crate) struct Group {
     /// The indexes of the slots whose record is damaged.
     pub holes: BTreeSet<u64>,
     pub kept: BTreeMap<u64, Kept>,
+    /// The kept copies that the next append drops: rule 4 of [`super::salvage`].
+    pub of_later_term: BTreeSet<u64>,
     /// The last of the peers' entries in doubt that this node could not fetch.
     pub searched: Option<EntryId>,
     /// See [`super::Log::note_blocked`].

@@ -125,7 +125,7 @@ pub(crate) async fn save_entries(context: &Context, answers: &Answers) {
     answers.keys().for_each(|peer| context.hooks.observe(Event::StartChecked { peer: *peer }));
 }
 
-/// Repeats the start check until all peers that can vote have answered. The journals must get no message
+/// Repeats the start check until all peers that can vote have answered or are declared lost. The journals must get no message
 /// meanwhile, so that they still are as this node found them.
 pub(crate) async fn wait_for_voters(
     context: &Context,
@@ -138,7 +138,9 @@ pub(crate) async fn wait_for_voters(
         let mut nodes = membership.peers();
         let votes = |node: u64| u32::try_from(node).ok().and_then(|node| membership.get(node));
         nodes.retain(|node| {
-            !answers.contains_key(node) && votes(*node).is_some_and(|record| record.role.votes())
+            !answers.contains_key(node)
+                && !journals.is_declared_lost(*node)
+                && votes(*node).is_some_and(|record| record.role.votes())
         });
         if nodes.is_empty() {
             break;
