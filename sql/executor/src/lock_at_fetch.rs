@@ -5,9 +5,8 @@
 //!
 //! Such a query cannot be restarted once it has returned a row. So under READ COMMITTED, a row that another
 //! transaction has updated since the snapshot goes through the node's [`Recheck`] plan, as in PostgreSQL's
-//! EvalPlanQual. The tables that are not locked keep the snapshot.
+//! EvalPlanQual. The rows of the tables that are not locked stay the same.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +18,6 @@ use types::{Datum, Row, SqlResult};
 use crate::batch::Batch;
 use crate::context::{Context, internal};
 use crate::locking::RowChange;
-use crate::node::BATCH_ROWS;
 use crate::operators::lock_rows::key_of;
 use crate::operators::scan::decode_columns;
 use crate::rows::RowCodec;
@@ -40,8 +38,6 @@ pub(crate) fn recheck_of(lock: &Plan) -> Option<&Recheck> {
 pub(crate) struct LatestRows {
     /// For each locked table; see [`Locks::change_of`](crate::locking::Locks::change_of).
     keys_unchanged_until: Vec<Timestamp>,
-    /// The keys whose recheck has returned rows. A join may give the same keys again.
-    returned: HashSet<Vec<Option<Bytes>>>,
 }
 
 /// The version of a locked row that the query uses.
@@ -64,24 +60,22 @@ impl LatestRows {
         self.keys_unchanged_until.resize(tables.len(), Timestamp::ZERO);
         let mut latest = Batch::new();
         for row in rows {
-            match self.replacement(&row, tables, recheck, context)? {
-                Some(rows) => rows.into_iter().for_each(|row| latest.push(row)),
-                None => latest.push(row),
-            }
+            self.latest(row, tables, recheck, context)?
+                .into_iter()
+                .for_each(|row| latest.push(row));
         }
         Ok(latest)
     }
 
-    /// The rows that take the place of `row`; `None` if it is current.
-    fn replacement(
+    fn latest(
         &mut self,
-        row: &[Datum],
+        row: Row,
         tables: &[LockTarget],
         recheck: &Recheck,
         context: &Context,
-    ) -> SqlResult<Option<Vec<Row>>> {
+    ) -> SqlResult<Option<Row>> {
         let locks = context.env().locks().ok_or_else(|| internal("a recheck needs locks"))?;
-        let keys = tables.iter().map(|table| key_of(row, table)).collect::<SqlResult<Vec<_>>>()?;
+        let keys = tables.iter().map(|table| key_of(&row, table)).collect::<SqlResult<Vec<_>>>()?;
         let (mut versions, mut repeated) = (Vec::with_capacity(keys.len()), Vec::new());
         for ((key, table), until) in keys.iter().zip(tables).zip(&mut self.keys_unchanged_until) {
             let Some(key) = key else {
@@ -92,28 +86,21 @@ impl LatestRows {
             repeated.extend((change == RowChange::Repeated).then_some(key));
             versions.push(match change {
                 RowChange::None => Version::Snapshot,
-                RowChange::Deleted => return Ok(Some(Vec::new())),
+                RowChange::Deleted => return Ok(None),
                 RowChange::Updated | RowChange::Repeated => {
                     updated_version(key, table, recheck, context)?
                 }
             });
         }
         let is_current = !versions.iter().any(|version| matches!(version, Version::Latest(_)));
-        let rows = match is_current {
-            true => None,
-            false if self.returned.contains(&keys) => return Ok(Some(Vec::new())),
-            false => Some(run(recheck, &keys, &versions, context)?),
-        };
-        if rows.as_ref().is_some_and(Vec::is_empty) {
-            return Ok(rows);
-        }
-        for key in repeated {
+        let row =
+            if is_current { Some(row) } else { run(recheck, &row, &keys, &versions, context)? };
+        for key in repeated.into_iter().filter(|_| row.is_some()) {
             if locks.was_deleted(key)? {
-                return Ok(Some(Vec::new()));
+                return Ok(None);
             }
         }
-        self.returned.extend(rows.is_some().then_some(keys));
-        Ok(rows)
+        Ok(row)
     }
 }
 
@@ -150,15 +137,21 @@ fn has_same_keys(codec: &RowCodec, old: &[u8], new: &[u8]) -> SqlResult<bool> {
     Ok(true)
 }
 
-/// Runs the recheck plan for one row of each locked table.
+/// Runs the recheck plan for `row`, with these versions of its locked rows.
 fn run(
     recheck: &Recheck,
+    row: &[Datum],
     keys: &[Option<Bytes>],
     versions: &[Version],
     context: &Context,
-) -> SqlResult<Vec<Row>> {
+) -> SqlResult<Option<Row>> {
+    let mut inputs = Vec::new();
+    for side in &recheck.carried {
+        let values = side.columns.iter().map(|column| row[*column].clone());
+        inputs.push((side.working_table, Some(values.collect())));
+    }
     for source in &recheck.sources {
-        let (codec, mut buffer) = (context.codec(&source.relation)?, RowBuffer::new(context));
+        let (codec, mut decoded) = (context.codec(&source.relation)?, None);
         let key = keys[source.target].as_ref().filter(|key| key.starts_with(&codec.row_prefix()));
         let value = match (key, &versions[source.target]) {
             (None, _) | (_, Version::Null) => None,
@@ -166,20 +159,20 @@ fn run(
             (Some(_), Version::Latest(value)) => Some(value.clone()),
         };
         if let Some((key, value)) = key.zip(value) {
-            let mut row = Row::new();
-            decode_columns(&source.columns, &codec, &RowView::new(&value)?, key, &mut row)?;
-            buffer.push(context, row)?;
+            let values = decoded.insert(Row::new());
+            decode_columns(&source.columns, &codec, &RowView::new(&value)?, key, values)?;
         }
+        inputs.push((source.working_table, decoded));
+    }
+    for (id, values) in &mut inputs {
+        let mut buffer = RowBuffer::new(context);
+        values.take().map_or(Ok(()), |values| buffer.push(context, values))?;
         buffer.finish()?;
-        context.working_tables.borrow_mut().insert(source.working_table, Arc::new(buffer));
+        context.working_tables.borrow_mut().insert(*id, Arc::new(buffer));
     }
     let result = context.collect(&recheck.plan);
-    for source in &recheck.sources {
-        context.working_tables.borrow_mut().remove(&source.working_table);
+    for (id, _) in &inputs {
+        context.working_tables.borrow_mut().remove(id);
     }
-    let (result, mut cursor, mut rows) = (result?, BufferCursor::default(), Vec::new());
-    while let Some(batch) = result.read(&mut cursor, BATCH_ROWS.get())? {
-        rows.extend(batch);
-    }
-    Ok(rows)
+    Ok(result?.read(&mut BufferCursor::default(), 1)?.and_then(|rows| rows.into_iter().next()))
 }

@@ -12,7 +12,7 @@ use catalog::{AttributeNumber, Constraint, Index, Relation};
 pub use syntax::ast::{LockStrength, LockWait};
 use types::{Oid, SqlError, SqlType, sqlstate};
 
-pub use self::row_locks::{LockTarget, Recheck, RecheckSource};
+pub use self::row_locks::{CarriedSide, LockTarget, Recheck, RecheckSource};
 use crate::expression::{Aggregate, ExecParameter, Expr, SortKey, WindowCall};
 use crate::optimize::Rules;
 use crate::partitions::Pruning;
@@ -230,8 +230,6 @@ pub struct Effects {
     pub calls_volatile: bool,
     /// As `calls_volatile`, apart from the projection at the top of the plan.
     pub calls_volatile_below_output: bool,
-    /// The statement has a locking clause without SKIP LOCKED.
-    pub waits_for_rows: bool,
     /// The statement is interleaved, and must not lock its rows before they are fetched, because it has
     /// SKIP LOCKED or a volatile condition.
     pub locks_at_fetch: bool,

@@ -87,7 +87,7 @@ pub fn causes_effects(node: &mut Logical, effects: Effects) -> bool {
 /// The effects of a whole statement, with its subqueries and WITH queries.
 pub fn effects(root: &mut Bound, columns: &mut Columns, is_interleaved: bool) -> Effects {
     let mut found = Effects { is_interleaved, ..Effects::default() };
-    let (mut has_lock, mut has_volatile_test) = (false, false);
+    let (mut has_lock, mut skips_rows, mut has_volatile_test) = (false, false, false);
     let top: &Logical = root.input_mut();
     let is_select_list = matches!(top, Logical::Project { items, .. }
         if !items.iter().any(|(_, value)| walk::has_subplan(value)));
@@ -107,12 +107,11 @@ pub fn effects(root: &mut Bound, columns: &mut Columns, is_interleaved: bool) ->
             has_volatile_test |= calls
                 && matches!(node, Logical::Filter { .. } | Logical::Join(_) | Logical::Table(_));
             found.is_volatile |= found.calls_volatile || locks_rows;
-            found.waits_for_rows |= matches!(node, Logical::Lock { tables, .. }
-                if tables.iter().any(|table| table.3 != LockWait::SkipLocked));
+            skips_rows |= matches!(node, Logical::Lock { tables, .. }
+                if tables.iter().any(|table| table.3 == LockWait::SkipLocked));
         });
     }
-    found.locks_at_fetch =
-        is_interleaved && has_lock && (!found.waits_for_rows || has_volatile_test);
+    found.locks_at_fetch = is_interleaved && has_lock && (skips_rows || has_volatile_test);
     found
 }
 

@@ -98,7 +98,7 @@ pub mod limiting;
 pub mod modify;
 pub mod order;
 pub mod physical;
-mod recheck;
+mod row_locks;
 pub mod shaping;
 mod windows;
 

@@ -2,7 +2,6 @@
 
 use types::{Datum, SqlResult};
 
-use super::Rule;
 use super::assumptions::Assumptions;
 use super::effort::{self, Effort};
 use super::fold;
@@ -11,6 +10,7 @@ use super::invariants::write_runs_volatile_code;
 use super::physical::{Need, Physical, Planner};
 use super::row_goal::cursor_goal;
 use super::unread;
+use super::{Rule, Rules};
 use crate::CatalogView;
 use crate::bind::BoundStatement;
 use crate::expression::Expr;
@@ -38,6 +38,12 @@ pub fn plan_statement(
     columns.effects = crate::tree::effects(&mut bound, &mut columns, is_interleaved);
     let mut planner = Planner::new(catalog, columns);
     planner.settings.rules = planner.settings.rules.without(options.without_rules);
+    if planner.columns.effects.locks_at_fetch {
+        // A recheck must compute such a subquery for the new version of the row.
+        let mut joins = Rules::NONE;
+        joins.add(Rule::DecorrelateAggregates);
+        planner.settings.rules = planner.settings.rules.without(joins);
+    }
     (planner.parameters, planner.assumptions) = (reusable_for.unwrap_or_default(), assumptions);
     planner.settings_may_change = planner.columns.effects.is_interleaved
         || planner.columns.effects.is_volatile

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use catalog::Relation;
 use types::{Datum, SqlResult};
 
 use super::access::{Access, access_paths};
@@ -30,10 +29,7 @@ use crate::catalog_view::{CatalogView, Statistics};
 use crate::explain::deparse::operator_name;
 use crate::expression::{Expr, SortKey, SubPlanKind};
 use crate::logical::{ColumnId, Columns, Logical, Recursive, Table};
-use crate::plan::{
-    Bitmap, Estimate, IndexRange, LockStrength, LockTarget, LockWait, Operator, OutputColumn, Plan,
-    Scan, ScanColumn,
-};
+use crate::plan::{Bitmap, Estimate, IndexRange, Operator, OutputColumn, Plan, Scan, ScanColumn};
 use crate::walk;
 
 /// The row count that is assumed for a WITH query, or for the working table of a recursive query,
@@ -146,6 +142,8 @@ pub struct Planner<'a> {
     cte_rows: Vec<f64>,
     /// The estimated rows of the working table of each recursive query.
     working_rows: Vec<f64>,
+    /// The number of rechecks of locking clauses that are being planned, one inside another.
+    pub(super) recheck_depth: u8,
 }
 
 impl<'a> Planner<'a> {
@@ -170,6 +168,7 @@ impl<'a> Planner<'a> {
             enclosing_limit: None,
             cte_rows: Vec::new(),
             working_rows: Vec::new(),
+            recheck_depth: 0,
         }
     }
 
@@ -285,7 +284,9 @@ impl<'a> Planner<'a> {
             Logical::Limit(limit) => plan_limit(self, *limit, need),
             Logical::SetOperation(operation) => plan_set_operation(self, *operation, need),
             Logical::Recursive(recursive) => self.recursive(*recursive),
-            Logical::Lock { input, tables } => self.lock_rows(*input, tables, need),
+            Logical::Lock { input, tables } => {
+                super::row_locks::plan_lock(self, *input, tables, need)
+            }
         }
     }
 
@@ -356,43 +357,6 @@ impl<'a> Planner<'a> {
             dependent_ctes: recursive.dependent_ctes,
         };
         Ok(self.physical(operator, recursive.columns, estimate, Vec::new()))
-    }
-
-    fn lock_rows(
-        &mut self,
-        input: Logical,
-        tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
-        need: &Need,
-    ) -> SqlResult<Physical> {
-        let mut inner = need.clone();
-        inner.columns.extend(tables.iter().map(|table| table.1));
-        inner.columns.sort_unstable();
-        inner.columns.dedup();
-        let copy = self.columns.effects.locks_at_fetch.then(|| input.clone());
-        let input = self.plan(input, &inner)?;
-        let keys = Vec::from_iter(tables.iter().map(|table| table.1));
-        let recheck = match copy {
-            Some(copy) => super::recheck::plan(self, copy, &keys, &input.layout)?.map(Box::new),
-            None => None,
-        };
-        self.columns.effects.locks_at_fetch &= recheck.is_some();
-        let targets = tables
-            .into_iter()
-            .map(|(relation, key, strength, wait)| {
-                let key_column = input.layout.iter().position(|id| *id == key)?;
-                Some(LockTarget { relation, key_column, strength, wait })
-            })
-            .collect::<Option<_>>()
-            .ok_or_else(|| {
-                let message = "the row key of a locked table is not available";
-                types::SqlError::new(types::sqlstate::INTERNAL_ERROR, message)
-            })?;
-        let mut estimate = input.plan.estimate;
-        estimate.total_cost += estimate.rows * self.settings.cpu_row;
-        let (layout, order) = (input.layout, input.order);
-        let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
-        let operator = Operator::LockRows { input, tables: targets, is_limited, recheck };
-        Ok(self.physical(operator, layout, estimate, order))
     }
 
     fn values(&mut self, rows: Vec<Vec<Expr>>, columns: Vec<ColumnId>) -> SqlResult<Physical> {

@@ -1,102 +1,240 @@
-//! Plans the [`Recheck`] of a locking clause: its input, with one row in place of each locked table.
+//! Plans a locking clause, and its [`Recheck`] if the statement locks at its fetches.
+//!
+//! The recheck is the clause's input for one combination of rows:
+//!
+//! | part of the input | in the recheck |
+//! | --- | --- |
+//! | a locked table | the version of its row that the executor chooses |
+//! | the other side of an inner or outer join | the values that it had in the first result, which carries them |
+//! | a subquery, or the right side of a semi-join or anti-join | runs again |
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use types::SqlResult;
+use catalog::Relation;
+use types::{SqlError, SqlResult, sqlstate};
 
-use super::physical::{Need, Planner};
+use super::join_order::free_columns;
+use super::physical::{Need, Physical, Planner};
 use crate::expression::Expr;
-use crate::logical::{ColumnId, Logical};
-use crate::plan::{Recheck, RecheckSource};
+use crate::logical::{ColumnId, Join, Logical, Table};
+use crate::plan::{
+    CarriedSide, JoinKind, LockStrength, LockTarget, LockWait, Operator, Recheck, RecheckSource,
+};
+use crate::{tree, walk};
 
-/// `keys` are the row keys of the locked tables, and `layout` the columns to return. Returns `None` if a key
-/// cannot be traced to its table.
-pub(super) fn plan(
+/// A recheck plans its subqueries again, with their own rechecks. Deeper ones get none.
+const RECHECK_DEPTH_MAX: u8 = 3;
+
+pub(super) fn plan_lock(
     planner: &mut Planner<'_>,
-    mut input: Logical,
-    keys: &[ColumnId],
-    layout: &[ColumnId],
-) -> SqlResult<Option<Recheck>> {
-    let (mut targets, mut sources) = (keys.iter().copied().zip(0..).collect(), Vec::new());
-    replace_tables(planner, &mut input, &mut targets, &mut sources);
-    if !(0..keys.len()).all(|target| sources.iter().any(|source| source.target == target)) {
-        return Ok(None);
+    input: Logical,
+    tables: Vec<(Arc<Relation>, ColumnId, LockStrength, LockWait)>,
+    need: &Need,
+) -> SqlResult<Physical> {
+    let keys = Vec::from_iter(tables.iter().map(|table| table.1));
+    let mut inner = need.clone();
+    inner.columns.extend(&keys);
+    let mut copy = None;
+    if planner.columns.effects.locks_at_fetch && planner.recheck_depth < RECHECK_DEPTH_MAX {
+        copy = RecheckInput::of(planner, input.clone(), &keys, &inner.columns);
+        planner.columns.effects.locks_at_fetch &= copy.is_some();
     }
-    // A locking clause inside this plan needs no recheck of its own.
-    let locks_at_fetch = std::mem::take(&mut planner.columns.effects.locks_at_fetch);
-    let planned = planner.plan(input, &Need::of(layout))?;
-    planner.columns.effects.locks_at_fetch = locks_at_fetch;
-    Ok(Some(Recheck { plan: planner.project_to(planned, layout)?.plan, sources }))
+    inner.columns.extend(copy.iter().flat_map(|copy| &copy.carried).flat_map(|side| &side.1));
+    inner.columns.sort_unstable();
+    inner.columns.dedup();
+    let mut input = planner.plan(input, &inner)?;
+    let mut recheck = None;
+    if let Some(copy) = copy {
+        // A plan may return further columns, which the recheck need not have.
+        let columns = Vec::from_iter(input.layout.iter().copied().filter(|id| inner.has(*id)));
+        input = planner.project_to(input, &columns)?;
+        recheck = Some(Box::new(copy.plan(planner, &columns)?));
+    }
+    let target = |(relation, key, strength, wait)| {
+        Ok(LockTarget { relation, key_column: position(&input.layout, key)?, strength, wait })
+    };
+    let tables = tables.into_iter().map(target).collect::<SqlResult<_>>()?;
+    let mut estimate = input.plan.estimate;
+    estimate.total_cost += estimate.rows * planner.settings.cpu_row;
+    let (layout, order) = (input.layout, input.order);
+    let (input, is_limited) = (Box::new(input.plan), need.limit.is_some());
+    let operator = Operator::LockRows { input, tables, is_limited, recheck };
+    Ok(planner.physical(operator, layout, estimate, order))
 }
 
-/// `targets` maps each column that holds a locked row's key to the position of its table in the clause.
-fn replace_tables(
-    planner: &mut Planner<'_>,
-    node: &mut Logical,
-    targets: &mut BTreeMap<ColumnId, usize>,
-    sources: &mut Vec<RecheckSource>,
-) {
-    limits::check();
-    match node {
-        Logical::Table(table) => {
-            let Some(&target) = targets.get(&table.row_key()) else { return };
-            let is_dropped = |id: &ColumnId| {
-                table.relation.columns.get(id - table.first).is_some_and(|column| column.dropped)
-            };
-            let ids = Vec::from_iter((table.first..table.end()).filter(|id| !is_dropped(id)));
-            let columns = ids.iter().map(|id| table.scan_column(*id)).collect();
-            let (id, relation) = (planner.columns.working_tables, table.relation.clone());
-            planner.columns.working_tables += 1;
-            planner.expect_working_rows(id, 1.0);
-            sources.push(RecheckSource { target, working_table: id, relation, columns });
-            let conditions = std::mem::take(&mut table.filter);
-            *node = Logical::WorkingTable { id, columns: ids }.filtered(conditions);
-            return;
-        }
-        Logical::Project { items, .. } => {
-            for (output, value) in items.iter() {
-                if let Expr::Column { index, .. } = value {
-                    follow(targets, *output, *index);
+fn position(layout: &[ColumnId], id: ColumnId) -> SqlResult<usize> {
+    layout.iter().position(|other| *other == id).ok_or_else(|| {
+        SqlError::new(sqlstate::INTERNAL_ERROR, "a column of a locking clause is not available")
+    })
+}
+
+/// The input of a locking clause, with working tables in place of its tables.
+struct RecheckInput {
+    tree: Logical,
+    /// For each column that holds a locked row's key, the position of its table in the clause.
+    targets: BTreeMap<ColumnId, usize>,
+    sources: Vec<RecheckSource>,
+    /// The working table and the columns of each side that is not locked.
+    carried: Vec<(usize, Vec<ColumnId>)>,
+}
+
+impl RecheckInput {
+    /// `keys` are the row keys of the locked tables. Returns `None` if the input cannot be rechecked.
+    fn of(
+        planner: &mut Planner<'_>,
+        mut tree: Logical,
+        keys: &[ColumnId],
+        needed: &[ColumnId],
+    ) -> Option<RecheckInput> {
+        let targets = keys.iter().copied().zip(0..).collect();
+        let (sources, carried) = Default::default();
+        let mut this = RecheckInput { tree: Logical::one_row(), targets, sources, carried };
+        this.replace(planner, &mut tree, needed.to_vec())?;
+        let has_source = |target| this.sources.iter().any(|source| source.target == target);
+        (0..keys.len()).all(has_source).then_some(RecheckInput { tree, ..this })
+    }
+
+    fn plan(self, planner: &mut Planner<'_>, layout: &[ColumnId]) -> SqlResult<Recheck> {
+        let side = |(working_table, ids): (usize, Vec<ColumnId>)| {
+            let columns = ids.iter().map(|id| position(layout, *id)).collect::<SqlResult<_>>()?;
+            Ok(CarriedSide { working_table, columns })
+        };
+        let carried = self.carried.into_iter().map(side).collect::<SqlResult<_>>()?;
+        planner.recheck_depth += 1;
+        let planned = planner.plan(self.tree, &Need::of(layout));
+        planner.recheck_depth -= 1;
+        Ok(Recheck {
+            plan: planner.project_to(planned?, layout)?.plan,
+            sources: self.sources,
+            carried,
+        })
+    }
+
+    /// Rewrites `node`, which has a locked table. The nodes above it read the columns `used`.
+    fn replace(
+        &mut self,
+        planner: &mut Planner<'_>,
+        node: &mut Logical,
+        mut used: Vec<ColumnId>,
+    ) -> Option<()> {
+        limits::check();
+        node.expressions_mut(&mut |value| walk::columns(value, &mut |id| used.push(id)));
+        match node {
+            Logical::Table(table) => {
+                *node = self.locked_table(planner, table)?;
+                Some(())
+            }
+            Logical::Join(join) => self.replace_sides(planner, join, used),
+            Logical::Project { input, items } => {
+                for (output, value) in items.iter() {
+                    if let Expr::Column { index, .. } = value {
+                        self.follow(*output, *index);
+                    }
                 }
+                self.replace(planner, input, used)
             }
-        }
-        Logical::SetOperation(operation) => {
-            // Pruning expects tables, and only the partition of the row has any input.
-            if operation.columns.iter().any(|column| targets.contains_key(column)) {
+            Logical::Filter { input, .. }
+            | Logical::Barrier { input }
+            | Logical::Sort { input, .. } => self.replace(planner, input, used),
+            Logical::SetOperation(operation) => {
+                // Pruning expects tables, and only the partition of the row has any input.
                 operation.partitions = None;
+                let carried = self.carried.len();
+                for (input, columns) in &mut operation.inputs {
+                    operation
+                        .columns
+                        .iter()
+                        .zip(&*columns)
+                        .for_each(|(to, from)| self.follow(*to, *from));
+                    self.replace(planner, input, columns.clone())?;
+                }
+                // The columns of one branch cannot be carried.
+                (self.carried.len() == carried).then_some(())
             }
-            for (_, columns) in &operation.inputs {
-                operation
-                    .columns
-                    .iter()
-                    .zip(columns)
-                    .for_each(|(to, from)| follow(targets, *to, *from));
+            Logical::Values { .. }
+            | Logical::Function { .. }
+            | Logical::Cte { .. }
+            | Logical::WorkingTable { .. }
+            | Logical::ProjectSet { .. }
+            | Logical::Aggregate(_)
+            | Logical::Window { .. }
+            | Logical::Distinct { .. }
+            | Logical::DistinctOn { .. }
+            | Logical::Limit(_)
+            | Logical::Recursive(_)
+            | Logical::Lock { .. } => None,
+        }
+    }
+
+    fn replace_sides(
+        &mut self,
+        planner: &mut Planner<'_>,
+        join: &mut Join,
+        mut used: Vec<ColumnId>,
+    ) -> Option<()> {
+        let Join { kind, left, right, .. } = join;
+        match kind {
+            JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+                if tree::is_volatile(right) {
+                    return None;
+                }
+                free_columns(right, &mut used);
+                self.replace(planner, left, used)
+            }
+            JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => {
+                let is_locked =
+                    [&*left, &*right].map(|side| self.targets.keys().any(|key| side.makes(*key)));
+                if is_locked[1] {
+                    free_columns(right, &mut used);
+                }
+                for (side, is_locked) in [left, right].into_iter().zip(is_locked) {
+                    match is_locked {
+                        true => self.replace(planner, side, used.clone())?,
+                        false => *side = self.carried_side(planner, side, used.clone()),
+                    }
+                }
+                Some(())
             }
         }
-        Logical::Filter { .. }
-        | Logical::Barrier { .. }
-        | Logical::Sort { .. }
-        | Logical::Join(_) => {}
-        Logical::Values { .. }
-        | Logical::Function { .. }
-        | Logical::Cte { .. }
-        | Logical::WorkingTable { .. }
-        | Logical::ProjectSet { .. }
-        | Logical::Aggregate(_)
-        | Logical::Window { .. }
-        | Logical::Distinct { .. }
-        | Logical::DistinctOn { .. }
-        | Logical::Limit(_)
-        | Logical::Recursive(_)
-        | Logical::Lock { .. } => return,
     }
-    for input in node.inputs_mut() {
-        replace_tables(planner, input, targets, sources);
+
+    fn follow(&mut self, output: ColumnId, input: ColumnId) {
+        if let Some(&target) = self.targets.get(&output) {
+            self.targets.insert(input, target);
+        }
+    }
+
+    fn locked_table(&mut self, planner: &mut Planner<'_>, table: &mut Table) -> Option<Logical> {
+        let target = *self.targets.get(&table.row_key())?;
+        let is_dropped = |id: &ColumnId| {
+            table.relation.columns.get(id - table.first).is_some_and(|column| column.dropped)
+        };
+        let ids = Vec::from_iter((table.first..table.end()).filter(|id| !is_dropped(id)));
+        let columns = ids.iter().map(|id| table.scan_column(*id)).collect();
+        let (id, relation) = (new_working_table(planner), table.relation.clone());
+        self.sources.push(RecheckSource { target, working_table: id, relation, columns });
+        Some(Logical::WorkingTable { id, columns: ids }.filtered(std::mem::take(&mut table.filter)))
+    }
+
+    fn carried_side(
+        &mut self,
+        planner: &mut Planner<'_>,
+        side: &Logical,
+        mut columns: Vec<ColumnId>,
+    ) -> Logical {
+        columns.sort_unstable();
+        columns.dedup();
+        columns.retain(|id| side.makes(*id));
+        let id = new_working_table(planner);
+        self.carried.push((id, columns.clone()));
+        Logical::WorkingTable { id, columns }
     }
 }
 
-fn follow(targets: &mut BTreeMap<ColumnId, usize>, output: ColumnId, input: ColumnId) {
-    if let Some(&target) = targets.get(&output) {
-        targets.insert(input, target);
-    }
+fn new_working_table(planner: &mut Planner<'_>) -> usize {
+    let id = planner.columns.working_tables;
+    planner.columns.working_tables += 1;
+    planner.expect_working_rows(id, 1.0);
+    id
 }

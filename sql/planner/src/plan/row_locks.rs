@@ -19,9 +19,18 @@ pub struct LockTarget {
 /// Computes the node's input again for given versions of the locked rows.
 #[derive(Clone)]
 pub struct Recheck {
-    /// The input, with working tables in place of the locked tables.
+    /// The input, with working tables in place of its tables. It returns at most one row.
     pub plan: Plan,
     pub sources: Vec<RecheckSource>,
+    pub carried: Vec<CarriedSide>,
+}
+
+/// A working table of a [`Recheck`] that stands for a side of a join without a locked table.
+#[derive(Clone)]
+pub struct CarriedSide {
+    pub working_table: usize,
+    /// The positions of its values in the row that is rechecked.
+    pub columns: Vec<usize>,
 }
 
 /// A working table of a [`Recheck`]. It holds the locked row if that belongs to `relation`.
