@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | a locked table | the version of its row that the executor chooses |
 //! | the other side of an inner or outer join | the values that it had in the first result, which carries them |
+//! | a LATERAL side that reads no table | is computed again |
 //! | a subquery, or the right side of a semi-join or anti-join | runs again |
 
 use std::collections::BTreeMap;
@@ -25,6 +26,8 @@ use crate::{tree, walk};
 
 /// A recheck plans its subqueries again, with their own rechecks. Deeper ones get none.
 const RECHECK_DEPTH_MAX: u8 = 3;
+/// A recheck is planned for this many runs, so that it keeps the hash table of a semi-join.
+const RECHECK_RUNS: f64 = 100.0;
 
 pub(super) fn plan_lock(
     planner: &mut Planner<'_>,
@@ -77,6 +80,8 @@ struct RecheckInput {
     sources: Vec<RecheckSource>,
     /// The working table and the columns of each side that is not locked.
     carried: Vec<(usize, Vec<ColumnId>)>,
+    /// The columns of enclosing queries, which a recheck does not change.
+    outer: Vec<ColumnId>,
 }
 
 impl RecheckInput {
@@ -88,8 +93,9 @@ impl RecheckInput {
         needed: &[ColumnId],
     ) -> Option<RecheckInput> {
         let targets = keys.iter().copied().zip(0..).collect();
-        let (sources, carried) = Default::default();
-        let mut this = RecheckInput { tree: Logical::one_row(), targets, sources, carried };
+        let (sources, carried, mut outer) = Default::default();
+        free_columns(&mut tree, &mut outer);
+        let mut this = RecheckInput { tree: Logical::one_row(), targets, sources, carried, outer };
         this.replace(planner, &mut tree, needed.to_vec())?;
         let has_source = |target| this.sources.iter().any(|source| source.target == target);
         (0..keys.len()).all(has_source).then_some(RecheckInput { tree, ..this })
@@ -102,7 +108,8 @@ impl RecheckInput {
         };
         let carried = self.carried.into_iter().map(side).collect::<SqlResult<_>>()?;
         planner.recheck_depth += 1;
-        let planned = planner.plan(self.tree, &Need::of(layout));
+        let planned =
+            planner.repeating(RECHECK_RUNS, |planner| planner.plan(self.tree, &Need::of(layout)));
         planner.recheck_depth -= 1;
         Ok(Recheck {
             plan: planner.project_to(planned?, layout)?.plan,
@@ -185,17 +192,54 @@ impl RecheckInput {
             JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => {
                 let is_locked =
                     [&*left, &*right].map(|side| self.targets.keys().any(|key| side.makes(*key)));
-                if is_locked[1] {
-                    free_columns(right, &mut used);
-                }
+                free_columns(right, &mut used);
                 for (side, is_locked) in [left, right].into_iter().zip(is_locked) {
                     match is_locked {
                         true => self.replace(planner, side, used.clone())?,
-                        false => *side = self.carried_side(planner, side, used.clone()),
+                        false if is_one_row(side) && self.is_lateral(side) => {}
+                        false if self.keeps_its_rows(side) => {
+                            *side = self.carried_side(planner, side, used.clone())
+                        }
+                        false => return None,
                     }
                 }
                 Some(())
             }
+        }
+    }
+
+    fn is_lateral(&self, side: &mut Logical) -> bool {
+        let mut free = Vec::new();
+        free_columns(side, &mut free);
+        free.iter().any(|id| !self.outer.contains(id))
+    }
+
+    /// Whether PostgreSQL would use the old row of `side`. It merges a plain LATERAL subquery into the query
+    /// instead, and so computes its expressions again.
+    fn keeps_its_rows(&self, side: &mut Logical) -> bool {
+        let mut own = Vec::new();
+        side.expressions_mut(&mut |value| walk::columns(value, &mut |id| own.push(id)));
+        own.retain(|id| !self.outer.contains(id) && !side.makes(*id));
+        match side {
+            Logical::Function { .. }
+            | Logical::Cte { .. }
+            | Logical::WorkingTable { .. }
+            | Logical::ProjectSet { .. }
+            | Logical::Aggregate(_)
+            | Logical::Window { .. }
+            | Logical::Distinct { .. }
+            | Logical::DistinctOn { .. }
+            | Logical::Limit(_)
+            | Logical::Recursive(_)
+            | Logical::Lock { .. } => true,
+            Logical::Project { input, .. }
+            | Logical::Filter { input, .. }
+            | Logical::Barrier { input }
+            | Logical::Sort { input, .. } => own.is_empty() && self.keeps_its_rows(input),
+            Logical::Values { .. }
+            | Logical::Table(_)
+            | Logical::Join(_)
+            | Logical::SetOperation(_) => !self.is_lateral(side),
         }
     }
 
@@ -230,6 +274,14 @@ impl RecheckInput {
         self.carried.push((id, columns.clone()));
         Logical::WorkingTable { id, columns }
     }
+}
+
+/// Whether `node` computes at most one row from no table.
+fn is_one_row(mut node: &Logical) -> bool {
+    while let Logical::Project { input, .. } | Logical::Filter { input, .. } = node {
+        node = input;
+    }
+    matches!(node, Logical::Values { rows, .. } if rows.len() == 1)
 }
 
 fn new_working_table(planner: &mut Planner<'_>) -> usize {
