@@ -2,7 +2,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --profile dist --locked --package node
+RUN rustup component add llvm-tools && cargo fetch --locked && cargo xtask dist --pgo --format tar
 
 FROM debian:bookworm-slim
 # The CA bundle is for backups to S3. New named volumes inherit the owner of these directories.

@@ -5,6 +5,7 @@
 //! `dpkg-deb` write the archives.
 
 mod pgo;
+mod training;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -34,10 +35,13 @@ pub struct Options {
     /// machine.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Optimize with a profile of the benchmarks. This builds twice, and needs the llvm-profdata of
-    /// rustc's LLVM version and the programs of tests/setup.
+    /// Fail unless the build can use profile-guided optimization, which needs the llvm-profdata of
+    /// rustc's LLVM version [default: use it if that exists].
     #[arg(long, conflicts_with = "binary")]
     pgo: bool,
+    /// Build once, without profile-guided optimization.
+    #[arg(long, conflicts_with = "pgo")]
+    no_pgo: bool,
     /// Output directory [default: target/dist].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -61,8 +65,15 @@ enum Format {
 pub fn run(options: &Options) -> Outcome {
     let binary = match &options.binary {
         Some(binary) => std::path::absolute(binary).map_err(failed(binary))?,
-        None if options.pgo => pgo::program()?,
-        None => dist_program()?,
+        None if options.no_pgo => dist_program()?,
+        None => match pgo::Tools::find() {
+            Ok(tools) => pgo::program(&tools)?,
+            Err(missing) if options.pgo => return Err(missing),
+            Err(missing) => {
+                eprintln!("xtask: building a slower binary, because {missing}");
+                dist_program()?
+            }
+        },
     };
     let printed = output(Command::new(&binary).arg("--version"))?;
     let version = printed.trim().strip_prefix("quorate ");

@@ -1,47 +1,54 @@
-//! `cargo xtask dist --pgo`: builds an instrumented server, runs benchmarks on it, and builds the
-//! server again with their profile.
+//! Profile-guided optimization: builds an instrumented server, [trains](super::training) it, and builds
+//! the server again with that profile.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use launch::workspace::{cargo, installed, root, step, target_folder};
+use launch::workspace::{cargo, root, step, target_folder};
 
 use super::{Outcome, failed, output};
 
-/// The arguments of `cargo xtask bench` whose work makes up the profile.
-const TRAINING: [&str; 5] = [
-    "app --rounds 2",
-    "vs-postgres --rounds 1 --seconds 2",
-    "vs-postgres --replicated --rounds 1 --seconds 1",
-    "tpcc --rounds 1 --seconds 10",
-    "tpch --runs 1",
-];
+/// What the two builds need.
+pub struct Tools {
+    host: String,
+    profdata: PathBuf,
+}
 
-/// Builds the optimized server, and returns its path.
-pub fn program() -> Outcome<PathBuf> {
-    let version = output(rustc().arg("-vV"))?;
-    let field = |name: &str| {
-        let value = version.lines().find_map(|line| line.strip_prefix(name));
-        value.ok_or_else(|| format!("rustc -vV does not print {name:?}"))
-    };
-    let host = field("host: ")?;
-    let profdata = find_profdata(host, field("LLVM version: ")?)?;
-    let postgres = installed("postgres-16")?;
+impl Tools {
+    /// Fails with the advice on what to install.
+    pub fn find() -> Outcome<Tools> {
+        let version = output(rustc().arg("-vV"))?;
+        let field = |name: &str| {
+            let value = version.lines().find_map(|line| line.strip_prefix(name));
+            value.ok_or_else(|| format!("rustc -vV does not print {name:?}"))
+        };
+        let host = field("host: ")?;
+        Ok(Tools {
+            profdata: find_profdata(host, field("LLVM version: ")?)?,
+            host: host.to_owned(),
+        })
+    }
+}
+
+/// Builds the optimized server, and returns its path, which is that of a plain `dist` build.
+pub fn program(Tools { host, profdata }: &Tools) -> Outcome<PathBuf> {
     let folder = target_folder().join("pgo");
     let (raw, merged) = (folder.join("raw"), folder.join("merged.profdata"));
     let instrumented = build(&folder, host, &format!("-Cprofile-generate={}", raw.display()))?;
     if raw.exists() {
         fs::remove_dir_all(&raw).map_err(failed(&raw))?;
     }
-    for arguments in TRAINING {
-        let mut benchmark = cargo();
-        benchmark.args(["xtask", "bench"]).args(arguments.split(' ')).env("PG_BIN", &postgres);
-        // Each server writes its counts below `raw` when it exits.
-        step(benchmark.env("QUORATE_BIN", &instrumented).env_remove("LLVM_PROFILE_FILE"))?;
-    }
+    super::training::run(&instrumented, &folder)?;
     step(Command::new(profdata).args(["merge", "-o"]).arg(&merged).arg(&raw))?;
-    build(&folder, host, &format!("-Cprofile-use={}", merged.display()))
+    let optimized = build(&folder, host, &format!("-Cprofile-use={}", merged.display()))?;
+    let (out, program) = (target_folder().join("dist"), target_folder().join("dist/quorate"));
+    // A plain build links this name to a file of its own, which must stay as it is.
+    let _ = fs::remove_file(&program);
+    fs::create_dir_all(out)
+        .and_then(|()| fs::copy(optimized, &program))
+        .map_err(failed(&program))?;
+    Ok(program)
 }
 
 fn rustc() -> Command {
@@ -68,7 +75,7 @@ fn find_profdata(host: &str, llvm: &str) -> Outcome<PathBuf> {
     };
     candidates.into_iter().find(matches).ok_or_else(|| {
         format!(
-            "--pgo needs the llvm-profdata of LLVM {major}; run `rustup component add llvm-tools`, \
+            "PGO needs the llvm-profdata of LLVM {major}; run `rustup component add llvm-tools`, \
              or install the package llvm-{major}"
         )
     })
