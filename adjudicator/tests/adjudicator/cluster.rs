@@ -22,7 +22,8 @@ use protocol::transaction::{
     CommitRequest, ConflictClass, DecidedTransaction, Outcome, Refusal, SchemaUse,
     TransactionStatus, Write,
 };
-use protocol::{JournalId, ShardId, TableId, Timestamp, TransactionId};
+use protocol::{ClockReading, JournalId, ShardId, TableId, Timestamp, TransactionId};
+use runtime::clock::ClockState;
 use runtime::{Clock, ManualClock, SystemClock};
 use tokio::sync::Notify;
 use transport::{InProcess, Services};
@@ -127,14 +128,17 @@ impl Journal for Handle {
 struct Fixture {
     cluster: Cluster,
     journals: Vec<Arc<MemoryJournal>>,
-    clock: Arc<SystemClock>,
+    clock: Arc<dyn Clock>,
     map: ShardMap,
 }
 
 fn fixture(shards: u32) -> Fixture {
+    fixture_with(shards, Arc::new(SystemClock::new(0)))
+}
+
+fn fixture_with(shards: u32, clock: Arc<dyn Clock>) -> Fixture {
     let journals: Vec<_> = (0..shards).map(MemoryJournal::new).collect();
     let handles = journals.iter().map(|one| Arc::new(Handle(one.clone())) as Arc<dyn Journal>);
-    let clock = Arc::new(SystemClock::new(0));
     let map = ShardMap::new(shards);
     let cluster = Cluster::start(map, handles.collect(), clock.clone());
     Fixture { cluster, journals, clock, map }
@@ -656,10 +660,37 @@ async fn closed_timestamps_are_renewed_before_the_clock_passes_the_watermark() {
     assert!(sink.0.lock().iter().all(|closed| closed.len() == 2), "one for each journal");
 }
 
+/// A clock that follows tokio's, so that timestamps and timeouts agree while time is paused.
+struct PausedClock(tokio::time::Instant);
+
+impl Clock for PausedClock {
+    fn now(&self) -> ClockReading {
+        let now = Timestamp(1 << 60).plus_nanos(self.0.elapsed().as_nanos() as u64);
+        ClockReading { earliest: now, latest: now }
+    }
+
+    fn is_synchronized(&self) -> bool {
+        true
+    }
+
+    fn time_of_day(&self) -> Timestamp {
+        self.now().latest
+    }
+
+    fn ahead_of_wall(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn export(&self) -> ClockState {
+        ClockState::default()
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn many_waiting_reads_get_a_lead_until_the_next_commit() {
     for is_permitted in [true, false] {
-        let (Fixture { cluster, clock, .. }, other) = (fixture(2), fixture(2));
+        let fixture = fixture_with(2, Arc::new(PausedClock(tokio::time::Instant::now())));
+        let Fixture { cluster, clock, .. } = &fixture;
         let (sink, (is_far, reading_nodes)) = (Arc::new(Renewals::default()), Default::default());
         let transport = Arc::new(InProcess::default().join(1, Services::default()));
         let (shards, time) = (cluster.clone(), clock.clone());
@@ -683,7 +714,7 @@ async fn many_waiting_reads_get_a_lead_until_the_next_commit() {
         let is_ahead = |closed: &PushedClosedTimestamp| closed.closed.up_to > ahead;
         assert_eq!(sink.0.lock().iter().flatten().any(is_ahead), is_permitted);
 
-        let tau = committed(&cluster.commit(other.request(&[other.key(1, 0)])).await);
+        let tau = committed(&cluster.commit(fixture.request(&[fixture.key(1, 0)])).await);
         assert!(sink.0.lock().iter().flatten().next().is_none_or(|first| first.closed.up_to < tau));
         pause().await;
         sink.0.lock().clear();
