@@ -14,7 +14,7 @@ use protocol::Timestamp;
 use syntax::ast::{ColumnRef, Distinct, Expr, FromItem, Query, QueryBody, SelectItem, Statement};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
-use crate::errors::{self, no_cursor};
+use crate::errors::no_cursor;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::key_changes;
 
@@ -186,11 +186,11 @@ pub fn current_row(
         (&environment.transaction, (cursor_position.snapshot, environment.snapshot()));
     let is_deleted = transaction.is_read_committed()
         && transaction.is_shared(&key)
-        && key_changes::was_deleted(&*environment.services.storage, &key, interval)
-            .map_err(errors::from_read)?;
+        && key_changes::was_deleted(&environment.services.storage, &key, interval)?;
     if is_deleted {
         transaction.note_unlisted_read();
-        if key_changes::is_rekeyed(environment, of, interval)? {
+        if key_changes::of_family(environment, of, interval)?.contains(&key_changes::Marker::NewKey)
+        {
             return Err(executor::locking::outdated()
                 .detail(format!("The row of cursor \"{cursor}\" may have a new primary key."))
                 .hint("Declare the cursor FOR UPDATE."));

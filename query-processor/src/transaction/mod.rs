@@ -36,6 +36,7 @@ pub(crate) mod table_locks;
 pub(crate) mod writing_cursors;
 mod written_size;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -47,10 +48,11 @@ use commit::uncertain_reads::UncertainReads;
 use coordination::advisory::LockHorizon;
 use executor::environment::DeferredCheck;
 use parking_lot::Mutex;
+use protocol::key::{is_temporary, table_of};
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::{self, Threshold};
 use protocol::transaction::{Check, ConflictClass, RowDelta, SchemaUse, Write};
-use protocol::{ClusterVersion, Timestamp, TransactionId};
+use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -92,6 +94,8 @@ struct Inner {
     checks: WriteSet,
     /// Whether `checks` has more than the [claims of locks](Transaction::claim_lock).
     has_requested_checks: bool,
+    /// The shared tables from which rows have been deleted, even if that was rolled back.
+    deleted_in: BTreeSet<TableId>,
     step: Step,
     frames: nesting::Frames,
     undo: Vec<Undo>,
@@ -291,6 +295,7 @@ impl Transaction {
                 refreshes: false,
                 hot_keys: None,
                 contended: None,
+                deleted_in: BTreeSet::new(),
             }),
             snapshot_pin: Mutex::new(snapshot_pin),
         }
@@ -430,7 +435,19 @@ impl Transaction {
             inner.contended = Some(write.key);
             return Err(errors::conflict());
         }
+        if write.value.is_none()
+            && write.class == Some(ConflictClass::Exclusive)
+            && !is_temporary(&write.key)
+            && !is_fresh(inner, &write.key)
+        {
+            inner.deleted_in.extend(table_of(&write.key));
+        }
         self.buffer(inner, write.key, BufferedWrite::whole(write.value, write.class), size)
+    }
+
+    /// Whether the transaction may have deleted a row of `table` that other transactions can see.
+    pub fn has_deleted_in(&self, table: TableId) -> bool {
+        self.inner.lock().deleted_in.contains(&table)
     }
 
     /// Buffers a delta of the running statement; `value` is the row with the delta applied. Unlike

@@ -5,19 +5,20 @@
 //!
 //! Such a query cannot be restarted once it has returned a row. So under READ COMMITTED, a row that another
 //! transaction has updated since the snapshot goes through the node's [`Recheck`] plan, as in PostgreSQL's
-//! EvalPlanQual. The rows of the tables that are not locked stay the same.
+//! EvalPlanQual. The rows of the tables that are not locked stay the same. If that plan cannot decide, the fetch
+//! fails with 40001.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::row::RowView;
-use planner::plan::{LockStrength, LockTarget, Operator, Plan, Recheck, Statement};
-use protocol::Timestamp;
-use types::{Datum, Row, SqlResult};
+use planner::plan::{LockStrength, LockTarget, Operator, Plan, Recheck, RecheckSource, Statement};
+use types::{Datum, Row, SqlError, SqlResult};
 
 use crate::batch::Batch;
 use crate::context::{Context, internal};
-use crate::locking::RowChange;
+use crate::locking::{KeyHistory, RowChange, outdated};
+use crate::modify::writer::identical::identical;
 use crate::operators::lock_rows::key_of;
 use crate::operators::scan::decode_columns;
 use crate::rows::RowCodec;
@@ -36,8 +37,8 @@ pub(crate) fn recheck_of(lock: &Plan) -> Option<&Recheck> {
 /// Replaces locked rows by their latest versions.
 #[derive(Default)]
 pub(crate) struct LatestRows {
-    /// For each locked table; see [`Locks::change_of`](crate::locking::Locks::change_of).
-    keys_unchanged_until: Vec<Timestamp>,
+    /// One for each locked table.
+    histories: Vec<KeyHistory>,
 }
 
 /// The version of a locked row that the query uses.
@@ -54,10 +55,10 @@ impl LatestRows {
         &mut self,
         rows: Batch,
         tables: &[LockTarget],
-        recheck: &Recheck,
+        recheck: Option<&Recheck>,
         context: &Context,
     ) -> SqlResult<Batch> {
-        self.keys_unchanged_until.resize(tables.len(), Timestamp::ZERO);
+        self.histories.resize_with(tables.len(), KeyHistory::default);
         let mut latest = Batch::new();
         for row in rows {
             self.latest(row, tables, recheck, context)?
@@ -71,36 +72,65 @@ impl LatestRows {
         &mut self,
         row: Row,
         tables: &[LockTarget],
-        recheck: &Recheck,
+        recheck: Option<&Recheck>,
         context: &Context,
     ) -> SqlResult<Option<Row>> {
         let locks = context.env().locks().ok_or_else(|| internal("a recheck needs locks"))?;
         let keys = tables.iter().map(|table| key_of(&row, table)).collect::<SqlResult<Vec<_>>>()?;
         let (mut versions, mut repeated) = (Vec::with_capacity(keys.len()), Vec::new());
-        for ((key, table), until) in keys.iter().zip(tables).zip(&mut self.keys_unchanged_until) {
+        for ((key, table), history) in keys.iter().zip(tables).zip(&mut self.histories) {
             let Some(key) = key else {
                 versions.push(Version::Null);
                 continue;
             };
-            let change = locks.change_of(key, &table.relation, until)?;
+            let change = locks.change_of(key, &table.relation, history)?;
             repeated.extend((change == RowChange::Repeated).then_some(key));
             versions.push(match change {
                 RowChange::None => Version::Snapshot,
                 RowChange::Deleted => return Ok(None),
                 RowChange::Updated | RowChange::Repeated => {
-                    updated_version(key, table, recheck, context)?
+                    updated_version(key, table, recheck.ok_or_else(cannot_recheck)?, context)?
                 }
             });
         }
         let is_current = !versions.iter().any(|version| matches!(version, Version::Latest(_)));
-        let row =
-            if is_current { Some(row) } else { run(recheck, &row, &keys, &versions, context)? };
+        let row = match recheck.filter(|_| !is_current) {
+            Some(recheck) => run(recheck, &row, &keys, &versions, context)?,
+            None => Some(row),
+        };
         for key in repeated.into_iter().filter(|_| row.is_some()) {
             if locks.was_deleted(key)? {
                 return Ok(None);
             }
         }
         Ok(row)
+    }
+}
+
+fn cannot_recheck() -> SqlError {
+    outdated().detail("A row of the cursor has changed, and a subquery cannot run again for it.")
+}
+
+/// Fails unless the fixed columns of the row at `key` have the same values in `new` as at the snapshot.
+fn check_fixed_columns(
+    source: &RecheckSource,
+    key: &Bytes,
+    new: &[u8],
+    context: &Context,
+) -> SqlResult<()> {
+    if source.fixed.is_empty() {
+        return Ok(());
+    }
+    let codec = context.codec(&source.relation)?;
+    let decode = |value: &[u8]| {
+        let mut values = Row::new();
+        decode_columns(&source.fixed, &codec, &RowView::new(value)?, key, &mut values)?;
+        SqlResult::Ok(values)
+    };
+    let old = context.env().get(key)?.ok_or_else(cannot_recheck)?;
+    match decode(&old)?.iter().zip(&decode(new)?).all(|(old, new)| identical(old, new)) {
+        true => Ok(()),
+        false => Err(cannot_recheck()),
     }
 }
 
@@ -156,7 +186,10 @@ fn run(
         let value = match (key, &versions[source.target]) {
             (None, _) | (_, Version::Null) => None,
             (Some(key), Version::Snapshot) => context.env().get(key)?,
-            (Some(_), Version::Latest(value)) => Some(value.clone()),
+            (Some(key), Version::Latest(value)) => {
+                check_fixed_columns(source, key, value, context)?;
+                Some(value.clone())
+            }
         };
         if let Some((key, value)) = key.zip(value) {
             let values = decoded.insert(Row::new());

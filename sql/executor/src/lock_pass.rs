@@ -248,7 +248,6 @@ impl LockRowsNode {
         if !pass.is_running.get()
             && let Some(locks) = locking::for_writes(context.env())
             && lock_at_fetch::locks_at_fetch(statement)
-            && recheck_of(plan).is_some()
         {
             self.state.lock_at_fetch(locks);
             self.latest = locks.reads_latest().then(LatestRows::default);
@@ -274,8 +273,8 @@ impl LockRowsNode {
         context: &Context,
     ) -> SqlResult<Option<Batch>> {
         while let Some(mut rows) = self.state.next(input, tables, is_limited, context)? {
-            if let Some((latest, recheck)) = self.latest.as_mut().zip(recheck_of(plan)) {
-                rows = latest.replace(rows, tables, recheck, context)?;
+            if let Some(latest) = &mut self.latest {
+                rows = latest.replace(rows, tables, recheck_of(plan), context)?;
             }
             if !rows.is_empty() {
                 return Ok(Some(rows));

@@ -37,9 +37,18 @@ pub enum Locked {
 pub enum RowChange {
     None,
     Updated,
-    /// The key has changed more than once, so its row may be another one: see [`Locks::was_deleted`].
+    /// The key's row may be another one now: see [`Locks::was_deleted`].
     Repeated,
     Deleted,
+}
+
+/// What [`Locks::change_of`] has found out about a table's keys since the statement's snapshot.
+#[derive(Debug, Default)]
+pub struct KeyHistory {
+    /// No primary key was updated up to this time.
+    pub checked_until: Timestamp,
+    /// Whether a transaction has deleted a row and used its key again.
+    pub has_replacements: bool,
 }
 
 /// What the statement does if a unique key that it inserts already exists.
@@ -93,15 +102,16 @@ pub trait Locks {
     fn lock_latest(&self, key: &Bytes, mode: Mode, wait: LockWait) -> SqlResult<bool>;
 
     /// The change of a locked row of `table`. Fails with [`outdated`] if a changed row may have another
-    /// key now. `keys_unchanged_until` is zero at first, and remembers how far that has been ruled out.
+    /// key now.
     fn change_of(
         &self,
         key: &Bytes,
         table: &Relation,
-        keys_unchanged_until: &mut Timestamp,
+        history: &mut KeyHistory,
     ) -> SqlResult<RowChange>;
 
-    /// Whether the row that `key` had at the snapshot has been deleted. This takes many reads.
+    /// Whether the row that `key` had at the snapshot has been deleted. This takes many reads. Fails
+    /// with [`outdated`] if that cannot be told from an update.
     fn was_deleted(&self, key: &Bytes) -> SqlResult<bool>;
 
     /// Raises the [`Mode::NoKeyUpdate`] locks on `keys` to [`Mode::NoKeyWrite`], which needs no wait.
@@ -193,6 +203,10 @@ pub trait Locks {
     /// have matched the row under its old key. If READ COMMITTED retries that statement, the retry
     /// uses this record to consider the row under its new key.
     fn note_new_key(&self, key: &Bytes);
+
+    /// Records that a row is about to get the free primary key `key`. If this transaction has deleted
+    /// the key's earlier row, other transactions must not take the two for versions of one row.
+    fn note_key_taken(&self, key: &Bytes) -> SqlResult<()>;
 
     /// Signals that [`Locks::is_candidate`] will not be called again. If READ COMMITTED then retries
     /// the statement, the retry considers only the rows that it was called for. Without this call,

@@ -181,7 +181,8 @@ pub enum Operator {
         /// Whether the parent node may stop reading early, for example under LIMIT. Rows are then
         /// locked one at a time.
         is_limited: bool,
-        /// Set if the statement [locks at its fetches](Effects::locks_at_fetch).
+        /// Set if the statement [locks at its fetches](Effects::locks_at_fetch), and its input can be
+        /// computed for one row.
         recheck: Option<Box<Recheck>>,
     },
     Insert(Box<Insert>),

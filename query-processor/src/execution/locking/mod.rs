@@ -19,7 +19,7 @@ pub(crate) mod attempt;
 mod candidates;
 mod choice;
 pub(crate) mod collection;
-pub(super) mod key_changes;
+pub(crate) mod key_changes;
 pub(crate) mod objects;
 mod rows;
 pub(crate) mod tables;

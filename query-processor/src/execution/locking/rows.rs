@@ -15,16 +15,17 @@ use catalog::Relation;
 use coordination::collection::class_of;
 use executor::environment::Environment;
 use executor::locking::{
-    CandidatesEnd, ChosenRows, Locked, Locks, OfferedKeys, OnDuplicate, RowChange, outdated,
+    CandidatesEnd, ChosenRows, KeyHistory, Locked, Locks, OfferedKeys, OnDuplicate, RowChange,
+    outdated,
 };
 use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
+use protocol::Feature;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::threshold::Threshold;
 use protocol::transaction::Check;
-use protocol::{Feature, Timestamp};
 use smallvec::SmallVec;
 use types::SqlResult;
 
@@ -32,6 +33,7 @@ use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::environment::modes::StatementModes;
 use crate::execution::locking::attempt::{Awaited, acquire_in_place};
+use crate::execution::locking::key_changes::Marker;
 use crate::execution::locking::tables::lock_table_in_place;
 use crate::execution::locking::waits::{
     Outcome, acquire_locks, announce, block_on_lock, lock_handle,
@@ -222,27 +224,33 @@ impl Locks for StatementEnvironment {
         &self,
         key: &Bytes,
         table: &Relation,
-        keys_unchanged_until: &mut Timestamp,
+        history: &mut KeyHistory,
     ) -> SqlResult<RowChange> {
         let keys = shared_keys(&self.transaction, &self.modes, std::slice::from_ref(key));
         let Some(changed) = changed_keys(self, &keys, Mode::Update)?.pop() else {
             return Ok(RowChange::None);
         };
         let now = self.transaction.tau_start();
-        let since = std::mem::replace(keys_unchanged_until, now).max(self.snapshot());
-        if since < now && key_changes::is_rekeyed(self, table.oid, (since, now))? {
-            return Err(outdated().detail("A row of the cursor may have a new primary key."));
+        let since = std::mem::replace(&mut history.checked_until, now).max(self.snapshot());
+        if since < now {
+            let markers = key_changes::of_family(self, table.oid, (since, now))?;
+            if markers.contains(&Marker::NewKey) {
+                return Err(outdated().detail("A row of the cursor may have a new primary key."));
+            }
+            history.has_replacements |= markers.contains(&Marker::Replacement);
         }
         Ok(match changed {
             Changed { is_deleted: true, .. } => RowChange::Deleted,
-            Changed { is_repeated: true, .. } => RowChange::Repeated,
+            Changed { is_repeated, .. } if is_repeated || history.has_replacements => {
+                RowChange::Repeated
+            }
             Changed { .. } => RowChange::Updated,
         })
     }
 
     fn was_deleted(&self, key: &Bytes) -> SqlResult<bool> {
         let interval = (self.snapshot(), self.transaction.tau_start());
-        key_changes::was_deleted(&*self.services.storage, key, interval).map_err(errors::from_read)
+        key_changes::was_deleted(&self.services.storage, key, interval)
     }
 
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()> {
@@ -479,15 +487,24 @@ impl Locks for StatementEnvironment {
                     return Ok(None);
                 }
             }
-            key_changes::tables(storage, (since, now)).map(Some).map_err(errors::from_read)
+            key_changes::rekeyed_tables(storage, (since, now)).map(Some)
         };
         self.attempt.with_candidates(|candidates| candidates.allows(key, key_changes))
     }
 
     fn note_new_key(&self, key: &Bytes) {
         if let Some(table) = table_of(key).filter(|_| self.transaction.is_shared(key)) {
-            self.transaction.check(key_changes::marker(table));
+            self.transaction.check(Marker::NewKey.check(table));
         }
+    }
+
+    fn note_key_taken(&self, key: &Bytes) -> SqlResult<()> {
+        if let Some(table) = table_of(key).filter(|table| self.transaction.has_deleted_in(*table))
+            && self.transaction.has_changed(key, Some(0))?
+        {
+            self.transaction.check(Marker::Replacement.check(table));
+        }
+        Ok(())
     }
 
     fn end_candidates(&self, end: CandidatesEnd) -> SqlResult<()> {

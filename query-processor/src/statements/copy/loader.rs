@@ -23,6 +23,7 @@ use types::{SqlResult, SqlType, oid};
 use crate::execution::bulk_load::{BatchSize, new_sorter};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions;
+use crate::execution::locking::key_changes::Marker;
 use crate::statements::copy::fields::FieldSyntax;
 use crate::statements::copy::packer::{Lines, Packer};
 use crate::statements::copy::values::{declared_length, needs_no_session};
@@ -108,6 +109,10 @@ impl Loader {
         let Some(defaults) = default_row(environment, relation, defaults) else { return Ok(None) };
         let mut encoded_defaults = Vec::new();
         defaults.write(&mut encoded_defaults)?;
+        // This path does not look for each key among the transaction's deletions.
+        if environment.transaction.has_deleted_in(relation.table_id) {
+            environment.transaction.check(Marker::Replacement.check(relation.table_id));
+        }
         let padded = columns.iter().filter(|(_, ty)| ty.oid == oid::BPCHAR);
         let padding: usize = padded.filter_map(|(_, ty)| declared_length(*ty)).sum();
         let overhead = PAIR_OVERHEAD_BYTES + COLUMN_OVERHEAD_BYTES * columns.len();

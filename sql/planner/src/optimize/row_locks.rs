@@ -8,8 +8,12 @@
 //! | the other side of an inner or outer join | the values that it had in the first result, which carries them |
 //! | a LATERAL side that reads no table | is computed again |
 //! | a subquery, or the right side of a semi-join or anti-join | runs again |
+//! | such a right side that is volatile or locks rows, or a plain LATERAL subquery over a table | keeps its first result |
+//!
+//! A part that keeps its first result is valid only while the columns that it reads are unchanged. Those are
+//! the [fixed columns](RecheckSource::fixed) of the locked tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::Relation;
@@ -41,7 +45,6 @@ pub(super) fn plan_lock(
     let mut copy = None;
     if planner.columns.effects.locks_at_fetch && planner.recheck_depth < RECHECK_DEPTH_MAX {
         copy = RecheckInput::of(planner, input.clone(), &keys, &inner.columns);
-        planner.columns.effects.locks_at_fetch &= copy.is_some();
     }
     inner.columns.extend(copy.iter().flat_map(|copy| &copy.carried).flat_map(|side| &side.1));
     inner.columns.sort_unstable();
@@ -82,6 +85,12 @@ struct RecheckInput {
     carried: Vec<(usize, Vec<ColumnId>)>,
     /// The columns of enclosing queries, which a recheck does not change.
     outer: Vec<ColumnId>,
+    /// The columns read by the parts that keep their first result.
+    fixed: BTreeSet<ColumnId>,
+    /// For each computed column, the columns that it is computed from.
+    origins: BTreeMap<ColumnId, Vec<ColumnId>>,
+    /// The ids of each source's columns.
+    source_columns: Vec<Vec<ColumnId>>,
 }
 
 impl RecheckInput {
@@ -93,12 +102,49 @@ impl RecheckInput {
         needed: &[ColumnId],
     ) -> Option<RecheckInput> {
         let targets = keys.iter().copied().zip(0..).collect();
-        let (sources, carried, mut outer) = Default::default();
-        free_columns(&mut tree, &mut outer);
-        let mut this = RecheckInput { tree: Logical::one_row(), targets, sources, carried, outer };
+        let mut this = RecheckInput {
+            tree: Logical::one_row(),
+            targets,
+            sources: Vec::new(),
+            carried: Vec::new(),
+            outer: Vec::new(),
+            fixed: BTreeSet::new(),
+            origins: BTreeMap::new(),
+            source_columns: Vec::new(),
+        };
+        free_columns(&mut tree, &mut this.outer);
         this.replace(planner, &mut tree, needed.to_vec())?;
+        this.find_fixed_columns();
         let has_source = |target| this.sources.iter().any(|source| source.target == target);
         (0..keys.len()).all(has_source).then_some(RecheckInput { tree, ..this })
+    }
+
+    fn find_fixed_columns(&mut self) {
+        let mut pending = Vec::from_iter(self.fixed.iter().copied());
+        while let Some(id) = pending.pop() {
+            let origins = self.origins.get(&id).into_iter().flatten();
+            pending.extend(origins.filter(|origin| self.fixed.insert(**origin)));
+        }
+        for (source, ids) in self.sources.iter_mut().zip(&self.source_columns) {
+            let columns = source.columns.iter().zip(ids).filter(|(_, id)| self.fixed.contains(id));
+            source.fixed = columns.map(|(column, _)| column.clone()).collect();
+        }
+    }
+
+    /// Records the origins of the columns of `node`, for which [`is_one_row`] holds.
+    fn note_computed(&mut self, node: &mut Logical) {
+        let (mut free, mut made, mut node) = (Vec::new(), Vec::new(), node);
+        free_columns(node, &mut free);
+        while let Logical::Project { .. } | Logical::Filter { .. } = node {
+            if let Logical::Project { items, .. } = node {
+                made.extend(items.iter().map(|(id, _)| *id));
+            }
+            node = node.inputs_mut().remove(0);
+        }
+        if let Logical::Values { columns, .. } = node {
+            made.extend(&*columns);
+        }
+        self.origins.extend(made.into_iter().map(|id| (id, free.clone())));
     }
 
     fn plan(self, planner: &mut Planner<'_>, layout: &[ColumnId]) -> SqlResult<Recheck> {
@@ -126,15 +172,33 @@ impl RecheckInput {
         mut used: Vec<ColumnId>,
     ) -> Option<()> {
         limits::check();
-        node.expressions_mut(&mut |value| walk::columns(value, &mut |id| used.push(id)));
+        let mut own = Vec::new();
+        node.expressions_mut(&mut |value| walk::columns(value, &mut |id| own.push(id)));
+        used.extend(&own);
         match node {
             Logical::Table(table) => {
                 *node = self.locked_table(planner, table)?;
                 Some(())
             }
-            Logical::Join(join) => self.replace_sides(planner, join, used),
+            Logical::Join(join) => match join.kind {
+                JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
+                    free_columns(&mut join.right, &mut own);
+                    used.extend(&own);
+                    self.replace(planner, &mut join.left, used)?;
+                    if tree::is_volatile(&mut join.right) {
+                        self.fixed.extend(own);
+                        *node = std::mem::replace(&mut join.left, Logical::one_row());
+                    }
+                    Some(())
+                }
+                JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => {
+                    self.replace_sides(planner, join, used)
+                }
+            },
             Logical::Project { input, items } => {
                 for (output, value) in items.iter() {
+                    let origins = self.origins.entry(*output).or_default();
+                    walk::columns(value, &mut |id| origins.push(id));
                     if let Expr::Column { index, .. } = value {
                         self.follow(*output, *index);
                     }
@@ -149,11 +213,10 @@ impl RecheckInput {
                 operation.partitions = None;
                 let carried = self.carried.len();
                 for (input, columns) in &mut operation.inputs {
-                    operation
-                        .columns
-                        .iter()
-                        .zip(&*columns)
-                        .for_each(|(to, from)| self.follow(*to, *from));
+                    for (to, from) in operation.columns.iter().zip(&*columns) {
+                        self.origins.entry(*to).or_default().push(*from);
+                        self.follow(*to, *from);
+                    }
                     self.replace(planner, input, columns.clone())?;
                 }
                 // The columns of one branch cannot be carried.
@@ -180,32 +243,25 @@ impl RecheckInput {
         join: &mut Join,
         mut used: Vec<ColumnId>,
     ) -> Option<()> {
-        let Join { kind, left, right, .. } = join;
-        match kind {
-            JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => {
-                if tree::is_volatile(right) {
-                    return None;
+        let Join { left, right, .. } = join;
+        let is_locked =
+            [&*left, &*right].map(|side| self.targets.keys().any(|key| side.makes(*key)));
+        free_columns(right, &mut used);
+        for (side, is_locked) in [left, right].into_iter().zip(is_locked) {
+            if is_locked {
+                self.replace(planner, side, used.clone())?;
+            } else if is_one_row(side) && self.is_lateral(side) {
+                self.note_computed(side);
+            } else {
+                if !self.keeps_its_rows(side) {
+                    let mut free = Vec::new();
+                    free_columns(side, &mut free);
+                    self.fixed.extend(free);
                 }
-                free_columns(right, &mut used);
-                self.replace(planner, left, used)
-            }
-            JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => {
-                let is_locked =
-                    [&*left, &*right].map(|side| self.targets.keys().any(|key| side.makes(*key)));
-                free_columns(right, &mut used);
-                for (side, is_locked) in [left, right].into_iter().zip(is_locked) {
-                    match is_locked {
-                        true => self.replace(planner, side, used.clone())?,
-                        false if is_one_row(side) && self.is_lateral(side) => {}
-                        false if self.keeps_its_rows(side) => {
-                            *side = self.carried_side(planner, side, used.clone())
-                        }
-                        false => return None,
-                    }
-                }
-                Some(())
+                *side = self.carried_side(planner, side, used.clone());
             }
         }
+        Some(())
     }
 
     fn is_lateral(&self, side: &mut Logical) -> bool {
@@ -257,7 +313,9 @@ impl RecheckInput {
         let ids = Vec::from_iter((table.first..table.end()).filter(|id| !is_dropped(id)));
         let columns = ids.iter().map(|id| table.scan_column(*id)).collect();
         let (id, relation) = (new_working_table(planner), table.relation.clone());
-        self.sources.push(RecheckSource { target, working_table: id, relation, columns });
+        let fixed = Vec::new();
+        self.sources.push(RecheckSource { target, working_table: id, relation, columns, fixed });
+        self.source_columns.push(ids.clone());
         Some(Logical::WorkingTable { id, columns: ids }.filtered(std::mem::take(&mut table.filter)))
     }
 

@@ -41,4 +41,6 @@ pub struct RecheckSource {
     pub working_table: usize,
     pub relation: Arc<Relation>,
     pub columns: Vec<ScanColumn>,
+    /// If one of these columns has changed, the plan's result is not valid.
+    pub fixed: Vec<ScanColumn>,
 }

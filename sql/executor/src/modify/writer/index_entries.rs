@@ -244,7 +244,7 @@ impl TableWriter<'_> {
 
     pub(super) fn check_primary_key(&self, key: &Bytes, row: &[Datum]) -> SqlResult<()> {
         if find_unique(self.env, key, OnDuplicate::Fail)?.is_none() {
-            return Ok(());
+            return self.env.locks().map_or(Ok(()), |locks| locks.note_key_taken(key));
         }
         let position = self
             .target
