@@ -48,7 +48,7 @@ use commit::uncertain_reads::UncertainReads;
 use coordination::advisory::LockHorizon;
 use executor::environment::DeferredCheck;
 use parking_lot::Mutex;
-use protocol::key::{is_temporary, table_of};
+use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, table_of};
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::{self, Threshold};
 use protocol::transaction::{Check, ConflictClass, RowDelta, SchemaUse, Write};
@@ -436,11 +436,12 @@ impl Transaction {
             return Err(errors::conflict());
         }
         if write.value.is_none()
-            && write.class == Some(ConflictClass::Exclusive)
+            && let Some(table) = table_of(&write.key)
+            && write.key.starts_with(&prefix(table, PRIMARY_INDEX))
             && !is_temporary(&write.key)
             && !is_fresh(inner, &write.key)
         {
-            inner.deleted_in.extend(table_of(&write.key));
+            inner.deleted_in.insert(table);
         }
         self.buffer(inner, write.key, BufferedWrite::whole(write.value, write.class), size)
     }

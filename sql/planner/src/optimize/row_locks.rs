@@ -127,7 +127,7 @@ impl RecheckInput {
         }
         for (source, ids) in self.sources.iter_mut().zip(&self.source_columns) {
             let columns = source.columns.iter().zip(ids).filter(|(_, id)| self.fixed.contains(id));
-            source.fixed = columns.map(|(column, _)| column.clone()).collect();
+            source.fixed = columns.map(|(column, _)| *column).collect();
         }
     }
 
@@ -144,7 +144,21 @@ impl RecheckInput {
         if let Logical::Values { columns, .. } = node {
             made.extend(&*columns);
         }
-        self.origins.extend(made.into_iter().map(|id| (id, free.clone())));
+        made.into_iter().for_each(|id| self.origins.entry(id).or_default().extend(&free));
+    }
+
+    /// Records that the `used` columns of a nullable side depend on the columns that `join` tests.
+    fn note_nullable(&mut self, join: &mut Join, mut tested: Vec<ColumnId>, used: &[ColumnId]) {
+        free_columns(&mut join.right, &mut tested);
+        let is_nullable = |id: &&ColumnId| match join.kind {
+            JoinKind::Left => join.right.makes(**id),
+            JoinKind::Right => join.left.makes(**id),
+            JoinKind::Full => true,
+            JoinKind::Inner | JoinKind::Semi | JoinKind::Anti | JoinKind::NullAwareAnti => false,
+        };
+        for id in used.iter().filter(is_nullable) {
+            self.origins.entry(*id).or_default().extend(&tested);
+        }
     }
 
     fn plan(self, planner: &mut Planner<'_>, layout: &[ColumnId]) -> SqlResult<Recheck> {
@@ -192,6 +206,7 @@ impl RecheckInput {
                     Some(())
                 }
                 JoinKind::Inner | JoinKind::Left | JoinKind::Right | JoinKind::Full => {
+                    self.note_nullable(join, own, &used);
                     self.replace_sides(planner, join, used)
                 }
             },
