@@ -42,6 +42,7 @@ pub(crate) mod ranges;
 pub(crate) mod regular_expression_functions;
 pub(crate) mod regular_expressions;
 pub(crate) mod series;
+pub(crate) mod similarity;
 pub mod strings;
 pub(crate) mod subscripts;
 pub mod system;

@@ -1,11 +1,9 @@
 //! Functions of the extensions that are built in: `pgcrypto`, `uuid-ossp` and `pg_trgm`.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base64::Engine;
 use hmac::{Hmac, KeyInit, Mac};
-use limits::Checked;
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512};
@@ -14,6 +12,9 @@ use uuid::Uuid;
 
 use crate::bodies::arguments::{int4, invalid_parameter, text, wrong_kind};
 use crate::bodies::binary::{digest, pieces};
+use crate::bodies::similarity::{
+    similarity_of, strict_similarity_of, trigrams, word_similarity_of,
+};
 use crate::context::EvalContext;
 
 /// The bytes of a `bytea` or `text` argument.
@@ -246,88 +247,6 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     Ok(Datum::Uuid(Uuid::from_bytes(bytes)))
 }
 
-/// The trigrams of each word, after padding the word with two blanks before and one after.
-pub(crate) fn trigrams(value: &str) -> BTreeSet<[char; 3]> {
-    let mut set = BTreeSet::new();
-    let lower = super::strings::lower_case(value);
-    for word in lower.split(|character: char| !character.is_alphanumeric()) {
-        limits::check();
-        if word.is_empty() {
-            continue;
-        }
-        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).checked().collect();
-        set.extend(padded.windows(3).checked().map(|three| [three[0], three[1], three[2]]));
-    }
-    set
-}
-
-fn similarity_of(left: &str, right: &str) -> f32 {
-    let (left, right) = (trigrams(left), trigrams(right));
-    let shared = left.intersection(&right).count();
-    let all = left.len() + right.len() - shared;
-    if all == 0 { 0.0 } else { shared as f32 / all as f32 }
-}
-
-/// The greatest similarity between `left` and any contiguous sequence of trigrams of `right`.
-fn word_similarity_of(left: &str, right: &str) -> f32 {
-    let wanted = trigrams(left);
-    let lower = super::strings::lower_case(right);
-    let mut sequence: Vec<[char; 3]> = Vec::new();
-    for word in lower.split(|character: char| !character.is_alphanumeric()) {
-        limits::check();
-        if word.is_empty() {
-            continue;
-        }
-        let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).checked().collect();
-        sequence.extend(padded.windows(3).checked().map(|three| [three[0], three[1], three[2]]));
-    }
-    let mut best = 0.0_f32;
-    for start in 0..sequence.len() {
-        limits::check();
-        if !wanted.contains(&sequence[start]) {
-            continue;
-        }
-        let (mut seen, mut shared) = (BTreeSet::new(), 0_usize);
-        for trigram in &sequence[start..] {
-            limits::check();
-            if seen.insert(*trigram) && wanted.contains(trigram) {
-                shared += 1;
-                let all = wanted.len() + seen.len() - shared;
-                best = best.max(shared as f32 / all as f32);
-            }
-            // Stop extending this run of trigrams. It has so many distinct trigrams that its
-            // similarity to `wanted` cannot reach 1/8, however far it is extended.
-            if seen.len() > wanted.len().saturating_mul(8) + 64 {
-                break;
-            }
-        }
-    }
-    best
-}
-
-/// The greatest similarity between `left` and any contiguous sequence of whole words of `right`.
-fn strict_similarity_of(left: &str, right: &str) -> f32 {
-    let wanted = trigrams(left);
-    let words: Vec<_> = right
-        .split(|character: char| !character.is_alphanumeric())
-        .checked()
-        .map(trigrams)
-        .collect();
-    let mut best = 0.0_f32;
-    for start in (0..words.len()).checked().filter(|&at| !words[at].is_disjoint(&wanted)) {
-        let mut seen = BTreeSet::<[char; 3]>::new();
-        for word in words[start..].iter().checked() {
-            seen.extend(word);
-            let shared = seen.intersection(&wanted).count();
-            best = best.max(shared as f32 / (wanted.len() + seen.len() - shared) as f32);
-            if wanted.len() as f32 <= best * seen.len() as f32 {
-                break;
-            }
-        }
-    }
-    best
-}
-
 /// The name of a `pg_trgm` threshold setting, and its default value.
 type Threshold = (&'static str, f64);
 const THRESHOLD: Threshold = ("pg_trgm.similarity_threshold", 0.3);
@@ -392,7 +311,7 @@ trigram_functions! {
 
 pub(crate) fn show_trgm(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let list = trigrams(text(arguments, 0)?);
-    let list = list.into_iter().map(|three| Datum::text(three.into_iter().collect::<String>()));
+    let list = list.into_iter().map(|three| Datum::text(three.text()));
     Ok(Datum::Array(Arc::new(Array::from_elements(oid::TEXT, list.collect()))))
 }
 

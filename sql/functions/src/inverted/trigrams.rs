@@ -3,8 +3,9 @@
 use types::SqlResult;
 
 use super::EntryQuery;
-use crate::bodies::extensions::{operator_threshold, trigrams};
+use crate::bodies::extensions::operator_threshold;
 use crate::bodies::regular_expressions::literals::{Piece, outline};
+use crate::bodies::similarity::trigrams;
 use crate::bodies::strings::lower_char;
 use crate::context::EvalContext;
 
@@ -13,7 +14,7 @@ fn entry(letters: &[char]) -> Vec<u8> {
 }
 
 pub(super) fn entries(text: &str) -> Vec<Vec<u8>> {
-    trigrams(text).iter().map(|letters| entry(letters)).collect()
+    trigrams(text).into_iter().map(|trigram| trigram.text().into_bytes()).collect()
 }
 
 pub(super) fn query(
