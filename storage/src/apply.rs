@@ -14,9 +14,11 @@
 //! | lost | delta | an undo record says so, the delta is [kept](crate::repair::deltas) |
 //!
 //! A row of the lock log has no older version, and expires.
-//! A commit that supersedes many bytes is [written in parts](early).
+//! A commit that supersedes many bytes is [written in parts](early). Many keys are divided
+//! [among threads](parallel).
 
 mod early;
+mod parallel;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -84,6 +86,21 @@ pub struct MergedSlice {
     pub superseded_bytes: usize,
 }
 
+/// The versions of `entry` from `first` to `last`, newest first.
+fn versions_between<'a>(
+    segment: &'a Segment,
+    entry: &Entry,
+    (first, last): (Timestamp, Timestamp),
+) -> impl Iterator<Item = Version<'a>> + use<'a> {
+    let older = segment.versions(entry).skip_while(move |version| version.tau > last);
+    older.take_while(move |version| version.tau >= first)
+}
+
+/// An error that only ends the reads.
+fn stop_reading() -> EngineError {
+    EngineError::Unavailable(String::new())
+}
+
 /// Converts consecutive commits of a segment into one [`WriteBatch`].
 pub struct SliceMerge<'a> {
     engine: &'a dyn KvEngine,
@@ -101,6 +118,8 @@ pub struct SliceMerge<'a> {
     garbage: Vec<Queued<'a>>,
     updating: Updating,
     superseded_bytes: usize,
+    /// Whether this merges only one key range of the slice, and so must write nothing.
+    is_range: bool,
 }
 
 impl<'a> SliceMerge<'a> {
@@ -129,16 +148,14 @@ impl<'a> SliceMerge<'a> {
             garbage: Vec::new(),
             updating: Updating::default(),
             superseded_bytes: 0,
+            is_range: false,
         }
     }
 
     /// Returns `None`, and has written nothing, if the slice must be divided.
     pub fn run(mut self) -> Result<Option<MergedSlice>, EngineError> {
         let (segment, first, last) = (self.segment, *self.times.start(), *self.times.end());
-        let versions_of = |entry: &Entry| {
-            let older = segment.versions(entry).skip_while(move |version| version.tau > last);
-            older.take_while(move |version| version.tau >= first)
-        };
+        let versions_of = |entry: &Entry| versions_between(segment, entry, (first, last));
         let written =
             segment.between(&[], None).filter(|entry| versions_of(entry).next().is_some());
         let (mut entries, mut keys): (Vec<&Entry>, Vec<&[u8]>) =
@@ -162,21 +179,12 @@ impl<'a> SliceMerge<'a> {
                 )?;
             }
             keys = entries.iter().map(|entry| segment.key(entry)).collect();
+        } else if self.merge_in_parallel(&entries, &keys, bytes)? {
+            return Ok((!self.is_too_large()).then(|| self.finish()));
         }
-        let (mut done, mut versions) = (0_usize, Vec::new());
-        let read = sorted_reads::visit(self.engine, &keys, |stored| {
-            versions.clear();
-            versions.extend(versions_of(entries[done]));
-            self.merge_key(keys[done], Stored::Read(stored), &versions)?;
-            done += 1;
-            if done.is_multiple_of(KEYS_PER_STEP) {
-                self.early.progress.step();
-            }
-            match self.is_too_large() {
-                // This only ends the reads.
-                true => Err(EngineError::Unavailable(String::new())),
-                false => self.early.write_if_full(),
-            }
+        let read = self.merge_keys(&entries, &keys, |this| match this.is_too_large() {
+            true => Err(stop_reading()),
+            false => this.early.write_if_full(),
         });
         if self.is_too_large() {
             return Ok(None);
@@ -184,6 +192,27 @@ impl<'a> SliceMerge<'a> {
         read?;
         self.early.write()?;
         Ok(Some(self.finish()))
+    }
+
+    /// Merges the versions of `entries`, which have these `keys`. Calls `after_key` after each.
+    fn merge_keys(
+        &mut self,
+        entries: &[&Entry],
+        keys: &[&'a [u8]],
+        mut after_key: impl FnMut(&mut Self) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let (mut done, mut versions) = (0_usize, Vec::new());
+        let times = (*self.times.start(), *self.times.end());
+        sorted_reads::visit(self.engine, keys, |stored| {
+            versions.clear();
+            versions.extend(versions_between(self.segment, entries[done], times));
+            self.merge_key(keys[done], Stored::Read(stored), &versions)?;
+            done += 1;
+            if done.is_multiple_of(KEYS_PER_STEP) {
+                self.early.progress.step();
+            }
+            after_key(self)
+        })
     }
 
     fn is_too_large(&self) -> bool {
@@ -194,7 +223,10 @@ impl<'a> SliceMerge<'a> {
     /// records, which no read finds until the batch is written. A read would find a version in
     /// `History` at once, by its key.
     fn writes_early(&self) -> bool {
-        self.uses_undo && self.superseded_bytes >= BATCH_BYTES.get() && !self.is_too_large()
+        self.uses_undo
+            && self.superseded_bytes >= BATCH_BYTES.get()
+            && !self.is_too_large()
+            && !self.is_range
     }
 
     /// Applies `versions`, which are newest first, to the key's `stored` version. The superseded versions

@@ -86,6 +86,7 @@ mod sorted_reads;
 mod storage;
 mod storage_metrics;
 mod table_horizons;
+mod threads;
 mod undo;
 mod watches;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
+use std::thread::available_parallelism;
 use std::time::Instant;
 
 use archive::stream::Retention;
@@ -267,6 +268,8 @@ fn configure_security(
 
 /// The most threads that overlap storage's page reads.
 const READ_THREADS: usize = 32;
+/// The most threads that merge commits into pages.
+const WRITE_THREADS: usize = 8;
 
 fn system_platform(
     options: &StartOptions,
@@ -283,6 +286,10 @@ fn system_platform(
         cache_bytes,
         large_value_bytes,
         read_threads: READ_THREADS,
+        write_threads: match Shortcut::ParallelWorkers.is_on() {
+            true => available_parallelism().map_or(1, |cores| cores.get().min(WRITE_THREADS)),
+            false => 1,
+        },
         ..PageOptions::default()
     });
     let disk = DiskOptions {

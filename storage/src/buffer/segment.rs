@@ -136,6 +136,8 @@ pub struct Segment {
     other_bytes: usize,
     /// Whether the last commit has a shared value.
     shares_run: bool,
+    /// The leaf and the index of the entry that was added last, unless its leaf was split since.
+    added: (usize, usize),
 }
 
 fn hash_of(id: TransactionId) -> u64 {
@@ -213,7 +215,7 @@ impl Segment {
 
     /// Makes `newest` the newest version of `key`, and returns the version that was.
     fn link(&mut self, key: &[u8], newest: u32) -> u32 {
-        let (leaf, index) = match self.search(key) {
+        let (leaf, index) = match self.after_added(key).unwrap_or_else(|| self.search(key)) {
             (leaf, Ok(index)) => {
                 return std::mem::replace(&mut self.leaves[leaf][index].newest, newest);
             }
@@ -226,12 +228,26 @@ impl Segment {
         self.other_bytes += 2 * size_of::<Entry>();
         let entries = &mut self.leaves[leaf];
         entries.insert(index, entry);
+        self.added = (leaf, index);
         if entries.len() >= LEAF_ENTRIES.get() {
             let upper = entries.split_off(entries.len() / 2);
             self.separators.insert(leaf, upper[0]);
             self.leaves.insert(leaf + 1, upper);
         }
         NO_VERSION
+    }
+
+    /// The result of [`Segment::search`], if `key` is new and belongs directly after the entry that was
+    /// added last. That spares a bulk load its searches.
+    #[inline]
+    fn after_added(&self, key: &[u8]) -> Option<(usize, Result<usize, usize>)> {
+        let ((leaf, index), head) = (self.added, head_of(key));
+        let order =
+            |entry: &Entry| entry.head.cmp(&head).then_with(|| compare(self.key(entry), key));
+        let entries = self.leaves.get(leaf)?;
+        let next = entries.get(index + 1).or(self.separators.get(leaf));
+        (order(entries.get(index)?).is_lt() && next.is_none_or(|next| order(next).is_gt()))
+            .then_some((leaf, Err(index + 1)))
     }
 
     /// The leaf whose range contains `key`, and the result of a binary search in it.

@@ -70,7 +70,7 @@ use self::read_pool::ReadPool;
 use self::records::Loader;
 use self::repair::LostNode;
 pub use self::sample::PageSample;
-use self::update::{Changes, Updater};
+use self::update::{Changes, Room, Updater};
 use self::view::{PagedView, Snapshot};
 use self::write_through::FrozenBase;
 use super::disk::DiskEngine;
@@ -106,6 +106,10 @@ pub struct PageOptions {
     pub copies_live_rows: bool,
     /// The most threads that [read pages ahead](read_ahead). With zero, each caller reads its own.
     pub read_threads: usize,
+    /// The most threads that share the work for one batch, by key range.
+    pub write_threads: usize,
+    /// The least number of keys for each of them.
+    pub keys_per_thread: usize,
 }
 
 impl Default for PageOptions {
@@ -119,11 +123,18 @@ impl Default for PageOptions {
             large_value_bytes: usize::MAX,
             copies_live_rows: true,
             read_threads: 0,
+            write_threads: 1,
+            keys_per_thread: 2_048,
         }
     }
 }
 
 impl PageOptions {
+    /// The number of threads that are worth starting for `keys`, if `most` are available.
+    fn threads_for(&self, keys: usize, most: usize) -> usize {
+        (keys / self.keys_per_thread).min(most).max(1)
+    }
+
     /// The memory of dirty nodes at which a checkpoint is requested.
     fn dirty_bytes(&self) -> usize {
         let most = self.checkpoint_bytes.saturating_mul(DIRTY_BYTES_PER_WRITTEN_BYTE);
@@ -153,6 +164,8 @@ impl PageOptions {
             large_value_bytes: usize::MAX,
             copies_live_rows: true,
             read_threads: 0,
+            write_threads: 1,
+            keys_per_thread: 2_048,
         }
     }
 }
@@ -333,6 +346,11 @@ impl PagedEngine {
         Ok(engine)
     }
 
+    /// The number of threads that should prepare a batch for `keys`.
+    pub(crate) fn threads_for(&self, keys: usize) -> usize {
+        self.options.threads_for(keys, self.options.write_threads)
+    }
+
     fn roots(&self) -> Arc<Roots> {
         Arc::clone(&self.current.read())
     }
@@ -350,13 +368,11 @@ impl PagedEngine {
     fn updater(&self, roots: &Roots, writer: &Writer) -> Updater<'_> {
         let (loader, changes) = (self.shared.loader(roots), Changes::default());
         let (options, epoch) = (&self.options, writer.epoch);
-        Updater { engine: self, loader, options, epoch, changes, room_bytes: usize::MAX }
+        Updater { engine: self, loader, options, epoch, changes, room: None, threads: 1 }
     }
 
     fn record(&self, writer: &mut Writer, changes: Changes) {
-        writer.changes.freed.extend(changes.freed);
-        writer.changes.pinned_bytes += changes.pinned_bytes;
-        writer.changes.written_bytes += changes.written_bytes;
+        writer.changes.add(changes);
         self.note_dirty_bytes(writer);
     }
 
@@ -412,7 +428,8 @@ impl PagedEngine {
             return Ok(false);
         }
         let mut roots = Roots::clone(&self.roots());
-        let mut updater = Updater { room_bytes, ..self.updater(&roots, &writer) };
+        let (room, threads) = (Room::new(room_bytes), self.options.write_threads);
+        let mut updater = Updater { room: Some(&room), threads, ..self.updater(&roots, &writer) };
         let redirected = roots.redirect(batch);
         updater.write(&mut roots, redirected.as_ref().unwrap_or(batch).writes(), None)?;
         self.dirtied_bytes.store(updater.changes.pinned_bytes, Ordering::Relaxed);

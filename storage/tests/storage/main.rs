@@ -5,6 +5,7 @@ mod contract;
 mod large_commits;
 mod model;
 mod outcomes;
+mod parallel_merge;
 mod paused_scans;
 mod scattered;
 mod support;

@@ -25,6 +25,9 @@ const REMOVED: u32 = 1 << 31;
 /// so that it does not keep the page in memory.
 const SHARED_VALUE_BYTES: usize = 4 << 10;
 
+/// Fewer entries are searched by halving alone.
+const ESTIMATED_ENTRIES_MIN: usize = 16;
+
 #[derive(Clone, Default)]
 pub(super) struct Page {
     bytes: Bytes,
@@ -46,6 +49,20 @@ fn push_ends(bytes: &mut Vec<u8>, start: u32, (key, value): &Entry<'_>) -> u32 {
     let flagged = if value.is_some() { end } else { end | REMOVED };
     bytes.extend_from_slice(&(u64::from(key_end) | u64::from(flagged) << 32).to_le_bytes());
     end
+}
+
+/// The place of `key` on a scale on which `first` is at zero and `last` at `end`. It is computed from the
+/// four bytes after their common prefix.
+#[inline]
+fn estimate(first: &[u8], last: &[u8], key: &[u8], end: usize) -> usize {
+    let common = first.iter().zip(last).take_while(|(first, last)| first == last).count();
+    let word = |key: &[u8]| {
+        let byte = |at: usize| u64::from(key.get(common + at).copied().unwrap_or(0));
+        byte(0) << 24 | byte(1) << 16 | byte(2) << 8 | byte(3)
+    };
+    let (first, width) = (word(first), word(last).saturating_sub(word(first)));
+    let offset = word(key).saturating_sub(first).min(width);
+    (offset * end as u64 + width / 2).checked_div(width).map_or(end / 2, |at| at as usize)
 }
 
 impl Page {
@@ -185,14 +202,26 @@ impl Page {
         self.search_within(low, self.len, key)
     }
 
+    /// Each comparison in a page that is not in the CPU's cache waits for memory. Most keys are spread
+    /// evenly, so the search begins at an estimate, and moves on in growing steps until it can halve.
     fn search_within(&self, mut low: usize, mut high: usize, key: &[u8]) -> Result<usize, usize> {
+        let (mut at, mut step) = match high.saturating_sub(low) {
+            ..ESTIMATED_ENTRIES_MIN => (low.midpoint(high), ESTIMATED_ENTRIES_MIN),
+            count => (low + estimate(self.key(low), self.key(high - 1), key, count - 1), 2),
+        };
         while low < high {
-            let middle = low.midpoint(high);
-            match compare(self.key(middle), key) {
-                Ordering::Less => low = middle + 1,
-                Ordering::Equal => return Ok(middle),
-                Ordering::Greater => high = middle,
+            let order = compare(self.key(at), key);
+            match order {
+                Ordering::Less => low = at + 1,
+                Ordering::Equal => return Ok(at),
+                Ordering::Greater => high = at,
             }
+            at = match (high - low) / 2 {
+                half if step >= half => low + half,
+                _ if order.is_lt() => low + step - 1,
+                _ => high - step,
+            };
+            step = step.saturating_mul(4);
         }
         Err(low)
     }
@@ -307,6 +336,26 @@ mod tests {
                 for key in (start..=last).step_by(usize::from(end) + 1) {
                     assert_eq!(page.get_next(&mut next, &[key]).is_some(), keys.contains(&[key]));
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn search_finds_the_place_of_any_key_however_the_keys_are_spread() {
+        let spreads: [fn(u64) -> Vec<u8>; 5] = [
+            |index| (3 * index).to_be_bytes().to_vec(),
+            |index| index.pow(7).to_be_bytes().to_vec(),
+            |index| (u64::MAX - index.pow(7)).to_be_bytes().to_vec(),
+            |index| vec![0; index as usize],
+            |index| format!("{}{index}", "k".repeat(index as usize % 9)).into_bytes(),
+        ];
+        for (spread, count) in spreads.iter().flat_map(|one| [16, 17, 100, 300].map(|n| (one, n))) {
+            let mut keys = Vec::from_iter((0..count).map(|index| spread(index + 1)));
+            keys.sort_unstable();
+            let page = Page::pack(&Vec::from_iter(keys.iter().map(|key| (&key[..], None))));
+            let others = spreads.iter().flat_map(|other| (0..count + 2).map(other));
+            for key in others.flat_map(|key| [[&key[..], &[1]].concat(), key]) {
+                assert_eq!(page.search(&key), keys.binary_search(&key), "{key:?}");
             }
         }
     }

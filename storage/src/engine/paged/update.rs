@@ -1,5 +1,6 @@
 //! Changes the page trees in memory. A node that a view still refers to is copied first.
 
+mod parallel;
 mod replace;
 
 use std::sync::Arc;
@@ -7,11 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::threshold::Threshold;
 
+pub(super) use self::parallel::Room;
 pub(super) use self::replace::Renewal;
 use super::node::{Child, Deleted, Epoch, Node, Place, Tree};
 use super::page::{Entry, Page, entry_bytes, merge};
 use super::read_ahead::ReadAhead;
 use super::records::{Loader, delta_key, page_key};
+use super::repair::LostNode;
 use super::write_through::Parts;
 use super::{PageOptions, PagedEngine, Roots};
 use crate::engine::{BatchWrite, EngineError, Space};
@@ -48,7 +51,21 @@ pub(super) struct Changes {
     pub pinned_bytes: usize,
     /// The size of the writes and of the keys in `freed`.
     pub written_bytes: usize,
+    /// How much of these two sizes has been taken from the [`Room`].
+    taken_bytes: usize,
 }
+
+impl Changes {
+    pub fn add(&mut self, other: Changes) {
+        self.freed.extend(other.freed);
+        self.pinned_bytes += other.pinned_bytes;
+        self.written_bytes += other.written_bytes;
+        self.taken_bytes = self.taken_bytes.wrapping_add(other.taken_bytes);
+    }
+}
+
+/// The unsorted writes to a key space, and its tree.
+type SpaceWrites<'t, 'e> = (Space, &'t mut Option<Tree>, Vec<Entry<'e>>);
 
 /// The progress of [`Updater::prune`].
 pub(super) struct Pruning<'a> {
@@ -67,12 +84,14 @@ pub(super) struct Updater<'a> {
     pub epoch: Epoch,
     pub changes: Changes,
     /// [`Updater::write`] stops early once its changes take more memory than this.
-    pub room_bytes: usize,
+    pub room: Option<&'a Room>,
+    /// The most threads that it uses. With more than one, it needs a `room` and takes no `parts`.
+    pub threads: usize,
 }
 
 impl Updater<'_> {
-    /// Applies `writes`, of which the last one to a key wins. `Latest` and `Meta` are changed last,
-    /// so that every older version stays readable if a node cannot be loaded. With `parts`, the changed
+    /// Applies `writes`, of which the last one to a key wins. After an error, `roots` must be
+    /// discarded. With `parts`, the changed
     /// nodes below the roots are stored there.
     pub fn write<'a>(
         &mut self,
@@ -82,52 +101,62 @@ impl Updater<'_> {
     ) -> Result<(), EngineError> {
         let mut spaces: [Vec<Entry<'a>>; Space::COUNT] = Default::default();
         writes.for_each(|write| spaces[write.space.index()].push((write.key, write.value)));
-        for space in Space::paged().rev() {
-            let mut entries = std::mem::take(&mut spaces[space.index()]);
-            // A bulk change is one long ascending part, followed by a few system rows.
-            let ascending = 1 + entries.windows(2).take_while(|two| two[0].0 < two[1].0).count();
-            if ascending >= entries.len() {
-                self.write_sorted(roots, space, &entries, parts.as_deref_mut())?;
-                continue;
-            } else if ascending >= ASCENDING_WRITES.get() && parts.is_none() {
-                self.write_sorted(roots, space, &entries[..ascending], None)?;
+        let mut trees = roots.trees.each_mut().map(Some);
+        let with_tree = |space: Space| {
+            let tree = trees[space.index()].take().expect("each space comes once");
+            (space, tree, std::mem::take(&mut spaces[space.index()]))
+        };
+        let spaces = Space::paged().rev().map(with_tree).filter(|one| !one.2.is_empty());
+        let spaces = Vec::from_iter(spaces);
+        let is_large = |one: &&SpaceWrites<'_, '_>| one.2.len() >= self.options.keys_per_thread;
+        if self.threads > 1 && spaces.iter().filter(is_large).count() > 1 {
+            return self.write_spaces_in_parallel(spaces, &roots.lost);
+        }
+        let write = |one| self.write_space(one, &roots.lost, parts.as_deref_mut());
+        spaces.into_iter().try_for_each(write)
+    }
+
+    fn write_space(
+        &mut self,
+        (space, tree, mut entries): SpaceWrites<'_, '_>,
+        lost: &[Arc<LostNode>],
+        parts: Option<&mut Parts<'_>>,
+    ) -> Result<(), EngineError> {
+        // A bulk change is one long ascending part, followed by a few system rows.
+        let ascending = 1 + entries.windows(2).take_while(|two| two[0].0 < two[1].0).count();
+        if ascending < entries.len() {
+            if ascending >= ASCENDING_WRITES.get() && parts.is_none() {
+                self.write_sorted((space, tree), lost, &entries[..ascending], None)?;
                 entries.drain(..ascending);
             }
             entries.reverse();
             entries.sort_by_key(|(key, _)| *key);
             entries.dedup_by_key(|(key, _)| *key);
-            self.write_sorted(roots, space, &entries, parts.as_deref_mut())?;
         }
-        Ok(())
+        self.write_sorted((space, tree), lost, &entries, parts)
     }
 
     /// Whether [`Updater::write`] may have stopped early. Its roots must then be discarded.
-    pub fn is_out_of_room(&self) -> bool {
-        self.changes.pinned_bytes + self.changes.written_bytes > self.room_bytes
+    pub fn is_out_of_room(&mut self) -> bool {
+        let bytes = self.changes.pinned_bytes + self.changes.written_bytes;
+        let taken = std::mem::replace(&mut self.changes.taken_bytes, bytes);
+        self.room.is_some_and(|room| !room.take(bytes.wrapping_sub(taken)))
     }
 
     fn write_sorted(
         &mut self,
-        roots: &mut Roots,
-        space: Space,
+        (space, stored): (Space, &mut Option<Tree>),
+        lost: &[Arc<LostNode>],
         entries: &[Entry<'_>],
         mut parts: Option<&mut Parts<'_>>,
     ) -> Result<(), EngineError> {
-        if entries.is_empty() {
-            return Ok(());
-        }
-        roots.lost.iter().try_for_each(|node| node.refuse(space, entries))?;
+        lost.iter().try_for_each(|node| node.refuse(space, entries))?;
         self.changes.written_bytes += entries.iter().map(entry_bytes).sum::<usize>();
-        let stored = &mut roots.trees[space.index()];
         let tree =
             stored.get_or_insert_with(|| Tree { height: 0, root: Child::Dirty(Arc::default()) });
         let place = tree.place(space);
-        let ahead = ReadAhead::new(self.engine, space, entries);
-        let before_load = |name: &[u8]| ahead.before_load(name);
-        let loader = Loader { before_load: Some(&before_load), ..self.loader.clone() };
-        let mut reading = Updater { loader, changes: std::mem::take(&mut self.changes), ..*self };
-        let replacement = reading.apply(&mut tree.root, place, entries, parts.as_deref_mut());
-        self.changes = reading.changes;
+        let replacement =
+            self.apply_reading_ahead(&mut tree.root, place, entries, parts.as_deref_mut());
         if let Some(mut nodes) = replacement? {
             if let Some(parts) = parts {
                 self.store_all(parts, &mut nodes, place)?;
@@ -135,6 +164,22 @@ impl Updater<'_> {
             *stored = self.tree_of(nodes, place);
         }
         Ok(())
+    }
+
+    fn apply_reading_ahead(
+        &mut self,
+        child: &mut Child,
+        place: Place<'_>,
+        writes: &[Entry<'_>],
+        parts: Option<&mut Parts<'_>>,
+    ) -> Result<Replacement, EngineError> {
+        let ahead = ReadAhead::new(self.engine, place.space, writes);
+        let before_load = |name: &[u8]| ahead.before_load(name);
+        let loader = Loader { before_load: Some(&before_load), ..self.loader.clone() };
+        let mut reading = Updater { loader, changes: std::mem::take(&mut self.changes), ..*self };
+        let replacement = reading.apply(child, place, writes, parts);
+        self.changes = reading.changes;
+        replacement
     }
 
     /// Stores the nodes that replace the one at `place`.
@@ -213,14 +258,13 @@ impl Updater<'_> {
             return self.apply_to_leaf(child, place, writes, parts);
         }
         let node = self.make_dirty(child, place)?;
+        if self.options.threads_for(writes.len(), self.threads) > 1 {
+            let replaced = self.apply_in_parallel(node, place, writes)?;
+            return Ok(self.replace_children(node, place, replaced));
+        }
         let mut replaced = Vec::new();
-        while let Some((first, _)) = writes.first().filter(|_| !self.is_out_of_room()) {
-            let index = node.child_at(first);
-            let count = match index + 1 < node.page.len() {
-                true => writes.partition_point(|(key, _)| *key < node.page.key(index + 1)),
-                false => writes.len(),
-            };
-            let (own, rest) = writes.split_at(count);
+        while !writes.is_empty() && !self.is_out_of_room() {
+            let (index, own) = take_first_child(node, &mut writes);
             let (child, below) = (&mut node.children[index], place.child(node.page.key(index)));
             let mut nodes = self.apply(child, below, own, parts.as_deref_mut())?;
             match (parts.as_deref_mut(), &mut nodes) {
@@ -233,7 +277,6 @@ impl Updater<'_> {
                 (None, _) => {}
             }
             replaced.extend(nodes.map(|nodes| (index, nodes)));
-            writes = rest;
         }
         Ok(self.replace_children(node, place, replaced))
     }
@@ -496,6 +539,18 @@ impl Updater<'_> {
         }
         Ok(self.replace_children(node, place, replaced))
     }
+}
+
+/// Removes the first of `writes`, and all others for the same child of `node`. Returns them with its index.
+fn take_first_child<'w, 'e>(node: &Node, writes: &mut &'w [Entry<'e>]) -> (usize, &'w [Entry<'e>]) {
+    let index = node.child_at(writes[0].0);
+    let count = match index + 1 < node.page.len() {
+        true => writes.partition_point(|(key, _)| *key < node.page.key(index + 1)),
+        false => writes.len(),
+    };
+    let (own, rest) = writes.split_at(count);
+    *writes = rest;
+    (index, own)
 }
 
 /// Whether `writes` shorten rows, and `delta` then leaves much of the leaf's page unused. A page that
