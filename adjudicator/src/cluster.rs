@@ -23,6 +23,7 @@ use runtime::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
+use crate::group_commit::GroupCommit;
 use crate::handover::Handover;
 use crate::machine::Adjudicator;
 use crate::published::{Addressed, Published};
@@ -76,7 +77,7 @@ impl Cluster {
         let all: Vec<Arc<Published>> = map.shards().map(publish).map(Arc::new).collect();
         let local = senders.iter().map(mpsc::Sender::downgrade).zip(all.clone()).collect();
         let peers: Arc<dyn Peers> = Arc::new(Inboxes { local, remote: remote.clone() });
-        let mut shards = Vec::new();
+        let (mut shards, group_commit) = (Vec::new(), Arc::new(GroupCommit::new()));
         let failed = watch::Sender::new(None);
         for ((((shard, journal), inbox), receiver), published) in
             map.shards().zip(journals).zip(senders).zip(receivers).zip(all)
@@ -89,6 +90,7 @@ impl Cluster {
                 peers.clone(),
                 receiver,
                 published.clone(),
+                group_commit.clone(),
             );
             let failed = failed.clone();
             runtime::inline::spawn(async move {
@@ -109,6 +111,7 @@ impl Cluster {
             floor: AtomicU64::new(0),
             pending_waits: AtomicU64::new(0),
             close_requests: Default::default(),
+            group_commit,
             failed,
         };
         Cluster { router: Arc::new(router) }
@@ -275,6 +278,20 @@ impl Cluster {
         }
         let answered = futures::future::join_all(answers).await;
         answered.into_iter().filter_map(|answer| answer.ok()?).collect()
+    }
+
+    /// Has `observer` called with the last timestamp of each group of commits that has become durable.
+    pub(crate) fn observe_commits(&self, observer: impl Fn(Timestamp) + Send + Sync + 'static) {
+        self.router.group_commit.observer.get_or_init(|| Box::new(observer));
+    }
+
+    /// Closes `at_least` on those of this node's shards that can do so at once.
+    pub(crate) fn close_idle_shards(&self, at_least: Timestamp) -> Vec<PushedClosedTimestamp> {
+        let shards = self.router.shards.iter().zip(self.leaders());
+        let local = shards.filter(|(_, leader)| *leader == ShardLeader::Local);
+        let closed = local.filter_map(|(shard, _)| shard.published.close_directly(at_least));
+        let in_flight_up_to = Timestamp::ZERO;
+        closed.map(|closed| PushedClosedTimestamp { closed, in_flight_up_to }).collect()
     }
 
     /// An upper bound on the last commit in the closed `interval` that writes a key of `ranges`, whether

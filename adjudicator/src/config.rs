@@ -81,6 +81,8 @@ pub struct Config {
     pub max_in_flight: usize,
     pub max_batch_transactions: usize,
     pub max_batch_bytes: usize,
+    /// Whether commits wait for the appends of all shards under load, so that they share the next ones.
+    pub groups_commits: bool,
     /// The maximum number of waiting requests to close a timestamp.
     pub max_close_requests: usize,
     /// The size limits, in bytes, for the state that is handed to the next leader in a planned
@@ -115,6 +117,7 @@ impl Default for Config {
             max_in_flight: 8,
             max_batch_transactions: 1_024,
             max_batch_bytes: 8 << 20,
+            groups_commits: true,
             max_close_requests: 1_024,
             max_handover_key_bytes: 2 << 20,
             max_handover_outcome_bytes: 1 << 20,

@@ -27,6 +27,7 @@
 //! | `task` | runs one shard's state machine, and performs its outputs |
 //! | `published` | the state that a shard's task shares, and the calls that bypass its inbox |
 //! | `remote` | the interface to shards on other nodes |
+//! | `group_commit` | lets the commits of all shards on a node share syncs and messages |
 //! | `metrics` | the metrics of one shard |
 //! | `timestamp_lead` | chooses how far commit timestamps run ahead of the clock, and how often to push closed timestamps |
 //! | `short_lead` | decides when the lead is shortened for commits from other regions |
@@ -50,6 +51,7 @@ pub mod config;
 mod conflict_history;
 pub mod coordinator;
 mod fences;
+mod group_commit;
 pub mod handover;
 mod index_entries;
 pub mod machine;

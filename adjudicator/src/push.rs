@@ -154,6 +154,12 @@ impl ClosedTimestampPusher {
             renewal: Notify::new(),
             started: Instant::now(),
         });
+        let weak = Arc::downgrade(&pusher);
+        pusher.cluster.observe_commits(move |last| {
+            if let Some(pusher) = weak.upgrade() {
+                pusher.push_after_commits(last);
+            }
+        });
         tokio::spawn(Arc::clone(&pusher).push_loop());
         tokio::spawn(Arc::clone(&pusher).subscribe_loop());
         tokio::spawn(Arc::clone(&pusher).renew_locally());
@@ -290,13 +296,25 @@ impl ClosedTimestampPusher {
 
     // The methods below run on a node that leads shards and pushes their closed timestamps.
 
-    /// Pushes closed timestamps at once. It is called after a commit that another node submitted.
-    /// Before that node can read its own commit, it needs closed timestamps from all journals other
-    /// than the commit's. The push saves it a round trip. Does nothing if a subscriber is distant,
-    /// because pushes are then frequent anyway.
-    pub(crate) fn on_remote_commit(&self) {
-        if !*self.has_distant_readers.borrow() {
-            self.push_now.notify_one();
+    /// Pushes closed timestamps for commits up to `last` that have just become durable. A node that reads
+    /// needs them from all journals before it can apply these commits, and would otherwise request them.
+    /// Does nothing if a subscriber is distant, because pushes are then frequent anyway.
+    fn push_after_commits(&self, last: Timestamp) {
+        let nodes = Vec::from_iter(self.reading_nodes.borrow().iter().copied());
+        if nodes.is_empty() || *self.has_distant_readers.borrow() {
+            return;
+        }
+        let closed_at = self.clock.now().earliest;
+        let closed = self.cluster.close_idle_shards(last.max(closed_at));
+        let Some(body) = encode(&PushMessage::Closed { closed_at, closed }) else { return };
+        for node in nodes {
+            // The journals' connection carries the commit indexes in the same write.
+            let route =
+                Route { node, class: Class::Journal, service: ServiceId::ClosedTimestampPush };
+            if !self.transport.is_moving(node, Class::Journal) {
+                // Without the message, the node sends its requests.
+                let _ = self.transport.notify(route, body.clone());
+            }
         }
     }
 

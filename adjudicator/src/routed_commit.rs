@@ -148,8 +148,10 @@ impl RoutedCommit {
         let (id, router) = (self.id, self.router.clone());
         let (shard, message) = messages.remove(0);
         if !router.remote.as_ref().is_some_and(|remote| remote.has_peers()) {
-            let decided =
-                async move { router.decide_local(shard, message, id, messages, None).await };
+            let decided = async move {
+                let _counted = router.join_group().await;
+                router.decide_local(shard, message, id, messages, None).await
+            };
             return self.answers.push(Box::pin(decided.map(Event::Reply)));
         }
         let submission = Submission::new(shard, message, messages).expect("a route's messages");

@@ -14,6 +14,7 @@ use runtime::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::Config;
+use crate::group_commit::{Counted, GroupCommit};
 use crate::published::{Addressed, Published};
 use crate::remote::{RemoteShards, RpcError, ShardLeader, ShardRequest, ShardResponse, ShardState};
 use crate::task::{Peers, Precondition, Request};
@@ -111,6 +112,7 @@ pub(crate) struct Router {
     /// How often a reader has been told of a listed commit that it must wait for.
     pub pending_waits: AtomicU64,
     pub close_requests: CloseRequests,
+    pub group_commit: Arc<GroupCommit>,
     /// A shard whose task has panicked.
     pub failed: watch::Sender<Option<ShardId>>,
 }
@@ -168,6 +170,11 @@ impl Router {
         let inbox = &self.shards.get(shard.0 as usize)?.inbox;
         inbox.send(Request::State { reply }).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Waits until a commit may go to this node's shards.
+    pub async fn join_group(&self) -> Option<Counted<'_>> {
+        if self.config.groups_commits { Some(self.group_commit.join().await) } else { None }
     }
 
     pub async fn decide_local(

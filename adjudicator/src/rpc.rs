@@ -20,7 +20,6 @@ use bytes::{Buf, BufMut, Bytes};
 use protocol::adjudication::ShardMessage;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
-use protocol::transaction::Outcome;
 use protocol::{ActiveVersion, Feature, ServiceId, ShardId};
 use serde::Serialize;
 use transport::{CallError, Caller, Class, Route, Service, Transport};
@@ -179,6 +178,10 @@ fn writes_user_rows(request: &ShardRequest) -> bool {
 }
 
 impl Service for ShardService {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
     fn request(
         &self,
         _caller: Caller,
@@ -191,9 +194,6 @@ impl Service for ShardService {
                 pusher.on_remote_write();
             }
             let answer = cluster.handle_request(shard, request).await;
-            if matches!(answer, ShardResponse::Outcome(Outcome::Committed { .. })) {
-                pusher.on_remote_commit();
-            }
             postcard::to_stdvec(&answer).map(Bytes::from).map_err(|error| error.to_string())
         })
     }

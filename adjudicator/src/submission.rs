@@ -158,6 +158,7 @@ impl Router {
     /// Prepares the participants and has the transaction decided, on the node that leads its deciding shard.
     pub async fn decide_here(self: &Arc<Self>, submission: Submission) -> Outcome {
         let Submission { id, shard, message, mut prepares, is_large } = submission;
+        let _counted = if is_large { None } else { self.join_group().await };
         if is_large {
             self.until_taken_over(prepares.iter().map(|(to, _)| *to).chain([shard])).await;
         }

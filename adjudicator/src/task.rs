@@ -30,8 +30,9 @@ use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 use runtime::{Clock, inline};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 
+use crate::group_commit::{GroupCommit, GroupNumber, WAIT_MAX};
 use crate::handover::Handover;
 use crate::machine::{Adjudicator, Input, Output};
 use crate::metrics::Metrics;
@@ -149,8 +150,14 @@ impl Request {
     }
 }
 
-/// An append's number, result and latency.
-type AppendResult = (u64, Result<Position, JournalError>, Duration);
+/// An append that has ended.
+struct AppendResult {
+    number: u64,
+    result: Result<Position, JournalError>,
+    begun: Instant,
+    /// The entry's last commit and its group. `None` for a ceiling.
+    commits: Option<(Timestamp, Option<GroupNumber>)>,
+}
 
 pub(crate) struct ShardTask {
     shard: ShardId,
@@ -174,6 +181,9 @@ pub(crate) struct ShardTask {
     /// Whether the last append failed because another node leads or the journal is closed.
     deposed: bool,
     append_time: Quantile,
+    /// When an append last ended, or began while none was in flight.
+    progress_at: Instant,
+    group_commit: Arc<GroupCommit>,
     published: Arc<Published>,
     outputs: Vec<Output>,
     metrics: Metrics,
@@ -187,6 +197,7 @@ impl ShardTask {
         peers: Arc<dyn Peers>,
         inbox: mpsc::Receiver<Request>,
         published: Arc<Published>,
+        group_commit: Arc<GroupCommit>,
     ) -> ShardTask {
         let leading = Some(journal.lead());
         ShardTask {
@@ -209,6 +220,8 @@ impl ShardTask {
             transfer_ended: None,
             deposed: false,
             append_time: Quantile::new(8),
+            progress_at: Instant::now(),
+            group_commit,
             published,
             outputs: Vec::new(),
             metrics: Metrics::new(shard),
@@ -308,14 +321,25 @@ impl ShardTask {
         }
     }
 
-    fn on_appended(&mut self, (number, result, took): AppendResult) {
-        if result.is_ok() {
+    fn on_appended(&mut self, AppendResult { number, result, begun, commits }: AppendResult) {
+        self.progress_at = Instant::now();
+        let (took, is_durable) = (self.progress_at - begun, result.is_ok());
+        if is_durable {
             self.append_time.add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
             let nanos = self.append_time.append_latency();
             *self.published.append_nanos.lock() = nanos;
             self.machine().set_append_latency(nanos.unwrap_or_default());
         }
         self.step(Input::Appended { number, result });
+        if let Some((last, group)) = commits {
+            self.group_commit.end_append(group, if is_durable { last } else { Timestamp::ZERO });
+        }
+    }
+
+    /// Adds an append that begins `now` to the node's group, unless this journal is slow or stalled.
+    fn join_group(&mut self, now: Instant) -> Option<GroupNumber> {
+        let nanos = (*self.published.append_nanos.lock())?;
+        (now - self.progress_at < WAIT_MAX).then(|| self.group_commit.begin_append(nanos))?
     }
 
     fn on_leadership(&mut self, leadership: Result<Leadership, JournalError>) {
@@ -458,11 +482,17 @@ impl ShardTask {
                     pending.note_append(&entry);
                 }
                 self.close_early(&entry);
-                let append = self.journal.append(entry);
-                let begun = tokio::time::Instant::now();
+                let last_commit = match entry.as_ref() {
+                    JournalEntry::Transactions(all) => all.last().map(|last| last.tau_commit),
+                    JournalEntry::Ceiling(_) => None,
+                };
+                let (append, begun) = (self.journal.append(entry), Instant::now());
+                if self.appends.is_empty() {
+                    self.progress_at = begun;
+                }
+                let commits = last_commit.map(|last| (last, self.join_group(begun)));
                 self.appends.push(Box::pin(async move {
-                    let result = append.await;
-                    (number, result, begun.elapsed())
+                    AppendResult { number, result: append.await, begun, commits }
                 }));
             }
             Output::Reply { id, outcome } => self.reply(id, outcome),
@@ -542,9 +572,7 @@ impl ShardTask {
                 tokio::time::sleep(late).await;
             }
             sleep_until_past(clock.as_ref(), tau).await;
-            for reply in replies {
-                let _ = reply.send(outcome.clone());
-            }
+            inline::run(|| replies.into_iter().for_each(|reply| drop(reply.send(outcome.clone()))));
         });
     }
 }

@@ -86,7 +86,7 @@ impl JournalSink for Crossbar {
         inbox.backlog.add(journal, bytes);
         inbox.inputs.push(Input::Entries(journal, entries));
         drop(inbox);
-        self.shared.run_or_signal();
+        runtime::inline::defer(&self.shared);
     }
 
     fn back_pressure(&self, journal: JournalId) -> Option<BoxFuture<()>> {
@@ -121,7 +121,7 @@ impl JournalSink for Crossbar {
 impl ClosedTimestampSink for Crossbar {
     fn push(&self, closed: Vec<PushedClosedTimestamp>) {
         self.shared.inbox.lock().inputs.extend(closed.into_iter().map(Input::Pushed));
-        self.shared.signal_urgently();
+        self.shared.handle_urgently();
     }
 }
 
@@ -167,7 +167,7 @@ impl Future for PendingWait {
             Some(waiter) => this.waiter = Some(waiter),
         }
         drop(inbox);
-        this.shared.signal_urgently();
+        this.shared.handle_urgently();
         Poll::Pending
     }
 }

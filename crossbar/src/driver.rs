@@ -43,15 +43,20 @@ struct DriverWaker(Arc<Shared>);
 
 impl Wake for DriverWaker {
     fn wake(self: Arc<Self>) {
-        self.0.signal();
+        runtime::inline::defer(&self.0);
     }
 }
 
 type CloseResult = Result<ClosedTimestamp, CloseTimestampError>;
 
 /// Decides which work the crossbar may do on the thread that delivers a journal entry.
-pub trait InlinePolicy: Send {
+pub trait InlinePolicy: Send + Sync {
     fn is_enabled(&self) -> bool;
+
+    /// Calls `turn` on the caller's thread, with whatever context the requests for closed timestamps need.
+    fn enter(&self, turn: &mut dyn FnMut()) {
+        turn();
+    }
 
     /// Whether all subscribers would apply `delivery` quickly and without waiting.
     fn applies_at_once(&self, delivery: &Delivery) -> bool;
@@ -85,7 +90,9 @@ pub struct Driver {
     /// Whether the last pause for batching work ran to its end, without being interrupted by a
     /// reader.
     has_delayed: bool,
-    inline_policy: Option<Box<dyn InlinePolicy>>,
+    inline_policy: Option<Arc<dyn InlinePolicy>>,
+    /// When a reader was last noticed.
+    read_at: Option<Instant>,
     /// The fatal error of an inline iteration.
     failure: Option<String>,
     waker: Waker,
@@ -112,6 +119,7 @@ impl Driver {
             cap: None,
             has_delayed: false,
             inline_policy: None,
+            read_at: None,
             failure: None,
             waker,
             metrics: Metrics::new(),
@@ -120,23 +128,25 @@ impl Driver {
 
     /// Lets inline commits deliver their own entries while [`Driver::run`] sleeps.
     pub fn with_inline_policy(self, policy: impl InlinePolicy + 'static) -> Driver {
-        Driver { inline_policy: Some(Box::new(policy)), ..self }
+        Driver { inline_policy: Some(Arc::new(policy)), ..self }
     }
 
     /// Runs until [`crate::Crossbar::stop`], or until a fatal error, which it returns.
     pub fn run(mut self) -> Result<(), String> {
         *self.shared.thread.lock() = Some(std::thread::current());
         let mut retry_at: Option<Instant> = None;
-        let mut read = Instant::now();
+        self.read_at = Some(Instant::now());
         let result = loop {
             if retry_at.is_some_and(|at| Instant::now() >= at) {
                 self.backing_off.clear();
                 retry_at = None;
             }
             match self.turn() {
-                Turn::Progress if read.elapsed() < NO_READERS_AFTER => {}
-                Turn::Progress if self.has_readers() => read = Instant::now(),
-                Turn::Progress => self.delay_for_batching(),
+                Turn::Progress => {
+                    if !self.has_recent_readers() {
+                        self.delay_for_batching();
+                    }
+                }
                 Turn::Idle if self.backing_off.is_empty() => self = self.sleep(),
                 Turn::Idle => {
                     let now = Instant::now();
@@ -151,9 +161,16 @@ impl Driver {
         self.end(result)
     }
 
-    /// Whether commits should be delivered without a batching delay: a reader waits for the
-    /// watermark, a journal waits for room in the crossbar's buffer, or a reader has arrived since
-    /// the last call.
+    /// Whether commits should be delivered without a batching delay.
+    fn has_recent_readers(&mut self) -> bool {
+        if self.read_at.is_none_or(|at| at.elapsed() >= NO_READERS_AFTER) {
+            self.read_at = self.has_readers().then(Instant::now);
+        }
+        self.read_at.is_some()
+    }
+
+    /// Whether a reader waits for the watermark, a journal waits for room in the crossbar's buffer, or a
+    /// reader has arrived since the last call.
     fn has_readers(&self) -> bool {
         let inbox = self.shared.inbox.lock();
         let waits = inbox.waiters.highest().is_some() || inbox.backlog.has_waiters();
@@ -232,25 +249,33 @@ impl Driver {
 
     /// Runs one iteration on the caller's thread. Returns `false` if the crossbar's thread must go on.
     pub(crate) fn turn_inline(&mut self) -> bool {
-        if self.failure.is_some() || self.undelivered.is_some() || self.is_retrying() {
+        let Some(policy) = self.inline_policy.clone() else { return false };
+        if self.failure.is_some()
+            || self.undelivered.is_some()
+            || self.is_retrying()
+            || !self.has_recent_readers()
+        {
             return false;
         }
-        let result = fail_on_panic(|| {
-            let wanted = self.take_inbox().map_err(|error| error.to_string())?;
-            self.release(wanted).map_err(|error| error.to_string())?;
-            if let Some(((delivery, _), policy)) =
-                self.undelivered.as_ref().zip(self.inline_policy.as_ref())
-                && !policy.applies_at_once(delivery)
-            {
-                return Ok(false);
-            }
-            self.apply_delivery()?;
-            Ok(self.shared.watermark() >= wanted && !self.is_retrying())
-        });
+        let mut result = Ok(false);
+        policy.enter(&mut || result = fail_on_panic(|| self.advance_inline(&*policy)));
         result.unwrap_or_else(|reason| {
             self.failure = Some(reason);
             false
         })
+    }
+
+    /// Returns whether nothing is left to do until the next input, or the answer to a request.
+    fn advance_inline(&mut self, policy: &dyn InlinePolicy) -> Result<bool, String> {
+        let wanted = self.take_inbox().map_err(|error| error.to_string())?;
+        self.poll_close_requests().map_err(|error| error.to_string())?;
+        self.release(wanted).map_err(|error| error.to_string())?;
+        if self.undelivered.as_ref().is_some_and(|(one, _)| !policy.applies_at_once(one)) {
+            return Ok(false);
+        }
+        self.apply_delivery()?;
+        let is_requested = |journal| self.close_requests.contains_key(&journal);
+        Ok(!self.is_retrying() && self.merge.behind(wanted).all(is_requested))
     }
 
     fn is_retrying(&self) -> bool {
@@ -370,7 +395,7 @@ impl Driver {
                 self.cap = Some(self.cap.map_or(at_most, |cap| cap.min(at_most)));
                 // Run the main loop again at once. The adjudicator refused to close the requested
                 // timestamp, but some readers may be waiting for a lower one that it will close.
-                self.shared.signalled.store(true, Ordering::SeqCst);
+                self.shared.signal();
             }
             Err(error) => {
                 reached(Mark::CloseTimestampRejected);

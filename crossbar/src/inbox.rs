@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp};
 use protocol::journal::{JournalEntry, Position};
 use protocol::{JournalId, Timestamp};
+use runtime::inline;
 
 use crate::backlog::Backlog;
 use crate::driver::Driver;
@@ -50,19 +51,18 @@ pub(crate) struct Shared {
     pub lent_driver: Mutex<Option<Driver>>,
 }
 
-impl Shared {
-    /// Handles the inbox on the caller's thread if that is possible, and wakes the driver otherwise.
-    pub fn run_or_signal(&self) {
-        let is_done = runtime::inline::is_in_scope()
-            && self
-                .lent_driver
-                .try_lock()
-                .is_some_and(|mut lent| lent.as_mut().is_some_and(Driver::turn_inline));
-        if !is_done {
+/// Handles the inbox on the scope's thread if that is possible, and wakes the driver otherwise.
+impl inline::Step for Shared {
+    fn run(&self) {
+        let lent = inline::is_in_scope().then(|| self.lent_driver.try_lock()).flatten();
+        let is_done = lent.and_then(|mut lent| lent.as_mut().map(Driver::turn_inline));
+        if is_done != Some(true) {
             self.signal();
         }
     }
+}
 
+impl Shared {
     /// Wakes the crossbar's driver (its main loop), unless it has already been signalled.
     pub fn signal(&self) {
         if self.signalled.swap(true, Ordering::AcqRel) {
@@ -78,15 +78,14 @@ impl Shared {
         }
     }
 
-    /// Wakes the crossbar's main loop like [`Shared::signal`], and also cuts short any pause that
-    /// it is making to batch work.
-    pub fn signal_urgently(&self) {
+    /// Has the inbox handled, and cuts short any pause that the main loop is making to batch work.
+    pub fn handle_urgently(self: &Arc<Self>) {
         if !self.is_urgent.swap(true, Ordering::SeqCst)
             && let Some(thread) = self.thread.lock().as_ref()
         {
             thread.unpark();
         }
-        self.signal();
+        inline::defer(self);
     }
 
     pub fn watermark(&self) -> Timestamp {

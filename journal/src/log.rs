@@ -177,6 +177,13 @@ pub(crate) struct Shared {
     pub failure: watch::Sender<Option<LogFailure>>,
 }
 
+/// A scope wakes the writer after all its groups have appended, so that they share one sync.
+impl runtime::inline::Step for Shared {
+    fn run(&self) {
+        self.wake_writer();
+    }
+}
+
 impl Shared {
     pub fn wake_writer(&self) {
         self.wake.notify(self.runs_as_task);
@@ -450,7 +457,7 @@ impl Log {
         }
         state.queue.push_back(Request::Append { group, entries: numbered, done });
         drop(guard);
-        self.shared.wake_writer();
+        runtime::inline::defer(&self.shared);
     }
 
     /// Removes a group's entries after `keep`, or all of them if `keep` is `None`. No later request

@@ -27,9 +27,9 @@ define_shortcuts! {
     InlineStatements "inline_statements";
     /// In locking mode, a few claims are validated on the connection's thread.
     InlineValidation "inline_validation";
-    /// A small commit starts on the session's thread if no other commit is undecided.
+    /// A small commit starts on the session's thread, and the thread that receives it applies it.
     InlineCommits "inline_commits";
-    /// An adjudicator decides the waiting commits together.
+    /// Under load, commits wait for each other and share journal entries.
     BatchedCommits "batched_commits";
     /// While other regions commit, a leader shortens its timestamp lead and reads above its watermark.
     ShortLead "short_lead";

@@ -9,6 +9,9 @@
 //! | the follower's node has transactions that read, or the journal is not busy | immediately |
 //! | otherwise | when the follower gets a reader, or after [`DELAY_MAX`] |
 //!
+//! A learner that no reader waits for gets its entries only once per [tick](runtime::ticks) of that length,
+//! unless it is catching up. The appends of all journals then share a write, and a sync on the learner.
+//!
 //! This affects only latency: a reader waits for the entries that its snapshot needs.
 
 use std::collections::BTreeSet;
@@ -39,6 +42,10 @@ pub(crate) struct CoalescedAppends<S> {
     /// it. The journal is busy if the next entries arrive before the timer expires.
     quiet_timer: Option<Pin<Box<Sleep>>>,
     is_busy: bool,
+    /// Tells from the reading nodes whether the follower's entries may wait for a tick.
+    may_batch: Box<dyn Fn(&BTreeSet<u64>) -> bool + Send + Sync>,
+    /// Whether the last append had entries, up to the commit index or beyond.
+    is_caught_up: bool,
 }
 
 impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
@@ -49,15 +56,39 @@ impl<S: Stream<Item = Append> + Unpin> CoalescedAppends<S> {
         follower: u64,
         reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
     ) -> CoalescedAppends<S> {
-        let input = input.fuse();
-        CoalescedAppends { input, follower, reading_nodes, quiet_timer: None, is_busy: false }
+        CoalescedAppends {
+            input: input.fuse(),
+            follower,
+            reading_nodes,
+            quiet_timer: None,
+            is_busy: false,
+            may_batch: Box::new(|_| false),
+            is_caught_up: false,
+        }
+    }
+
+    pub fn batched_if(
+        self,
+        condition: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        CoalescedAppends { may_batch: Box::new(condition), ..self }
     }
 
     pub async fn next(&mut self) -> Option<Append> {
+        if let Some(reading_nodes) = self.reading_nodes.as_mut().filter(|_| self.is_caught_up) {
+            // openraft puts all entries that have arrived meanwhile into its next request.
+            tokio::select! {
+                biased;
+                _ = reading_nodes.wait_for(|reading| !(self.may_batch)(reading)) => {}
+                () = runtime::ticks::next(DELAY_MAX) => {}
+            }
+        }
         let mut append = self.input.next().await?;
         if append.entries.is_empty() && self.is_busy {
             append = self.delay(append).await;
         }
+        let last = append.entries.last().map(|entry| entry.log_id);
+        self.is_caught_up = last.is_some() && last >= append.leader_commit;
         if !append.entries.is_empty() {
             let mut timer = Box::pin(tokio::time::sleep(DELAY_MAX));
             // Poll the timer once, which registers it with the runtime.
@@ -154,6 +185,19 @@ mod tests {
         leader.input.close_channel();
         assert_eq!(next(&mut output).await, (0, 5, Duration::ZERO));
         assert!(output.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn learner_gets_one_append_per_tick_until_it_has_readers() {
+        let (leader, output) = after_entries(Duration::ZERO).await;
+        let mut output = output.batched_if(|reading| !reading.contains(&FOLLOWER));
+        for committed in 1..3 {
+            leader.send(1, committed);
+            assert_eq!(next(&mut output).await, (1, committed, DELAY_MAX));
+        }
+        leader.reading_nodes.send_replace(BTreeSet::from([FOLLOWER]));
+        leader.send(1, 3);
+        assert_eq!(next(&mut output).await, (1, 3, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

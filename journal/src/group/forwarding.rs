@@ -14,7 +14,7 @@
 //! ends its stream of appends, and the leader sends it whole ones for a while. Neither gives up
 //! while entries are moving from the leader to the source, because a second copy would share that link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,6 +162,17 @@ impl Forwarding {
         let (regions, sent) = (self.regions.borrow(), self.sent.borrow());
         let is_voter = |node| self.machine.is_voter(node);
         choose_source((self.node, target), &regions, sent.keys().copied(), is_voter)
+    }
+
+    /// Whether no commit and none of the `reading` nodes can be waiting for the appends to `target`.
+    pub fn may_batch(&self, target: u64, reading: &BTreeSet<u64>) -> bool {
+        let regions = self.regions.borrow();
+        let remote_region =
+            regions.get(&target).filter(|one| Some(*one) != regions.get(&self.node));
+        let may_fetch = |node| remote_region.is_some_and(|one| regions.get(node) == Some(one));
+        !self.machine.is_voter(target)
+            && !reading.contains(&target)
+            && !reading.iter().any(may_fetch)
     }
 
     fn pause(&self, target: u64) {

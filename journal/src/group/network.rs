@@ -556,7 +556,9 @@ impl GroupPeer {
                         return Err(Unreachable::from_string(error.reason).into());
                     }
                 };
-                let input = CoalescedAppends::new(input, self.target, reading_nodes);
+                let (target, members) = (self.target, forwarding.clone());
+                let input = CoalescedAppends::new(input, target, reading_nodes)
+                    .batched_if(move |reading| members.may_batch(target, reading));
                 let outgoing =
                     Outgoing::new(forwarding, self.network.transport.clone(), self.target);
                 Ok(super::wire::pipeline(opened, input, outgoing))

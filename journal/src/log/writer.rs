@@ -440,7 +440,7 @@ impl Writer {
         if reserved_bytes > 0 {
             self.shared.space_changed.notify_waiters();
         }
-        let is_shared = completions.len() > 1 && self.shared.has_peers.load(Ordering::Relaxed);
+        let is_shared = completions.len() > 1;
         let mut complete = || completions.drain(..).for_each(|done| done(Ok(())));
         match is_shared {
             // In one scope, the acknowledgements of all groups share a write.

@@ -180,6 +180,18 @@ pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `work` while no statement supervises this thread.
+pub(crate) fn detached<T>(work: impl FnOnce() -> T) -> T {
+    struct Detached(Option<Attachment>);
+    impl Drop for Detached {
+        fn drop(&mut self) {
+            ATTACHED.set(self.0.take());
+        }
+    }
+    let _detached = Detached(ATTACHED.take());
+    work()
+}
+
 /// Restarts the count of this thread's allocated memory from zero, for work outside a session, such
 /// as a step of a background job. Does nothing if the thread is running a session's statement.
 pub(crate) fn start_unattached_work() {

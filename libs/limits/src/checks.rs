@@ -106,6 +106,13 @@ fn raise(exceeded: Exceeded) {
     }
 }
 
+/// Runs `work` that does not belong to the thread's statement. The statement is not charged for it,
+/// and no check in it fails because of the statement's limits or its cancellation.
+pub fn unrelated<T>(work: impl FnOnce() -> T) -> T {
+    let _disarmed = Armed(STACK_FLOOR.replace(DISARMED));
+    account::uncharged(|| account::detached(work))
+}
+
 /// A guard that enables stack depth checks by setting the stack limit `STACK_FLOOR`. It restores
 /// the previous limit when dropped.
 struct Armed(usize);

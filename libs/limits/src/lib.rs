@@ -40,5 +40,7 @@ mod ticker;
 pub use account::{Account, Supervisor, ThreadKind, inherit, measure, release, uncharged};
 pub use allocator::{CountingAllocator, allocations, heap_bytes};
 pub use budget::{Budget, memory_is_short, node_bytes, set_other_processes_bytes};
-pub use checks::{Checked, Exceeded, STACK_BYTES, catch, check, check_depth, reserve, with_stack};
+pub use checks::{
+    Checked, Exceeded, STACK_BYTES, catch, check, check_depth, reserve, unrelated, with_stack,
+};
 pub use retention::{Retained, retain};

@@ -56,6 +56,23 @@ fn endless_statement_can_be_cancelled_and_does_not_block_other_connections() {
 }
 
 #[test]
+fn unrelated_work_ignores_the_limits_and_the_cancellation_of_its_threads_statement() {
+    let (session, mut kept) = (Arc::new(Session { cancelled: true, ..Session::default() }), None);
+    let result = run(Arc::clone(&session), || {
+        kept = Some(limits::unrelated(|| {
+            let (memory, begun) = (allocate(10), std::time::Instant::now());
+            while begun.elapsed().as_millis() < 100 {
+                limits::check();
+            }
+            memory
+        }));
+        assert_eq!(session.unblocked.load(Ordering::Relaxed), 0);
+        (0..u64::MAX).for_each(|_| limits::check());
+    });
+    assert!(kept.is_some() && matches!(result, Err(Exceeded::Interrupted(_))));
+}
+
+#[test]
 fn statement_memory_is_summed_over_its_threads() {
     let result = run(Arc::default(), || {
         let _theirs = std::thread::spawn(limits::inherit(|| allocate(5))).join();

@@ -9,6 +9,10 @@
 //! | in a scope | the scope's thread, before the scope ends |
 //! | anywhere else | its *host*, an ordinary tokio task |
 //!
+//! A scope ends in three stages, so that one sync and one write to each peer serve all its work: it polls
+//! the ready tasks, runs the [deferred](defer) steps, and polls the tasks that have asked to go
+//! [last](after_others). Whatever a later stage wakes comes first again.
+//!
 //! A task is never polled inside the call that wakes it, so that caller may hold locks. The thread
 //! that opens a scope must hold none. An inline task calls [`hand_off`] or [`opt_out`] before it
 //! blocks or works for long.
@@ -29,13 +33,15 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 /// The maximum number of polls in one scope. The tasks that are still ready go to their hosts.
-const POLLS_MAX: usize = 128;
+const POLLS_MAX: usize = 512;
 
 thread_local! {
     static IS_IN_SCOPE: Cell<bool> = const { Cell::new(false) };
     /// The tasks that this thread's scope has yet to poll.
     static READY: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
-    /// The tasks that it polls only when `READY` is empty.
+    /// The steps that it runs when `READY` is empty.
+    static DEFERRED: RefCell<VecDeque<Arc<dyn Step>>> = const { RefCell::new(VecDeque::new()) };
+    /// The tasks that it polls only when both are empty.
     static LAST: RefCell<VecDeque<Arc<Task>>> = const { RefCell::new(VecDeque::new()) };
     /// The placement that the task being polled has asked for.
     static REQUESTED: Cell<Placement> = const { Cell::new(Placement::Anywhere) };
@@ -72,11 +78,37 @@ pub fn run(work: impl FnOnce()) {
     }
     let _scope = Scope;
     work();
-    for task in std::iter::from_fn(next_ready).take(POLLS_MAX) {
+    for _ in 0..POLLS_MAX {
+        if READY.with_borrow(VecDeque::is_empty)
+            && let Some(step) = next_deferred()
+        {
+            step.run();
+            continue;
+        }
+        let Some(task) = next_ready() else { break };
         // The task's timers and the tasks that it spawns belong to its own runtime.
         let _entered = task.runtime.enter();
         task.poll();
     }
+}
+
+/// Work that is needed only once for all the tasks of a scope.
+pub trait Step: Send + Sync {
+    /// In a scope, the thread holds no lock. Elsewhere it may, so the step should only wake someone.
+    fn run(&self);
+}
+
+/// Runs `step` when the scope has no ready task, and only once if it is deferred again before that.
+/// Outside a scope, runs it now.
+pub fn defer<S: Step + 'static>(step: &Arc<S>) {
+    if !is_in_scope() {
+        return step.run();
+    }
+    DEFERRED.with_borrow_mut(|steps| {
+        if !steps.iter().any(|other| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(step))) {
+            steps.push_back(step.clone());
+        }
+    });
 }
 
 /// Whether this thread is in a scope.
@@ -91,7 +123,7 @@ pub async fn yield_now() {
 
 /// Lets the scope's other tasks run first, and also those that they wake. Does nothing outside a scope.
 pub async fn after_others() {
-    if is_in_scope() && !READY.with_borrow(VecDeque::is_empty) {
+    if !(READY.with_borrow(VecDeque::is_empty) && DEFERRED.with_borrow(VecDeque::is_empty)) {
         REQUESTED.set(REQUESTED.get().max(Placement::Last));
         reschedule().await;
     }
@@ -127,13 +159,19 @@ fn next_ready() -> Option<Arc<Task>> {
     READY.with_borrow_mut(VecDeque::pop_front).or_else(|| LAST.with_borrow_mut(VecDeque::pop_front))
 }
 
-/// Ends this thread's scope when dropped, and passes its remaining tasks to their hosts.
+fn next_deferred() -> Option<Arc<dyn Step>> {
+    DEFERRED.with_borrow_mut(VecDeque::pop_front)
+}
+
+/// Ends this thread's scope when dropped. It passes the remaining tasks to their hosts, and runs the
+/// remaining steps.
 struct Scope;
 
 impl Drop for Scope {
     fn drop(&mut self) {
         IS_IN_SCOPE.set(false);
         std::iter::from_fn(next_ready).for_each(Task::wake_host);
+        std::iter::from_fn(next_deferred).for_each(|step| step.run());
     }
 }
 

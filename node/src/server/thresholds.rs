@@ -18,6 +18,7 @@ const INGEST_WRITES: Threshold = Threshold::unlimited(16..=256);
 const PAGE_CACHE_BYTES: Threshold = Threshold::unlimited(64 << 10..=2 << 20);
 const PAGE_BYTES: Threshold = Threshold::unlimited(256..=4 << 10);
 const DELTA_BYTES: Threshold = Threshold::unlimited(64..=1 << 10);
+const KEYS_PER_THREAD: Threshold = Threshold::unlimited(16..=128);
 const FANOUT: Threshold = Threshold::unlimited(4..=16);
 const CHECKPOINT_BYTES: Threshold = Threshold::unlimited(64 << 10..=1 << 20);
 
@@ -45,6 +46,7 @@ pub fn pages(normal: PageOptions) -> PageOptions {
         delta_bytes: DELTA_BYTES.get().min(normal.delta_bytes),
         fanout: FANOUT.get().min(normal.fanout),
         checkpoint_bytes: CHECKPOINT_BYTES.get().min(normal.checkpoint_bytes),
+        keys_per_thread: KEYS_PER_THREAD.get().min(normal.keys_per_thread),
         copies_live_rows: Shortcut::LiveRowCopies.is_on(),
         large_value_bytes: LARGE_VALUE_BYTES.get().min(normal.large_value_bytes),
         ..normal
@@ -67,7 +69,12 @@ impl Hooks for ThresholdHooks {
                 true => BATCH_TRANSACTIONS.get().min(normal.max_batch_transactions),
                 false => 1,
             },
+            groups_commits: Shortcut::BatchedCommits.is_on(),
             ..normal
         }
+    }
+
+    fn delivers_inline(&self) -> bool {
+        Shortcut::InlineCommits.is_on()
     }
 }

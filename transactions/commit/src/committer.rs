@@ -15,7 +15,7 @@ use runtime::Clock;
 use types::SqlResult;
 
 use crate::acknowledgement::{self, Acknowledgement};
-use crate::first_thread::{self, UndecidedCommits};
+use crate::first_thread;
 use crate::outcome::OutcomeExpiry;
 use crate::revalidation::{Revalidation, Scope};
 use crate::snapshots::SNAPSHOT_TIMEOUT;
@@ -63,7 +63,6 @@ pub struct Committer {
     /// How long the commit of a large transaction may go without progress.
     pub(crate) lease: Duration,
     pub(crate) outcome_expiry: OutcomeExpiry,
-    undecided: Arc<UndecidedCommits>,
 }
 
 impl Committer {
@@ -75,8 +74,8 @@ impl Committer {
         host: Box<dyn Host>,
         lease: Duration,
     ) -> Arc<Committer> {
-        let (outcome_expiry, undecided) = Default::default();
-        Arc::new(Committer { storage, commit, clock, node, host, lease, outcome_expiry, undecided })
+        let outcome_expiry = Default::default();
+        Arc::new(Committer { storage, commit, clock, node, host, lease, outcome_expiry })
     }
 
     /// Commits, and waits until the commit is visible to reads on this node. The commit runs in a
@@ -124,11 +123,7 @@ impl Committer {
             && !request.writes.system_writes().any(is_job);
         let visibility_timeout = may_be_unseen.then_some(SNAPSHOT_TIMEOUT);
         self.host.commit_begins(&request);
-        let undecided = self.undecided.begin();
-        let is_inline = undecided.is_alone
-            && session.is_some()
-            && !self.node.others_commit()
-            && first_thread::is_small(&request);
+        let is_inline = session.is_some() && first_thread::is_small(&request);
         let ((decision, acknowledgement), this) = (acknowledgement::channel(), Arc::clone(self));
         let task = Box::pin(async move {
             let revalidation = scope.map(|scope| Revalidation { committer: this.clone(), scope });
@@ -136,7 +131,6 @@ impl Committer {
             let is_abandoned = || decision.is_abandoned();
             let result =
                 submit::decide(commit, tries, session, request, revalidation, is_abandoned).await;
-            drop(undecided);
             on_decided(&result);
             decision.report(result, &*this.storage, visibility_timeout);
         });

@@ -64,6 +64,11 @@ pub trait Host: Send + Sync {
     /// Starts a task on the calling thread, as [`runtime::inline`] describes.
     fn start_inline(&self, task: BoxFuture<()>);
 
+    /// Calls `work` in an [inline scope](runtime::inline), if the host has any.
+    fn run_inline(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
     /// Runs `work`, which blocks for long, on a thread of its own.
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 

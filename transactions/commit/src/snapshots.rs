@@ -1,5 +1,8 @@
 //! Chooses MVCC snapshots, and waits until local storage can serve them.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use protocol::Timestamp;
@@ -153,7 +156,20 @@ impl Committer {
             true => needed_watermark(&*self.node, &*self.storage, least, Vec::new),
             false => least,
         };
-        self.wait_for_storage(needed).await?;
+        let mut waiting = pin!(self.wait_for_storage(needed));
+        let mut polled = Poll::Pending;
+        if reads.is_some() && self.storage.watermark() < needed {
+            // The session holds no lock, so its thread can ask for the closed timestamps itself.
+            poll_fn(|context| {
+                self.host.run_inline(&mut || polled = waiting.as_mut().poll(context));
+                Poll::Ready(())
+            })
+            .await;
+        }
+        match polled {
+            Poll::Ready(result) => result?,
+            Poll::Pending => waiting.await?,
+        }
         let snapshot = if is_cluster { least } else { self.storage.watermark() };
         self.wait_or_note_commits(snapshot, reads).await;
         debug_assert!(least <= snapshot && needed <= self.storage.watermark());

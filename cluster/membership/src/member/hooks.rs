@@ -110,6 +110,11 @@ pub trait Hooks: Send + Sync {
         adjudicator::Config::default()
     }
 
+    /// Whether the thread that receives a small commit may apply it to storage.
+    fn delivers_inline(&self) -> bool {
+        true
+    }
+
     /// The sink that journals deliver their entries to.
     fn journal_sink(&self, crossbar: Arc<Crossbar>) -> Arc<dyn JournalSink> {
         crossbar

@@ -66,19 +66,32 @@ impl LeaderLookup for ShardLeaders {
     }
 }
 
-/// On a single node, a small commit's thread applies it to storage itself. In a cluster, the crossbar's
-/// thread batches the deliveries and asks other nodes for closed timestamps.
-pub struct SingleNodeInline {
+/// The size of the largest delivery that is applied inline.
+const INLINE_BYTES_MAX: u64 = 128 << 10;
+
+/// Lets the thread that receives small commits apply them to storage itself.
+pub struct InlineDelivery {
     pub storage: Arc<storage::Storage>,
-    pub membership: Arc<Membership>,
+    /// A witness writes to its disk when it applies a commit.
+    pub is_enabled: bool,
+    /// Larger deliveries may have to wait for memory.
+    pub large_bytes: u64,
+    pub runtime: tokio::runtime::Handle,
 }
 
-impl crossbar::InlinePolicy for SingleNodeInline {
+impl crossbar::InlinePolicy for InlineDelivery {
     fn is_enabled(&self) -> bool {
-        !self.membership.is_multi_node()
+        self.is_enabled
+    }
+
+    fn enter(&self, turn: &mut dyn FnMut()) {
+        let _entered = self.runtime.enter();
+        turn();
     }
 
     fn applies_at_once(&self, delivery: &Delivery) -> bool {
-        self.storage.applies_at_once(delivery)
+        let bytes: usize = delivery.transactions.iter().map(|one| one.size_bytes()).sum();
+        bytes as u64 <= self.large_bytes.min(INLINE_BYTES_MAX)
+            && self.storage.applies_at_once(delivery)
     }
 }

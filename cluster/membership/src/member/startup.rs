@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use transport::{CallError, Class, Network, Refusal, Route, Transport};
 
 use super::budget::TakingTurns;
-use super::routing::{DeferredAdjudicators, ShardLeaders, SingleNodeInline};
+use super::routing::{DeferredAdjudicators, InlineDelivery, ShardLeaders};
 use super::subscriber::LateSubscriber;
 use super::{ClockSource, Context, Member, MemberConfig, Opened};
 use crate::health::disk::forwarding::DrainService;
@@ -314,8 +314,12 @@ impl Startup {
             backlog_bytes,
         );
         self.storage.connect(crossbar.clone());
-        let policy =
-            SingleNodeInline { storage: self.storage.clone(), membership: self.membership.clone() };
+        let policy = InlineDelivery {
+            storage: self.storage.clone(),
+            is_enabled: config.identity.role != Role::Witness && config.hooks.delivers_inline(),
+            large_bytes: self.entry_limits.large_bytes,
+            runtime: tokio::runtime::Handle::current(),
+        };
         let driver = driver.with_inline_policy(policy);
         config.platform.start_crossbar(driver, self.failure.clone())?;
         Ok(crossbar)

@@ -1,4 +1,4 @@
-//! The node's commit path: admission checks, batching, submission to the adjudicators, and the
+//! The node's commit path: admission checks, submission to the adjudicators, and the
 //! resolution of unknown outcomes.
 //!
 //! If an adjudicator on another node decides a commit, this node can learn the outcome in two ways.
@@ -9,7 +9,6 @@
 //! next leader and by reading storage. A client is told "unknown" only if that search times out or
 //! the node has lost its quorum. No layer above this one searches again.
 
-mod batching;
 pub(crate) mod deliveries;
 mod key_guard;
 mod status;
@@ -29,7 +28,6 @@ use protocol::transaction::{
 use protocol::{Feature, Timestamp, TransactionId};
 use storage::Storage;
 
-use self::batching::CommitBatcher;
 use self::deliveries::AwaitedCommits;
 use crate::member::Context;
 use crate::member::hooks::Event;
@@ -51,7 +49,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct CommitService {
     context: Arc<Context>,
     adjudicators: Cluster,
-    batcher: Arc<CommitBatcher>,
     awaited: Arc<AwaitedCommits>,
 }
 
@@ -61,19 +58,17 @@ impl CommitService {
         adjudicators: Cluster,
         awaited: Arc<AwaitedCommits>,
     ) -> CommitService {
-        CommitService { context, adjudicators, batcher: Arc::default(), awaited }
+        CommitService { context, adjudicators, awaited }
     }
 
-    /// Runs one commit on a node that has peers: batches it, submits it, and tries to resolve an
+    /// Runs one commit on a node that has peers: submits it, and tries to resolve an
     /// unknown outcome.
     async fn decide(self, mut routed: RoutedCommit, in_doubt: Option<InDoubtCommit>) -> Outcome {
         let deciding = async {
-            let in_flight = self.batcher.clone().join().await;
             if let Some(commit) = in_doubt.filter(|_| !routed.is_decided_locally()) {
                 self.watch_deliveries(&mut routed, commit);
             }
             let outcome = routed.run().await;
-            drop(in_flight);
             match outcome {
                 Outcome::Committed { .. } => outcome,
                 _ => Box::pin(self.after_failure(outcome, in_doubt)).await,
@@ -112,6 +107,8 @@ impl CommitService {
         let Context { hooks, storage, .. } = &*self.context;
         match (outcome, in_doubt) {
             (Outcome::Unknown { reason }, Some(in_doubt)) => {
+                // The search reads storage, which may block.
+                runtime::inline::opt_out().await;
                 hooks.observe(Event::CommitInDoubt);
                 let resolved = poll_outcome(&self.adjudicators, storage, in_doubt).await;
                 let resolved = resolved.inspect(|_| hooks.observe(Event::DoubtResolved));
@@ -204,8 +201,6 @@ impl Commit for CommitService {
             return Box::pin(async move {
                 match routed.run().await {
                     unknown @ Outcome::Unknown { .. } => {
-                        // The search reads storage, which may block.
-                        runtime::inline::opt_out().await;
                         Box::pin(service.after_failure(unknown, in_doubt)).await
                     }
                     known @ (Outcome::Committed { .. } | Outcome::Refused(_)) => known,

@@ -51,6 +51,33 @@ async fn hand_off_lasts_for_one_poll_and_opt_out_is_permanent() {
     }
 }
 
+struct Noting(Mutex<Vec<&'static str>>);
+
+impl Step for Noting {
+    fn run(&self) {
+        self.0.lock().push(if is_in_scope() { "step" } else { "step outside" });
+    }
+}
+
+#[tokio::test]
+async fn deferred_step_runs_once_after_the_ready_tasks_and_before_the_last() {
+    let notes = Arc::new(Noting(Mutex::default()));
+    let task = |name: &'static str| -> BoxFuture<()> {
+        let notes = notes.clone();
+        Box::pin(async move {
+            if name == "last" {
+                after_others().await
+            } else {
+                defer(&notes)
+            }
+            notes.0.lock().push(name);
+        })
+    };
+    run(|| ["last", "one", "two"].into_iter().for_each(|one| start(&Handle::current(), task(one))));
+    defer(&notes);
+    assert_eq!(*notes.0.lock(), ["one", "two", "step", "last", "step outside"]);
+}
+
 #[tokio::test]
 async fn task_that_asks_to_run_last_follows_the_tasks_that_others_wake() {
     let (order, runtime) = (Arc::new(Mutex::new(Vec::new())), Handle::current());

@@ -140,12 +140,17 @@ impl Host for Threads {
         self.runtime.spawn(task);
     }
 
-    /// The statement is not charged for the memory that the task, or any task that it wakes,
-    /// allocates on this thread.
     fn start_inline(&self, task: BoxFuture<()>) {
         match Shortcut::InlineCommits.is_on() {
-            true => limits::uncharged(|| runtime::inline::start(&self.runtime, task)),
+            true => limits::unrelated(|| runtime::inline::start(&self.runtime, task)),
             false => self.spawn(task),
+        }
+    }
+
+    fn run_inline(&self, work: &mut dyn FnMut()) {
+        match Shortcut::InlineCommits.is_on() {
+            true => limits::unrelated(|| runtime::inline::run(work)),
+            false => work(),
         }
     }
 

@@ -19,7 +19,7 @@ use crate::member::hooks::Mutation;
 use crate::member::platform::blocking;
 use crate::wire;
 
-/// A follower without open transactions gets the entries of this long in one message.
+/// A follower without open transactions gets the entries of all journals in one write per tick of this length.
 const BATCHING_DELAY: Duration = Duration::from_millis(20);
 /// Cached entries up to this size are filtered in the stream's task, and others on a blocking thread.
 const INLINE_BYTES_MAX: u64 = 128 << 10;
@@ -131,12 +131,17 @@ async fn send_entries(
         if after >= end && knows_readers {
             let reads =
                 async { reading_nodes.wait_for(|all| all.contains(&follower)).await.is_ok() };
-            let _ = tokio::time::timeout(BATCHING_DELAY, reads).await;
+            tokio::select! {
+                biased;
+                _ = reads => {}
+                () = runtime::ticks::next(BATCHING_DELAY) => {}
+            }
         }
     }
 }
 
 async fn answer(context: Arc<Context>, caller: Caller, request: Request) -> Result<Bytes, String> {
+    runtime::inline::opt_out().await;
     let journals = &context.journals;
     match request {
         Request::Read { journal, after } => {
@@ -161,6 +166,10 @@ async fn answer(context: Arc<Context>, caller: Caller, request: Request) -> Resu
 }
 
 impl Service for StreamService {
+    fn is_inline(&self) -> bool {
+        true
+    }
+
     fn notice(&self, caller: Caller, body: Bytes) {
         let Ok(Announcements { address, journals }) = wire::decode(&body) else {
             return tracing::warn!(node = caller.node, "could not decode an announcement");
