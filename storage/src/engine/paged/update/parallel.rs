@@ -36,6 +36,8 @@ impl Updater<'_> {
         jobs: Vec<(usize, J)>,
         run: impl Fn(&mut Updater<'_>, J) -> Result<T, EngineError> + Sync,
     ) -> Result<Vec<T>, EngineError> {
+        // This counts the changes so far, so that the jobs see what room is left.
+        self.is_out_of_room();
         let all_keys: usize = jobs.iter().map(|(keys, _)| keys).sum();
         let Updater { engine, options, epoch, room, .. } = *self;
         let Loader { shared, stored, ref areas, admission, .. } = self.loader;
