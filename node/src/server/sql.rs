@@ -156,7 +156,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
 /// | [`FlowControl`] | counts the bytes of loads; delays an internal one while storage or a peer lags | |
 /// | [`FirstWriteCheck`] | notes the first write of a client | arrives while a new cluster is abandoned |
 /// | [`WriteFence`] | the write fence of a standby; adds its check | writes to a read-only cluster |
-/// | the member's commit service | batches and routes to the adjudicators | has too long a key, or finds the disk full |
+/// | the member's commit service | routes to the adjudicators | has too long a key, or finds the disk full |
 ///
 /// Only the last layer can meet an unknown outcome, and only it tries to resolve one. The others pass
 /// outcomes up unchanged.
