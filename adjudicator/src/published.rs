@@ -29,7 +29,7 @@ use crate::metrics::Metrics;
 use crate::pending_writes::PendingWrites;
 
 /// Work on more keys than this is left to the shard's task, on a worker thread.
-pub(crate) const INLINE_KEYS: Threshold = Threshold::new(1_024, 4..=64);
+const INLINE_KEYS: Threshold = Threshold::new(1_024, 4..=64);
 
 /// A message and the shard that it is for.
 pub(crate) type Addressed = (ShardId, ShardMessage);

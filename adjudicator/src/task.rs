@@ -25,6 +25,7 @@ use protocol::adjudication::{
     CloseTimestampError, ClosedTimestamp, PushedClosedTimestamp, ShardMessage, ShardStatus,
 };
 use protocol::journal::{BoxFuture, Journal, JournalEntry, JournalError, Leadership, Position};
+use protocol::threshold::Threshold;
 use protocol::transaction::{Outcome, Refusal};
 use protocol::{ShardId, Timestamp, TransactionId};
 use runtime::fault_injection::{Mark, Site, fires, reached};
@@ -37,7 +38,7 @@ use crate::handover::Handover;
 use crate::machine::{Adjudicator, Input, Output};
 use crate::metrics::Metrics;
 use crate::pending_writes::PendingWrites;
-use crate::published::{Addressed, INLINE_KEYS, Published, keys_of};
+use crate::published::{Addressed, Published, keys_of};
 use crate::remote::ShardState;
 use crate::timestamp_lead::Quantile;
 
@@ -45,6 +46,8 @@ use crate::timestamp_lead::Quantile;
 pub(crate) const INBOX: usize = 8_192;
 /// The maximum number of requests that the shard's task takes from its inbox at once.
 const BATCH: usize = 1_024;
+/// A batch with more keys goes to a worker thread. On the WAL's thread, it would delay the next sync.
+const INLINE_BATCH_KEYS: Threshold = Threshold::new(128, 4..=64);
 /// The delay before waiting for leadership again, after the journal returned an error.
 const LEAD_RETRY: Duration = Duration::from_millis(100);
 /// The delay before waiting for leadership again, after a rejected append. A leader that has lost
@@ -273,7 +276,7 @@ impl ShardTask {
                 requests.extend(std::iter::from_fn(|| self.inbox.try_recv().ok()).take(room));
             }
             if inline::is_in_scope()
-                && requests.iter().map(Request::keys).sum::<usize>() > INLINE_KEYS.get()
+                && requests.iter().map(Request::keys).sum::<usize>() > INLINE_BATCH_KEYS.get()
             {
                 inline::hand_off().await;
             }
