@@ -261,8 +261,8 @@ enum NodeCommand {
     Ls(StatusOptions),
     /// Show each journal's leader, voters, learners and replication lag.
     Status(StatusOptions),
-    /// Succeed if the cluster keeps its quorum without this node; otherwise exit with 4. After a
-    /// success, the node counts as stopping for 30 seconds.
+    /// Succeed if the cluster keeps its quorum and all its rows without this node; otherwise exit with 4.
+    /// After a success, the node counts as stopping for 30 seconds.
     SafeToStop(safe_to_stop::SafeToStopOptions),
     /// Free the disk space of deleted rows and expired versions on this node now.
     Compact(NodeOptions),

@@ -178,7 +178,8 @@ pub(crate) fn mark_outdated(platform: &dyn Platform, reason: String) -> NodeErro
 pub(crate) fn check_not_outdated(platform: &dyn Platform) -> Result<(), NodeError> {
     let Some(reason) = platform.load_mark(Mark::Outdated) else { return Ok(()) };
     Err(NodeError::DataDirectory(format!(
-        "{reason}. To use this copy all the same, delete {} in it and start it with --wait-for-all-voters",
+        "{reason}. To use this copy all the same, delete {} in it, restart the other nodes, \
+         and start this one with --wait-for-all-voters",
         Mark::Outdated.file_name()
     )))
 }
