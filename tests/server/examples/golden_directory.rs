@@ -1,19 +1,24 @@
 //! Writes golden data with the release that `QUORATE_BIN` names, and records its query results. See
 //! `golden/README.md`.
 
-use std::time::Duration;
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
-use tests::connect::{connect, rows};
+use rustix::process::Signal;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use tests::bank::connect_soon;
+use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS, Sessions};
-use tests::wait::poll_async;
-use tests::{Server, forming, global};
+use tests::wait::{poll, poll_async};
+use tests::{Server, forming, global, wal};
 
 const USAGE: &str = "usage: golden_directory RELEASE \
-    node|cluster|divided|roles|standby|feed|backup|encrypted|patches|answers";
+    node|cluster|divided|roles|standby|feed|backup|encrypted|patches|counters|damaged|members|answers";
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 11] = [
+const OBJECTS: [&str; 12] = [
     "homes",
     "objects",
     "objects-5",
@@ -25,6 +30,7 @@ const OBJECTS: [&str; 11] = [
     "spread",
     "indexes-7",
     "objects-8",
+    "objects-9",
 ];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
@@ -45,6 +51,9 @@ async fn main() {
         "backup" => backup(deployment, &archive).await,
         "encrypted" => encrypted(deployment, &archive).await,
         "patches" => patches(deployment, &archive).await,
+        "counters" => counters(deployment, &archive).await,
+        "damaged" => damaged(deployment, &archive).await,
+        "members" => members(deployment, &archive).await,
         "answers" => record_answers(release).await,
         _ => panic!("{USAGE}"),
     }
@@ -170,25 +179,178 @@ async fn roles(mut deployment: Deployment, archive: &str) {
     deployment.pack(archive, &named[..6]);
 }
 
-/// Writes the golden archive of a primary and its standby. The two clusters go through one
-/// switchover, so that the replication history of both includes a change of primary.
+/// Writes the golden archive of a primary and its standby, after a failover and a switchover. Their
+/// slots have unread transactions from all three epochs, and the standby lacks the last ones. Only the
+/// standby has an audit log, which the primary therefore reports as missing.
 async fn standby(mut deployment: Deployment, archive: &str) {
-    let [mut standby, mut primary] =
-        ["standby", "primary"].map(|name| deployment.prepare(name, false, &[]));
-    standby.restart();
-    start_with(&mut primary, "--standby-of", &standby);
-    global::wait_role(&primary, "standby", 1);
-    global::switchover(&primary);
-    global::wait_role(&standby, "standby", 2);
-    deployment.run(&primary, &["cluster", "set", "--rpo-limit", "1h"]);
-    write(&primary, &["spread", "objects-8"]).await;
+    let mut primary = deployment.prepare("primary", false, &[]);
+    let mut standby = deployment.prepare("standby", false, &["--audit", "ddl"]);
+    primary.restart();
+    start_with(&mut standby, "--standby-of", &primary);
+    global::wait_role(&standby, "standby", 1);
+    write(&primary, &["spread", "objects-9", "slots-9", "slots-9-changes"]).await;
     step(&primary, 1).await;
     global::converge(&primary, &standby, "table steps").await;
     tokio::time::sleep(SETTLE).await;
+    primary.kill();
+    global::failover(&standby);
+    primary.spawn();
+    global::wait_role(&primary, "standby", 2);
+    write(&standby, &["slots-9-changes"]).await;
+    tokio::time::sleep(SETTLE).await;
+    assert_eq!(global::switchover(&primary)["lost_slots"], json!([]));
+    global::wait_role(&standby, "standby", 3);
+    deployment.run(&primary, &["cluster", "set", "--rpo-limit", "1h"]);
+    write(&primary, &["slots-9-changes"]).await;
+    global::converge(&primary, &standby, "table orders order by 1").await;
+    tokio::time::sleep(SETTLE).await;
+    let replicated = golden::unread_changes(&primary, "unread").await;
+    deployment.record_value("replicated changes", replicated.len());
     standby.kill();
     step(&primary, 2).await;
+    for slot in ["unread", "partly_read"] {
+        deployment.record_value(slot, golden::unread_changes(&primary, slot).await);
+    }
     primary.kill();
     deployment.pack(archive, &[("primary", &primary), ("standby", &standby)]);
+}
+
+/// Writes the golden archive of a node whose id counters have wrapped around, and whose slot is two
+/// hours behind. Its clock passes the start of 2040, from when transaction ids rise half as fast.
+async fn counters(mut deployment: Deployment, archive: &str) {
+    const YEAR_2040: Duration = Duration::from_secs(2_208_988_800);
+    const HOUR: Duration = Duration::from_secs(3_600);
+    deployment.set_clock(UNIX_EPOCH + YEAR_2040 - HOUR);
+    let mut node = deployment.prepare("node", false, &HOMES);
+    let options = &mut node.options_mut().more;
+    options.push("--version-retention=3s".to_owned());
+    let usual = options.len();
+    options.extend(["--tiny-thresholds=1", "--max-transaction-age=8s"].map(str::to_owned));
+    node.restart();
+    write(&node, &["reused-9"]).await;
+    node.stop();
+    node.options_mut().more.truncate(usual);
+    node.restart();
+    write(&node, &["stalled-9"]).await;
+    let early = rows(&connect(&node).await, "select now()").await.remove(0);
+    deployment.record_time("early", &early);
+    write(&node, &["stalled-9-changes"]).await;
+    node.kill();
+
+    deployment.set_clock(UNIX_EPOCH + YEAR_2040 + HOUR);
+    node.restart();
+    let client = connect_as(&node, config(&node).dbname("stalled")).await.expect("connects");
+    let read = format!("select from unpublished as of system time '{early}'");
+    let is_released = || async {
+        rows(&client, "update unpublished set n = n").await;
+        (failure(&client, &read).await == "54000").then_some(())
+    };
+    poll_async(global::LIMIT, is_released).await.expect("the table gets its own horizon");
+    deployment.record_time("late", &rows(&client, "select now()").await[0]);
+    let sessions = write(&node, &["stalled-9-late"]).await;
+    crash([&mut node], sessions).await;
+    deployment.pack(archive, &[("node", &node)]);
+}
+
+/// Writes the golden archive of a single node with a hole in its WAL, and with a lost range whose rows
+/// and deltas are kept aside.
+async fn damaged(mut deployment: Deployment, archive: &str) {
+    let mut node = deployment.prepare("node", false, &[]);
+    node.restart();
+    write(&node, &["damaged-9"]).await;
+    node.stop();
+    assert!(wal::flip(&node, "the entry with the hole"));
+    node.restart();
+    // An UPDATE cannot read a lost row. So these deltas commit first, and recovery applies them again.
+    let client = connect(&node).await;
+    for amount in [5, 7] {
+        rows(&client, &format!("update hashes set hits = hits + {amount} where number = 3000"))
+            .await;
+    }
+    node.kill();
+    let (file, offset) = stored_at(&node, &Sha256::digest(3000_i32.to_be_bytes())[4..16]);
+    golden::flip_bit(&node.data_directory().join(&file), offset);
+    deployment.record_value("bad bit", json!({ "file": file, "offset": offset }));
+    node.spawn();
+    let client = connect_soon(&node).await;
+    // The table has no key, so its new rows belong to the page of the last one.
+    rows(&client, "insert into hashes select -i, '' from generate_series(1, 600) i").await;
+    assert_eq!(failure(&client, "select count(hash) from hashes").await, "XX001");
+    rows(&client, "checkpoint").await;
+    node.kill();
+    deployment.pack(archive, &[("node", &node)]);
+}
+
+/// The SSTable that contains `bytes`, relative to the data directory, and their offset in it.
+fn stored_at(server: &Server, bytes: &[u8]) -> (String, usize) {
+    const TABLES: &str = "storage/keyspaces/1/tables";
+    let files = server.data_directory().join(TABLES).read_dir().expect("listed");
+    let found = files.map(|file| file.expect("listed")).filter_map(|file| {
+        let offset = memchr::memmem::find(&std::fs::read(file.path()).expect("read"), bytes)?;
+        Some((format!("{TABLES}/{}", file.file_name().display()), offset))
+    });
+    let [only] = Vec::from_iter(found).try_into().expect("one SSTable has the bytes");
+    only
+}
+
+/// Writes the golden archive of three nodes. The second has little memory, and commits that the others
+/// have lost. The third has repaired a WAL entry with a copy, and the first has lost that entry since.
+async fn members(mut deployment: Deployment, archive: &str) {
+    const ENTRY: &str = "the entry that is copied";
+    let nodes: [(&str, &[&str]); 3] =
+        [("one", &["--adjudicators", "1"]), ("two", &["--max-memory", "200MiB"]), ("three", &[])];
+    let mut servers = nodes.map(|(name, arguments)| deployment.prepare(name, false, arguments));
+    let [one, two, three] = &mut servers;
+    one.restart();
+    start_with(two, "--join", one);
+    start_with(three, "--join", one);
+    forming::wait_formed(one, 3);
+    let client = connect(one).await;
+    rows(&client, "create table notes (id int generated always as identity (order), note text)")
+        .await;
+    rows(&client, "select pg_create_logical_replication_slot('notes', 'test_decoding')").await;
+    for (server, text) in [(&*one, "first"), (&*two, ENTRY), (&*three, "third")] {
+        note(server, text).await;
+    }
+
+    // The first node goes back to a copy without a commit that the third has missed.
+    three.stop();
+    let (directory, copy) = (one.data_directory(), one.data_directory().with_extension("old"));
+    one.signal(Signal::STOP);
+    let copied = Command::new("cp").arg("-a").args([&directory, &copy]).status();
+    one.signal(Signal::CONT);
+    assert!(copied.expect("cp runs").success());
+    note(two, "lost").await;
+    two.stop();
+    one.kill();
+    std::fs::remove_dir_all(&directory).expect("removed");
+    std::fs::rename(copy, directory).expect("renamed");
+    one.spawn();
+    three.restart();
+    note(three, "after the loss").await;
+    two.spawn();
+    assert_eq!(two.wait_exit().code(), Some(6), "{}", two.log());
+    let is_recorded = || (forming::status(three)["lost_commits_on"] == json!([2])).then_some(());
+    poll(global::LIMIT, is_recorded).expect("the loss is recorded");
+
+    three.stop();
+    assert!(wal::flip(three, ENTRY));
+    three.restart();
+    let has_entry = |file| {
+        memchr::memmem::find(&std::fs::read(file).expect("read"), ENTRY.as_bytes()).is_some()
+    };
+    let is_copied = || wal::segments(three).into_iter().any(has_entry).then_some(());
+    poll(global::LIMIT, is_copied).expect("the entry is copied");
+    note(one, "last").await;
+    tokio::time::sleep(SETTLE).await;
+    three.kill();
+    one.stop();
+    assert!(wal::flip(one, ENTRY));
+    deployment.pack(archive, &[("one", &*one), ("two", &*two), ("three", &*three)]);
+}
+
+async fn note(server: &Server, text: &str) {
+    rows(&connect_soon(server).await, &format!("insert into notes (note) values ('{text}')")).await;
 }
 
 async fn backup(mut deployment: Deployment, archive: &str) {
@@ -254,6 +416,7 @@ async fn record_answers(release: &str) {
     let scripts = ["divided-commit", "divided", "placed", "locks-8"];
     record(&format!("{release}-divided"), five, &scripts).await;
     record(&format!("{release}-feed"), ["publisher"], &["feed-8", "feed-7", "feed"]).await;
+    record(&format!("{release}-counters"), ["node"], &["stalled-9", "reused-9"]).await;
 }
 
 /// Opens the nodes of an archive, and records the first one's answers.
@@ -280,7 +443,7 @@ async fn write(server: &Server, scripts: &[&str]) -> Vec<Sessions> {
 }
 
 async fn crash<const N: usize>(servers: [&mut Server; N], sessions: Vec<Sessions>) {
-    servers.iter().for_each(|server| server.signal(rustix::process::Signal::KILL));
+    servers.iter().for_each(|server| server.signal(Signal::KILL));
     servers.into_iter().for_each(Server::kill);
     for script in sessions {
         script.assert_interrupted().await;

@@ -10,6 +10,7 @@ use std::process::Command;
 
 pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS};
 pub use self::script::{Sessions, assert_answers, transcript};
+use crate::connect::{connect, rows};
 use crate::server::{Options, Server};
 
 /// A file in `golden/` of the checkout in which Cargo runs this program, or else in which it was built.
@@ -36,6 +37,22 @@ pub fn open(archive: &str, options: Options) -> Server {
 pub fn connection_string(publisher: &Server) -> String {
     let address = publisher.sql_address();
     format!("host={} port={} user=admin dbname=postgres", address.ip(), address.port())
+}
+
+/// The changes that a `test_decoding` slot has yet to send: the LSN, the transaction id, the start of
+/// the text, and a hash of all of it.
+pub async fn unread_changes(server: &Server, slot: &str) -> Vec<String> {
+    let changes = format!(
+        "select lsn, xid, left(data, 80), md5(data) from pg_logical_slot_peek_changes('{slot}', null, null)"
+    );
+    rows(&connect(server).await, &changes).await
+}
+
+/// Damages a file, or undoes that.
+pub fn flip_bit(file: &Path, offset: usize) {
+    let mut bytes = std::fs::read(file).expect("readable");
+    bytes[offset] ^= 1;
+    std::fs::write(file, bytes).expect("writable");
 }
 
 /// Extracts the given members of a golden archive into `folder`, or all members if the list is

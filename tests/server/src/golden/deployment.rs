@@ -8,7 +8,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,7 +40,8 @@ pub struct Deployment {
     folder: TempDir,
     /// A script that runs the program under test with `folder` as its working directory.
     launcher: PathBuf,
-    /// `nodes` maps each node's name to its address and options; `times` holds named restore times.
+    /// `nodes` maps each node's name to its address and options; `times` holds named restore times,
+    /// and `values` other results that differ between archives. `clock_ahead` is in seconds.
     manifest: Value,
 }
 
@@ -50,6 +51,12 @@ fn write_launcher(folder: &Path, assignments: &str) -> PathBuf {
     let program = std::path::absolute(program()).expect("the program has a path");
     let text = format!("cd \"${{0%/*}}\" && {assignments} exec '{}' \"$@\"", program.display());
     upgrades::script(folder.join("launcher"), &text)
+}
+
+/// Like [`write_launcher`], for a program whose clock now shows `time`.
+fn write_launcher_at(folder: &Path, time: SystemTime) -> PathBuf {
+    clock::compile(&folder.join("clock.so"), time);
+    write_launcher(folder, "LD_PRELOAD=\"$PWD/clock.so $LD_PRELOAD\"")
 }
 
 impl Deployment {
@@ -71,12 +78,19 @@ impl Deployment {
         extract(archive, folder.path(), &[members, manifest.as_slice()].concat());
         let file = folder.path().join(MANIFEST);
         let manifest = std::fs::read(&file).expect("there is a manifest");
-        let manifest = serde_json::from_slice(&manifest).expect("the manifest is JSON");
+        let manifest: Value = serde_json::from_slice(&manifest).expect("the manifest is JSON");
         // The manifest was written last, and tar has restored its modification time.
         let packed_at = file.metadata().and_then(|file| file.modified()).expect("a file time");
-        clock::compile(&folder.path().join("clock.so"), packed_at + age);
-        let launcher = write_launcher(folder.path(), "LD_PRELOAD=\"$PWD/clock.so $LD_PRELOAD\"");
+        let ahead = Duration::from_secs(manifest["clock_ahead"].as_u64().unwrap_or(0));
+        let launcher = write_launcher_at(folder.path(), packed_at + ahead + age);
         Deployment { folder, launcher, manifest }
+    }
+
+    /// Sets the clock of the nodes that write an archive to a future `time`. They must be stopped.
+    pub fn set_clock(&mut self, time: SystemTime) {
+        let ahead = time.duration_since(SystemTime::now()).expect("the time is in the future");
+        self.manifest["clock_ahead"] = ahead.as_secs().into();
+        self.launcher = write_launcher_at(self.folder.path(), time);
     }
 
     pub fn path(&self, member: &str) -> PathBuf {
@@ -89,6 +103,14 @@ impl Deployment {
 
     pub fn record_time(&mut self, name: &str, time: &str) {
         self.manifest["times"][name] = time.into();
+    }
+
+    pub fn value(&self, name: &str) -> &Value {
+        self.manifest["values"].get(name).expect("the value is recorded")
+    }
+
+    pub fn record_value(&mut self, name: &str, value: impl Into<Value>) {
+        self.manifest["values"][name] = value.into();
     }
 
     /// The options for a node that runs in this deployment.

@@ -9,6 +9,7 @@ mod conversion;
 mod directories;
 mod format_7;
 mod format_8;
+mod format_9;
 mod release_0_3_0;
 mod release_0_4_0;
 mod release_0_5_0;

@@ -1,0 +1,20 @@
+\connect nine
+select relname, reloptions from pg_class where relkind = 'S' order by 1;
+select objname, provider, label from pg_seclabels order by 1;
+select nextval('tickets') > 110, currval('tickets') % 5;
+select nextval('ordered_later') > 3, nextval('no_longer_ordered') > 3, nextval('labelled');
+insert into events (body) values ('last');
+select body from events order by id;
+insert into shipments default values returning id > 1;
+create table parcels (id serial);
+alter sequence tickets no order;
+select relname, reloptions from pg_class where relname in ('parcels_id_seq', 'tickets') order by 1;
+select name, body between 805306368 and 1073741823, length(lo_get(oid)) from documents left join pg_largeobject_metadata on oid = body order by 1;
+select lo_create(0) > max(body) from documents;
+insert into hosts values (3, '192.0.2.3');
+insert into hosts values (4, '192.0.2.1') on conflict ((ip || '!')) do update set id = 5;
+select id, label from hosts order by 1;
+select id from hosts where ip || '!' = '192.0.2.1/32!';
+listen nine;
+notify nine;
+select pg_notification_queue_usage();
