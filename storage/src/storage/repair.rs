@@ -78,6 +78,17 @@ impl Repair<'_> {
         Ok(lost)
     }
 
+    /// Whether a range of the last [`Repair::lost_ranges`] may have intact rows.
+    pub fn has_lost_inner_nodes(&self) -> bool {
+        self.pages.has_lost_inner_nodes()
+    }
+
+    /// Makes the intact rows below a lost inner node readable, and gives up the others: in the ranges that
+    /// are added to `incomplete`, rows may be absent **without an error**. This is only for a salvaged copy.
+    pub fn rebuild_inner_nodes(&self, incomplete: &mut Vec<KeyRange>) -> Result<(), EngineError> {
+        guarded(|| self.pages.rebuild_inner_nodes(incomplete))
+    }
+
     /// Begins to fetch a lost range. The pin must be kept until it is restored, so that no range
     /// tombstone that the donors leave out is purged meanwhile.
     pub fn fetch(&self, range: KeyRange) -> Result<(Fetch, SnapshotPin), EngineError> {

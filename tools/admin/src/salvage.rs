@@ -1,7 +1,8 @@
 //! `quorate node salvage` makes a copy of a single node readable, although a bad block holds system records.
 //!
 //! It gives up the lost rows of the system tables, so that they read as absent. The lost rows of other tables
-//! go on failing. The original directory is never changed, and the copy stays read-only.
+//! go on failing, unless the page that lists their page is lost too. The original directory is never changed,
+//! and the copy stays read-only.
 //!
 //! Upholds: R1
 
@@ -43,22 +44,54 @@ fn refused(reason: impl std::fmt::Display) -> Exit {
     Exit::new(Code::Corrupt, format!("nothing can be salvaged: {reason}; restore a backup"))
 }
 
-/// The key ranges of the system tables that are in bad blocks.
-fn lost_system_rows(storage: &Storage, repair: &Repair<'_>) -> Result<Vec<KeyRange>, EngineError> {
-    match storage.verify(&mut |_| true) {
-        Ok(()) | Err(EngineError::Corrupt(_)) => {}
-        Err(error) => return Err(error),
-    }
+/// The ranges of rows that are in bad blocks.
+struct Losses {
+    /// The unreadable rows of the system tables.
+    system: Vec<KeyRange>,
+    /// Rows in these ranges may be absent without an error.
+    incomplete: Vec<KeyRange>,
+}
+
+/// Repeats `search` while it meets new bad blocks.
+fn search_all<T>(mut search: impl FnMut() -> Result<T, EngineError>) -> Result<T, EngineError> {
     let mut searches = 1..SEARCHES_MAX;
-    while let Err(error) = repair.lost_ranges() {
-        if !matches!(error, EngineError::BadBlock { .. }) || searches.next().is_none() {
-            return Err(error);
+    loop {
+        match search() {
+            Err(EngineError::BadBlock { .. }) if searches.next().is_some() => {}
+            result => return result,
         }
     }
-    repair.set_aside()?;
-    let end = FIRST_USER_TABLE.to_be_bytes();
-    let lost = repair.unreadable().into_iter().map(|(range, _)| range.within(&[], Some(&end)));
-    Ok(lost.filter(|range| range.space == Space::Latest && !range.is_empty()).collect())
+}
+
+/// Finds the bad blocks, and repairs what can be repaired without a loss.
+fn survey(storage: &Storage, repair: &Repair<'_>) -> Result<(), EngineError> {
+    match storage.verify(&mut |_| true) {
+        Ok(()) | Err(EngineError::Corrupt(_)) => search_all(|| repair.lost_ranges()).map(drop),
+        Err(error) => Err(error),
+    }
+}
+
+impl Losses {
+    /// Call this after [`survey`]. It gives up rows if an inner node is lost.
+    fn find(repair: &Repair<'_>) -> Result<Losses, EngineError> {
+        let mut incomplete = Vec::new();
+        if repair.has_lost_inner_nodes() {
+            search_all(|| {
+                repair.rebuild_inner_nodes(&mut incomplete).and_then(|()| repair.lost_ranges())
+            })?;
+        }
+        repair.set_aside()?;
+        let end = FIRST_USER_TABLE.to_be_bytes();
+        let lost = repair.unreadable().into_iter().map(|(range, _)| range.within(&[], Some(&end)));
+        let has_rows = |range: &KeyRange| range.space == Space::Latest && !range.is_empty();
+        incomplete.retain(has_rows);
+        Ok(Losses { system: lost.filter(has_rows).collect(), incomplete })
+    }
+
+    fn overlap(&self, start: &[u8], end: &[u8]) -> bool {
+        let rows = KeyRange::all(Space::Latest).within(start, Some(end));
+        self.system.iter().chain(&self.incomplete).any(|range| range.overlaps(&rows))
+    }
 }
 
 impl SalvageOptions {
@@ -81,8 +114,13 @@ impl SalvageOptions {
         }
         let storage = open_all_rows(path).map_err(refused)?;
         let repair = Repair::of(&storage).expect("it was opened from files");
-        let lost = lost_system_rows(&storage, &repair).map_err(refused)?;
-        if lost.is_empty() {
+        survey(&storage, &repair).map_err(refused)?;
+        let rebuilds = repair.has_lost_inner_nodes();
+        if rebuilds {
+            salvaged::mark(path)?;
+        }
+        let lost = Losses::find(&repair).map_err(refused)?;
+        if lost.system.is_empty() && !rebuilds {
             let message = format!("the system records of {shown} are intact; start it as it is");
             return Err(Exit::failure(message));
         }
@@ -92,19 +130,20 @@ impl SalvageOptions {
         salvaged::mark(path)?;
         let failed =
             |error: EngineError| Exit::failure(format!("could not write storage: {error}"));
-        repair.give_up_rows(&lost, storage.applied().watermark).map_err(failed)?;
-        let was_lost = |key: &[u8]| {
-            let row = KeyRange::all(Space::Latest).within(key, Some(&[key, &[0]].concat()));
-            lost.iter().any(|range| range.overlaps(&row))
-        };
+        repair.give_up_rows(&lost.system, storage.applied().watermark).map_err(failed)?;
+        let was_lost = |key: &[u8]| lost.overlap(key, &[key, &[0]].concat());
         let rows = substitutes(&*storage, was_lost).map_err(refused)?;
         repair.substitute(&rows).and_then(|()| storage.persist()).map_err(failed)?;
         for (TableId(table), effect) in EFFECTS {
-            let (start, end) = (table.to_be_bytes(), (table + 1).to_be_bytes());
-            let rows = KeyRange::all(Space::Latest).within(&start, Some(&end));
-            if lost.iter().any(|range| range.overlaps(&rows)) {
+            if lost.overlap(&table.to_be_bytes(), &(table + 1).to_be_bytes()) {
                 print_line(&format!("warning   {effect}"));
             }
+        }
+        if !lost.incomplete.is_empty() {
+            print_line(
+                "warning   the list of pages is lost, so the rows of the bad block are absent without \
+                 an error; run quorate check, and compare the row counts with what you expect",
+            );
         }
         print_line(&format!(
             "start     quorate start --data-dir {shown}\n\

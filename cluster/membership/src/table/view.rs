@@ -128,7 +128,10 @@ pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> Result<MembershipSnaps
 /// Reads the table from a storage that has just been opened.
 pub(crate) fn read_stored(storage: &Storage) -> Result<MembershipSnapshot, NodeError> {
     read(storage, storage.applied().watermark).map_err(|error| {
-        NodeError::Corrupt(format!("could not read the membership table: {error}"))
+        NodeError::Corrupt(format!(
+            "could not read the membership table: {error}. For a single node, restore a backup, or run \
+             quorate node salvage on a copy of the data directory"
+        ))
     })
 }
 

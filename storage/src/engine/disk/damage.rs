@@ -25,6 +25,7 @@ const LISTED_KEYS_MAX: usize = 1 << 18;
 pub(crate) struct Damage<'a> {
     engine: &'a DiskEngine,
     files: Vec<Salvage>,
+    listed_keys_max: usize,
 }
 
 impl DiskEngine {
@@ -45,7 +46,7 @@ impl DiskEngine {
         if !files.is_empty() && tree.may_have_keys_from(long_keys::OVERFLOW_FLAG) {
             return Err(EngineError::Corrupt("overlong keys prevent a repair".to_owned()));
         }
-        Ok(Damage { engine: self, files })
+        Ok(Damage { engine: self, files, listed_keys_max: LISTED_KEYS_MAX })
     }
 
     fn replace_file(&self, salvage: &Salvage) -> Result<(), EngineError> {
@@ -72,6 +73,10 @@ impl Damage<'_> {
         self.files.is_empty()
     }
 
+    pub fn without_listing_limit(self) -> Self {
+        Damage { listed_keys_max: usize::MAX, ..self }
+    }
+
     fn gaps(&self) -> impl Iterator<Item = &Range<Vec<u8>>> {
         self.files.iter().flat_map(|file| &file.gaps)
     }
@@ -80,10 +85,11 @@ impl Damage<'_> {
         self.files.iter().find(|salvage| salvage.table.id() == file.id())
     }
 
-    /// Whether a key in `keys` may be lost.
-    pub fn overlaps(&self, space: Space, keys: &Range<Vec<u8>>) -> bool {
+    /// The lowest key in `keys` that may be lost.
+    pub fn first_in_gap(&self, space: Space, keys: &Range<Vec<u8>>) -> Option<Vec<u8>> {
         let (start, end) = (spaced(space, &keys.start), spaced(space, &keys.end));
-        self.gaps().any(|gap| gap.start < end && start < gap.end)
+        let gaps = self.gaps().filter(|gap| gap.start < end && start < gap.end);
+        gaps.map(|gap| (&gap.start).max(&start)).min().map(|key| key[1..].to_vec())
     }
 
     /// Whether `key` is lost, even if the block cache still has it.
@@ -143,7 +149,7 @@ impl Damage<'_> {
             if !entry.is_tombstone() && start <= key && key < end && is_wanted(key) {
                 found.insert(key.to_vec());
             }
-            match found.len() > LISTED_KEYS_MAX {
+            match found.len() > self.listed_keys_max {
                 true => Err(EngineError::Corrupt("too many pages are lost".to_owned())),
                 false => Ok(()),
             }

@@ -69,9 +69,13 @@ pub(super) fn record_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item 
 }
 
 /// The keys of the pages that the nodes of one height within `range` may have.
-pub(super) fn page_ranges(range: &KeyRange, height: u8) -> impl Iterator<Item = Range<Vec<u8>>> {
-    let kinds = [Some(1 + height), (height == 0).then_some(SECOND_AREA)];
-    kinds.into_iter().flatten().map(move |kind| keys_of_kind(range, kind))
+pub(super) fn page_ranges(range: &KeyRange, height: u8, areas: &Areas) -> Vec<Range<Vec<u8>>> {
+    // A name is in the same area as the lowest one, unless it is at or above the boundary.
+    let names = [&[][..]].into_iter().chain(areas.boundary.as_deref());
+    let places = names.map(|name| Place { space: range.space, height, name });
+    let mut kinds = Vec::from_iter(places.map(|place| page_key(areas.of(place), place)[1]));
+    kinds.dedup();
+    kinds.into_iter().map(|kind| keys_of_kind(range, kind)).collect()
 }
 
 fn keys_of_kind(range: &KeyRange, kind: u8) -> Range<Vec<u8>> {

@@ -4,6 +4,9 @@
 //! children's records. Any other is *lost*: its key range refuses writes
 //! until the caller [restores](PagedEngine::restore) its pairs, or has them [kept aside](super::aside). Once
 //! no node needs a bad block, the base engine discards those blocks.
+//!
+//! An inner node is also lost if a bad block may hold one of its children. Only a
+//! [salvage](PagedEngine::rebuild_inner_nodes) goes on without them.
 
 use std::collections::BTreeMap;
 
@@ -53,32 +56,43 @@ struct Search<'a> {
     lost: Vec<LostNode>,
     /// Whether an inner node was made again. Its children are then still to be searched.
     has_relinked: bool,
+    /// In a salvage, the ranges in which a node that was made again may lack leaves.
+    incomplete: Option<&'a mut Vec<KeyRange>>,
 }
 
 impl Search<'_> {
     /// Makes an inner node again, unless a bad block may hold a child. A node's name is within its range,
     /// and a checkpoint removes the records of the nodes that are gone.
-    fn relink(&self, place: Place<'_>, range: &KeyRange) -> Result<bool, EngineError> {
-        let Some(height) = place.height.checked_sub(1) else { return Ok(false) };
-        let records = Vec::from_iter(page_ranges(range, height));
-        if records.iter().any(|keys| self.damage.overlaps(Space::Pages, keys)) {
-            return Ok(false);
+    fn relink(&mut self, place: Place<'_>, range: &KeyRange) -> Result<bool, EngineError> {
+        let Some(mut height) = place.height.checked_sub(1) else { return Ok(false) };
+        let first_lost_name = |height| {
+            let keys = page_ranges(range, height, &self.loader.areas).into_iter();
+            let firsts = keys.filter_map(|keys| self.damage.first_in_gap(Space::Pages, &keys));
+            firsts.map(|key| key[2..].to_vec()).min()
+        };
+        if first_lost_name(height).is_some() {
+            let first_leaf = first_lost_name(0);
+            let Some(incomplete) = &mut self.incomplete else { return Ok(false) };
+            incomplete.extend(first_leaf.map(|name| range.clone().within(&name, None)));
+            height = 0;
         }
         self.engine.checkpoint(&self.engine.checkpointing.lock())?;
         let mut names = Vec::new();
-        for keys in &records {
-            for key in self.damage.stored_keys(Space::Pages, keys)? {
+        for keys in page_ranges(range, height, &self.loader.areas) {
+            for key in self.damage.stored_keys(Space::Pages, &keys)? {
                 let child = Place { height, name: &key[2..], ..place };
+                // A child that is known to be lost stays in the tree, so that its reads fail.
                 if key == page_key(self.loader.areas.of(child), child)
-                    && self.engine.shared.base.get(Space::Pages, &key)?.is_some()
+                    && (self.damage.is_lost(Space::Pages, &key)?
+                        || self.engine.shared.base.get(Space::Pages, &key)?.is_some())
                 {
                     names.push(child.name.to_vec());
                 }
             }
         }
         names.sort();
-        Ok(!names.is_empty()
-            && self.engine.renew(place, Renewal::Relink(range, &names), Vec::new())?)
+        let renewal = Renewal::Relink { range, height, names: &names };
+        Ok(!names.is_empty() && self.engine.renew(place, renewal, Vec::new())?)
     }
 
     fn visit(
@@ -87,8 +101,8 @@ impl Search<'_> {
         place: Place<'_>,
         range: KeyRange,
     ) -> Result<(), EngineError> {
-        if !record_ranges(&range, place.height)
-            .any(|keys| self.damage.overlaps(Space::Pages, &keys))
+        if record_ranges(&range, place.height)
+            .all(|keys| self.damage.first_in_gap(Space::Pages, &keys).is_none())
         {
             return Ok(());
         }
@@ -125,24 +139,53 @@ impl PagedEngine {
         self.as_disk().expect("only an engine with files is repaired").survey()
     }
 
-    /// Repairs all that needs no other replica, and returns the ranges of the lost nodes. If there are
-    /// none, the damaged files have been replaced. [`EngineError::Corrupt`] means that this cannot work.
-    pub(crate) fn repair(&self) -> Result<Vec<KeyRange>, EngineError> {
-        let damage = self.survey()?;
+    /// Renews the nodes that can be, and returns the others.
+    fn search(
+        &self,
+        damage: &Damage<'_>,
+        mut incomplete: Option<&mut Vec<KeyRange>>,
+    ) -> Result<Vec<LostNode>, EngineError> {
         if !damage.is_empty() && self.roots().stage != Stage::Pages {
             return Err(EngineError::Corrupt("the rows are not converted to pages yet".to_owned()));
         }
-        let lost = loop {
-            let (snapshot, lost, has_relinked) = (self.snapshot(), Vec::new(), false);
-            let loader = snapshot.loader();
-            let mut search = Search { engine: self, damage: &damage, loader, lost, has_relinked };
+        loop {
+            let snapshot = self.snapshot();
+            let mut search = Search {
+                engine: self,
+                damage,
+                loader: snapshot.loader(),
+                lost: Vec::new(),
+                has_relinked: false,
+                incomplete: incomplete.as_deref_mut(),
+            };
             for (space, tree) in snapshot.roots.trees() {
                 search.visit(&tree.root, tree.place(space), KeyRange::all(space))?;
             }
             if !search.has_relinked {
-                break search.lost;
+                return Ok(search.lost);
             }
-        };
+        }
+    }
+
+    /// Whether the last [`PagedEngine::repair`] has found an inner node to be lost.
+    pub(crate) fn has_lost_inner_nodes(&self) -> bool {
+        self.roots().lost.iter().any(|node| node.height > 0)
+    }
+
+    /// Makes each lost inner node again from the intact leaves. A leaf that only a bad block has is then
+    /// absent **without an error**, and `incomplete` gets the ranges in which that can happen.
+    pub(crate) fn rebuild_inner_nodes(
+        &self,
+        incomplete: &mut Vec<KeyRange>,
+    ) -> Result<(), EngineError> {
+        self.search(&self.survey()?.without_listing_limit(), Some(incomplete)).map(drop)
+    }
+
+    /// Repairs all that needs no other replica, and returns the ranges of the lost nodes. If there are
+    /// none, the damaged files have been replaced. [`EngineError::Corrupt`] means that this cannot work.
+    pub(crate) fn repair(&self) -> Result<Vec<KeyRange>, EngineError> {
+        let damage = self.survey()?;
+        let lost = self.search(&damage, None)?;
         let ranges: Vec<KeyRange> = lost.iter().map(|node| node.range.clone()).collect();
         let writer = self.writer.lock();
         self.publish(Roots {

@@ -360,6 +360,49 @@ fn lost_inner_nodes_are_made_again_from_their_children() {
 }
 
 #[test]
+fn salvage_finds_the_intact_leaves_below_a_root_that_is_lost_with_its_last_leaf() {
+    // The trees have one, two and three levels of inner nodes.
+    for (fanout, rows) in [(64, 205), (8, 205), (4, 305)] {
+        let (folder, mut random) =
+            (tempfile::tempdir().expect("a folder"), StdRng::seed_from_u64(0));
+        let open = || {
+            let disk = DiskEngine::open(folder.path(), &DiskOptions::default()).expect("opens");
+            let options = PageOptions { page_bytes: 5 << 10, fanout, ..PageOptions::default() };
+            PagedEngine::open(Arc::new(disk), &options).expect("opens")
+        };
+        let (pages, mut batch) = (open(), WriteBatch::new());
+        pages.enable_pages().expect("enabled");
+        let values: Vec<[u8; 900]> = (0..rows).map(|_| random.random()).collect();
+        (0..).zip(&values).for_each(|(key, it)| batch.put(Space::Latest, &row_key(key), &[it]));
+        pages.write(&batch).and_then(|()| pages.persist()).expect("stored");
+        drop(pages);
+        let path = files(&folder).pop().expect("a file");
+        let sections = sfa::Reader::new(&path).expect("read");
+        let _flip = flip_at(&path, sections.toc().section(b"data").expect("data").len() - 20);
+        let pages = open();
+        assert!(pages.get(Space::Latest, &row_key(0)).is_err());
+        assert_eq!(pages.repair(), Ok(vec![KeyRange::all(Space::Latest)]));
+        assert!(pages.has_lost_inner_nodes());
+        let mut incomplete = Vec::new();
+        pages.rebuild_inner_nodes(&mut incomplete).expect("rebuilt");
+        assert!(!incomplete.iter().any(|range| range.contains(&row_key(0))), "{incomplete:?}");
+        assert_eq!(pages.repair(), Ok(Vec::new()));
+        drop(pages);
+        let (pages, mut absent) = (open(), 0);
+        for (key, value) in (0..).zip(&values) {
+            match pages.get(Space::Latest, &row_key(key)).expect("read") {
+                Some(found) => assert_eq!(found, &value[..]),
+                None => {
+                    assert!(incomplete.iter().any(|range| range.contains(&row_key(key))), "{key}");
+                    absent += 1;
+                }
+            }
+        }
+        assert!(absent <= 10, "{absent} rows are absent with a fanout of {fanout}");
+    }
+}
+
+#[test]
 fn outdated_block_is_neither_merged_nor_sent() {
     let mut alone = Alone::new(0);
     let write_all = |alone: &mut Alone| {

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Replacement, Updater, named};
+use super::{Named, Replacement, Updater, named};
 use crate::engine::paged::Roots;
 use crate::engine::paged::node::{Child, Node, Place};
-use crate::engine::paged::page::{Entry, Page, entry_bytes};
+use crate::engine::paged::page::{Entry, entry_bytes};
 use crate::engine::{EngineError, KeyRange};
 
 #[derive(Clone, Copy)]
 pub(in crate::engine::paged) enum Renewal<'a> {
     /// The next checkpoint stores the node again, as it is. Fails if it cannot be loaded.
     Rewrite,
-    /// The inner node gets the stored nodes with these names as its children, if it still has this range.
-    Relink(&'a KeyRange, &'a [Vec<u8>]),
+    /// The inner node is made again above the stored nodes of this height, if it still has this range.
+    Relink { range: &'a KeyRange, height: u8, names: &'a [Vec<u8>] },
     /// New nodes with these pairs take the place of the node, if it still has this range.
     Replace(&'a KeyRange, &'a [Entry<'a>]),
 }
@@ -67,31 +67,35 @@ impl Updater<'_> {
                 self.changes.written_bytes += node.page.bytes().len();
                 Ok(Some(None))
             }
-            Renewal::Replace(expected, _) | Renewal::Relink(expected, _) if expected != range => {
+            Renewal::Replace(expected, _) | Renewal::Relink { range: expected, .. }
+                if expected != range =>
+            {
                 Ok(None)
             }
-            Renewal::Relink(_, names) => {
+            Renewal::Relink { height, names, .. } => {
+                self.free(place);
                 // The sizes of the children are only estimates.
-                let entries =
-                    Vec::from_iter(names.iter().map(|name| (&name[..], Some(&[0; 4][..]))));
-                let children = names.iter().map(|_| Child::Clean(Arc::default())).collect();
-                let node = self.new_node(Page::pack(&entries), children);
-                self.changes.pinned_bytes += node.memory_bytes();
-                *child = Child::Dirty(Arc::new(node));
-                Ok(Some(None))
+                let stored = |name: &Vec<u8>| Named {
+                    name: name.clone().into(),
+                    entries: [0; 4],
+                    child: Child::Clean(Arc::default()),
+                };
+                Ok(Some(Some(self.nodes_above(names.iter().map(stored).collect(), height, place))))
             }
             Renewal::Replace(_, pairs) => {
                 self.free(place);
                 self.changes.written_bytes += pairs.iter().map(entry_bytes).sum::<usize>();
                 let leaf = |pairs| Node { may_have_stored_delta: true, ..self.new_leaf(pairs) };
                 let cuts = self.cuts(pairs, place).into_iter();
-                let mut nodes: Vec<_> =
-                    cuts.map(|(name, pairs)| named((name, leaf(pairs)))).collect();
-                for _ in 0..place.height {
-                    nodes = self.inner_nodes(nodes, place).into_iter().map(named).collect();
-                }
-                Ok(Some(Some(nodes)))
+                let leaves = cuts.map(|(name, pairs)| named((name, leaf(pairs)))).collect();
+                Ok(Some(Some(self.nodes_above(leaves, 0, place))))
             }
         }
+    }
+
+    /// Builds the inner nodes above `nodes`, which have this `height`, up to the height of `place`.
+    fn nodes_above(&self, nodes: Vec<Named>, height: u8, place: Place<'_>) -> Vec<Named> {
+        (height..place.height)
+            .fold(nodes, |nodes, _| self.inner_nodes(nodes, place).into_iter().map(named).collect())
     }
 }

@@ -5,6 +5,7 @@
 use sha2::{Digest, Sha512};
 use tests::command::run;
 use tests::connect::{connect, failure, rows, sqlstate};
+use tests::golden::flip_bit;
 use tests::{Options, Server};
 
 use super::bad_blocks::restart;
@@ -69,4 +70,31 @@ async fn salvaged_copy_returns_the_tables_whose_definitions_are_intact_and_takes
         }
         assert_eq!(failure(&client, "create table later ()").await, "25006");
     }
+}
+
+#[tokio::test]
+async fn salvaged_copy_returns_the_intact_rows_below_a_lost_root_page() {
+    let mut original = Server::start(Options::default());
+    let fill = "create table t (n int primary key, hash bytea);
+        insert into t select i, sha256(int4send(i)) from generate_series(1, 3000) i";
+    rows(&connect(&original).await, fill).await;
+    original.stop();
+    let mut copy = Server::prepare(Options::default());
+    let directory = copy.data_directory();
+    faults::copy(&original.data_directory(), &directory);
+    let files = directory.join("storage/keyspaces/1/tables").read_dir().expect("listed");
+    let files = files.map(|file| file.expect("listed").path());
+    let file = files.max_by_key(|file| file.metadata().expect("exists").len()).expect("a file");
+    // The root is in the last data block, which the first index block follows.
+    let bytes = std::fs::read(&file).expect("readable");
+    flip_bit(&file, memchr::memmem::find(&bytes, b"LSM\x03\x01").expect("an index") - 20);
+    copy.spawn();
+    assert_eq!(copy.wait_exit().code(), Some(8), "{}", copy.log());
+    assert!(copy.log().contains("quorate node salvage"), "{}", copy.log());
+    let salvaged = run(&directory, &["node", "salvage"]);
+    assert!(salvaged.stdout.contains("absent without an error"), "{salvaged:?}");
+    let client = restart(&mut copy).await;
+    let intact = "select count(*) > 2500, bool_and(hash = sha256(int4send(n))) from t";
+    assert_eq!(rows(&client, intact).await, ["t|t"]);
+    assert_eq!(failure(&client, "delete from t").await, "25006");
 }
