@@ -67,6 +67,9 @@ pub struct Sample {
     /// The node's resource use. `None` in samples from nodes of earlier releases.
     #[serde(default)]
     resources: Option<Resources>,
+    /// The transactions that were refused because of overload. Earlier releases ignore the field.
+    #[serde(default)]
+    refusals: f32,
 }
 
 /// The newest samples of one node, oldest first.

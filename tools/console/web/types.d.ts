@@ -130,6 +130,7 @@ export interface Point {
   reads: number;
   writes: number;
   rollbacks: number;
+  refusals: number;
   data_conflicts: number;
   schema_conflicts: number;
   early_conflicts: number;

@@ -91,7 +91,7 @@ mod tests {
 
     fn report(node: u32, newest: u64) -> (u32, Report) {
         let samples = (1..=newest)
-            .map(|slot| Sample { slot, counts: [0.0; COUNTERS], resources: None })
+            .map(|slot| Sample { slot, counts: [0.0; COUNTERS], resources: None, refusals: 0.0 })
             .collect();
         let status = serde_json::value::to_raw_value(&()).unwrap();
         (node, Report { status, topology: None, survives: Survives::default(), samples })

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use super::{COUNTERS, Counter, INTERVAL, LATENCY_BOUNDS, Resources, Ring, SLOTS, Sample, Usage};
 
+const REFUSALS: &str = r#"quorate_overload_refusals_total{request="transaction"} "#;
+
 /// Records the metrics samples of one node.
 pub struct Recorder {
     ring: Ring,
@@ -11,6 +13,7 @@ pub struct Recorder {
     previous: (u64, [f64; COUNTERS]),
     /// The total CPU time at the end of the last recorded sampling interval.
     previous_cpu: Option<Duration>,
+    previous_refusals: f64,
 }
 
 impl Recorder {
@@ -18,7 +21,12 @@ impl Recorder {
     /// includes everything since the process started.
     pub fn new(now: Duration) -> Recorder {
         let slot = now.div_duration_f64(INTERVAL) as u64;
-        Recorder { ring: Ring::default(), previous: (slot, [0.0; COUNTERS]), previous_cpu: None }
+        Recorder {
+            ring: Ring::default(),
+            previous: (slot, [0.0; COUNTERS]),
+            previous_cpu: None,
+            previous_refusals: 0.0,
+        }
     }
 
     /// The time from `now` until the next sampling interval ends. `now` is the time since the Unix
@@ -38,12 +46,15 @@ impl Recorder {
         let totals = parse(metrics);
         let (previous, before) = std::mem::replace(&mut self.previous, (slot, totals));
         let slots = slot - previous;
-        let counts =
-            std::array::from_fn(|at| ((totals[at] - before[at]).max(0.0) / slots as f64) as f32);
+        let per_slot = |total: f64, before: f64| ((total - before).max(0.0) / slots as f64) as f32;
+        let counts = std::array::from_fn(|at| per_slot(totals[at], before[at]));
+        let refused = metrics.lines().find_map(|line| line.strip_prefix(REFUSALS)?.parse().ok());
+        let refused = refused.unwrap_or(0.0);
+        let refusals = per_slot(refused, std::mem::replace(&mut self.previous_refusals, refused));
         let cpu_before = std::mem::replace(&mut self.previous_cpu, usage.map(|usage| usage.cpu));
         let resources = usage.zip(cpu_before).map(|(usage, cpu)| Resources::new(usage, cpu, slots));
         for slot in slot - slots.min(SLOTS as u64) + 1..=slot {
-            self.ring.push(Sample { slot, counts, resources });
+            self.ring.push(Sample { slot, counts, resources, refusals });
         }
     }
 
@@ -110,6 +121,19 @@ mod tests {
         }
         let expected = [(10, 5.0), (11, 4.0), (12, 3.0), (13, 3.0), (14, 3.0)];
         assert_eq!(recorded_writes(&recorder), expected);
+    }
+
+    #[test]
+    fn metrics_recorder_counts_refused_transactions_but_no_logins() {
+        let mut recorder = Recorder::new(Duration::ZERO);
+        for (slot, total) in [(1, 4), (3, 10)] {
+            let logins = r#"quorate_overload_refusals_total{request="login"} 99"#;
+            recorder.record(INTERVAL * slot, &format!("{logins}\n{REFUSALS}{total}\n"), None);
+        }
+        assert_eq!(
+            Vec::from_iter(recorder.after(0).iter().map(|one| one.refusals)),
+            [4.0, 3.0, 3.0]
+        );
     }
 
     #[test]

@@ -94,8 +94,9 @@ mod tests {
                 Resources::new(usage, Duration::ZERO, 1)
             });
             let mut ring = Ring::default();
-            (1..=last)
-                .for_each(|slot| ring.push(Sample { slot, counts: [0.0; COUNTERS], resources }));
+            (1..=last).for_each(|slot| {
+                ring.push(Sample { slot, counts: [0.0; COUNTERS], resources, refusals: 0.0 })
+            });
             ring
         };
         let rings = BTreeMap::from([

@@ -18,6 +18,7 @@ pub struct Point {
     reads: f32,
     writes: f32,
     rollbacks: f32,
+    refusals: f32,
     data_conflicts: f32,
     schema_conflicts: f32,
     early_conflicts: f32,
@@ -30,6 +31,7 @@ pub struct Point {
 #[derive(Clone, Default)]
 struct Period {
     sums: [f64; COUNTERS],
+    refusals: f64,
     /// The first and the last sampling interval of this period for which any node has a sample.
     slots: Option<(u64, u64)>,
 }
@@ -54,6 +56,7 @@ pub(super) fn points<'a>(
         for (sum, count) in period.sums.iter_mut().zip(&sample.counts) {
             *sum += f64::from(*count);
         }
+        period.refusals += f64::from(sample.refusals);
     }
     periods.iter().filter_map(Period::point).collect()
 }
@@ -71,6 +74,7 @@ impl Period {
             reads: rate(Counter::Reads),
             writes: rate(Counter::Writes),
             rollbacks: rate(Counter::Rollbacks),
+            refusals: (self.refusals / seconds) as f32,
             data_conflicts: rate(Counter::DataConflicts),
             schema_conflicts: rate(Counter::SchemaConflicts),
             early_conflicts: rate(Counter::EarlyConflicts),
@@ -104,7 +108,7 @@ mod tests {
     fn ring(slots: std::ops::RangeInclusive<u64>, writes: f32) -> Ring {
         let (mut ring, mut counts) = (Ring::default(), [0.0; COUNTERS]);
         counts[Counter::Writes as usize] = writes;
-        slots.for_each(|slot| ring.push(Sample { slot, counts, resources: None }));
+        slots.for_each(|slot| ring.push(Sample { slot, counts, resources: None, refusals: 0.0 }));
         ring
     }
 

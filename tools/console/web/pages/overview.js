@@ -16,7 +16,7 @@ import { table } from "../table.js";
 export function overviewPage(refresh) {
   const [verdict, tiles, nodes] = [h("div", { role: "status" }), h("dl", { class: "tiles" }), h("div")];
   const charts = [
-    chart("Throughput", "Transactions per second", [["Read-only", "reads"], ["Writing", "writes"], ["Rolled back", "rollbacks"]], format.number),
+    chart("Throughput", "Transactions per second", [["Read-only", "reads"], ["Writing", "writes"], ["Rolled back", "rollbacks"], ["Refused", "refusals"]], format.number),
     chart("Commit latency", "p99 is estimated from a histogram", [["Mean", "commit_mean_ms"], ["p99", "commit_p99_ms"]], format.milliseconds),
     conflictChart(),
   ];
