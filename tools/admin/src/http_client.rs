@@ -151,7 +151,8 @@ impl Client {
 
     async fn connect_and_send(&self, request: Request<String>) -> Result<Response<Incoming>, Exit> {
         let stream = TcpStream::connect(&self.address).await;
-        let stream = stream.map_err(|error| self.no_answer(&error))?;
+        let advice = "--data-dir or --server chooses the node";
+        let stream = stream.map_err(|error| self.no_answer(&format_args!("{error}; {advice}")))?;
         let has_password = matches!(self.credentials, Credentials::Role(_))
             && request.headers().contains_key(header::AUTHORIZATION);
         let is_loopback = stream.peer_addr().is_ok_and(|to| to.ip().to_canonical().is_loopback());

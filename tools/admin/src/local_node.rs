@@ -44,7 +44,11 @@ impl LocalNode {
     pub fn running(&self) -> Result<Running, Exit> {
         data_directory::running(self.path()).ok_or_else(|| {
             let path = self.path().display();
-            let message = format!("no node is running on {path}; start it with: quorate start");
+            let advice = match self.data_dir.is_some() || self.path().exists() {
+                true => "start it with: quorate start",
+                false => "give the --data-dir of a running node",
+            };
+            let message = format!("no node is running on {path}; {advice}");
             Exit::new(
                 Code::NotReady,
                 data_directory::describe_starting(self.path()).unwrap_or(message),
