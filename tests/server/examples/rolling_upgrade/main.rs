@@ -1,5 +1,5 @@
-//! Upgrades three nodes one by one under pgbench and bank transfers, rolls one back, finalizes the
-//! cluster version, and scales out to six nodes.
+//! Upgrades three nodes one by one under pgbench, bank transfers and [`locking`] sessions, rolls one back,
+//! finalizes the cluster version, and scales out to six nodes.
 //!
 //! `cargo xtask rolling-upgrade` runs it, with the old release's binary as the argument and the new
 //! one in `QUORATE_BIN`.
@@ -12,6 +12,7 @@
 #![expect(clippy::print_stdout, reason = "the figures are what it is for")]
 
 mod dependents;
+mod locking;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use tests::wait::{poll, poll_async};
 use tests::{Options, Server, command, forming};
 
 use self::dependents::Dependents;
+use self::locking::Locking;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before each transfer, which lets ten nodes share a small machine.
@@ -34,7 +36,7 @@ const BALLAST: &str = "create table ballast (id bigint primary key, n int, pad t
     insert into ballast select i * 4096, i, repeat(md5(i::text), 125) from generate_series(1, 3000) i";
 const INTACT_BALLAST: &str =
     "select count(*), sum(n) from ballast where pad = repeat(md5(n::text), 125)";
-/// The cluster version from which rows are stored in pages, and placement can be automatic.
+/// The cluster version from which rows are stored in pages, and tables can be published.
 const VERSION_WITH_PAGES: u64 = 3;
 const EXIT_DATA_DIRECTORY: i32 = 6;
 
@@ -47,6 +49,8 @@ struct Cluster {
     migrations: usize,
     /// `None` if the old release has no standbys.
     dependents: Option<Dependents>,
+    /// `None` if the old release has no publications.
+    locking: Option<Locking>,
 }
 
 #[tokio::main]
@@ -136,6 +140,10 @@ impl Cluster {
         execute(&servers[0], pgbench::ROWS).await;
         execute(&servers[0], "create table migrated (id serial primary key)").await;
         execute(&servers[0], BALLAST).await;
+        let subscriber = match version(&servers[0], "active") >= VERSION_WITH_PAGES {
+            true => Some(Locking::prepare(&servers[0]).await),
+            false => None,
+        };
         let dependents = match version(&servers[0], "active") {
             1 => None,
             _ => Some(Dependents::start(old, &servers[0]).await),
@@ -145,6 +153,10 @@ impl Cluster {
         for server in &servers {
             loads.push(Load::start_paced(&[server], &next_transfer, PACE).await);
         }
+        let locking = match subscriber {
+            Some(subscriber) => Some(Locking::start(&servers, subscriber).await),
+            None => None,
+        };
         let pgbenches = servers.iter().map(Pgbench::start).collect();
         let mut cluster = Cluster {
             servers,
@@ -154,6 +166,7 @@ impl Cluster {
             transfers: Vec::new(),
             migrations: 0,
             dependents,
+            locking,
         };
         cluster.exercise().await;
         cluster
@@ -165,12 +178,18 @@ impl Cluster {
         // connected, only other nodes have been restarted.
         let unharmed = self.replace_load(index).await;
         self.transfers.extend(unharmed.end_without_errors().await);
+        if let Some(locking) = &mut self.locking {
+            locking.close(index).await;
+        }
         let (server, begun) = (&mut self.servers[index], Instant::now());
         assert!(server.stop().success());
         server.options_mut().program = old.map(Path::to_owned);
         server.restart();
         let step = if old.is_some() { "rolled back" } else { "upgraded" };
         println!("node {} {step}: ready after {} ms", index + 1, begun.elapsed().as_millis());
+        if let Some(locking) = &mut self.locking {
+            locking.open(server, index).await;
+        }
         self.replace_load(index).await.end(&mut self.transfers).await;
         self.exercise().await;
     }
@@ -194,6 +213,9 @@ impl Cluster {
             self.loads[index].progress("during the upgrade", &[server]).await;
             if let Some(pgbench) = self.pgbenches.get(index) {
                 pgbench.progress();
+            }
+            if let Some(locking) = &self.locking {
+                locking.check(server).await;
             }
         }
     }
@@ -227,6 +249,9 @@ impl Cluster {
     async fn verify(mut self) -> Vec<Server> {
         for load in self.loads {
             self.transfers.extend(load.end_without_errors().await);
+        }
+        if let Some(locking) = self.locking {
+            locking.verify(&self.servers[0]).await;
         }
         let runs: Vec<_> = self.pgbenches.into_iter().flat_map(Pgbench::stop).collect();
         for server in &self.servers {
