@@ -112,6 +112,10 @@ impl SalvageOptions {
                 format!("{shown} is not a copy; copy it with cp -a, and salvage the copy");
             return Err(Exit::failure(message));
         }
+        if salvaged::is_marked(path) {
+            let message = format!("{shown} was salvaged before; to repeat that, make a new copy");
+            return Err(Exit::failure(message));
+        }
         let storage = open_all_rows(path).map_err(refused)?;
         let repair = Repair::of(&storage).expect("it was opened from files");
         survey(&storage, &repair).map_err(refused)?;
@@ -142,7 +146,7 @@ impl SalvageOptions {
         if !lost.incomplete.is_empty() {
             print_line(
                 "warning   the list of pages is lost, so the rows of the bad block are absent without \
-                 an error; run quorate check, and compare the row counts with what you expect",
+                 an error; compare the row counts with what you expect",
             );
         }
         print_line(&format!(

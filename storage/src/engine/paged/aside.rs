@@ -88,7 +88,7 @@ impl Holes {
 }
 
 impl NodeName {
-    fn place(&self) -> Place<'_> {
+    pub(super) fn place(&self) -> Place<'_> {
         Place { space: self.space, height: self.height, name: &self.name }
     }
 

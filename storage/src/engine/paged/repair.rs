@@ -72,14 +72,20 @@ impl Search<'_> {
         };
         if first_lost_name(height).is_some() {
             let first_leaf = first_lost_name(0);
-            let Some(incomplete) = &mut self.incomplete else { return Ok(false) };
+            let incomplete = self.incomplete.as_mut().filter(|_| place.space == Space::Latest);
+            let Some(incomplete) = incomplete else { return Ok(false) };
             incomplete.extend(first_leaf.map(|name| range.clone().within(&name, None)));
             height = 0;
         }
         self.engine.checkpoint(&self.engine.checkpointing.lock())?;
+        let holes = self.engine.holes().unwrap_or_default();
+        let key_of = |place| page_key(self.loader.areas.of(place), place);
         let mut names = Vec::new();
         for keys in page_ranges(range, height, &self.loader.areas) {
-            for key in self.damage.stored_keys(Space::Pages, &keys)? {
+            let under_holes = holes.nodes.iter().map(|node| key_of(node.place()));
+            let under_holes = under_holes.filter(|key| keys.contains(key));
+            for key in self.damage.stored_keys(Space::Pages, &keys)?.into_iter().chain(under_holes)
+            {
                 let child = Place { height, name: &key[2..], ..place };
                 // A child that is known to be lost stays in the tree, so that its reads fail.
                 if key == page_key(self.loader.areas.of(child), child)
@@ -91,6 +97,7 @@ impl Search<'_> {
             }
         }
         names.sort();
+        names.dedup();
         let renewal = Renewal::Relink { range, height, names: &names };
         Ok(!names.is_empty() && self.engine.renew(place, renewal, Vec::new())?)
     }
@@ -167,12 +174,12 @@ impl PagedEngine {
         }
     }
 
-    /// Whether the last [`PagedEngine::repair`] has found an inner node to be lost.
+    /// Whether the last [`PagedEngine::repair`] has found an inner node of the rows to be lost.
     pub(crate) fn has_lost_inner_nodes(&self) -> bool {
-        self.roots().lost.iter().any(|node| node.height > 0)
+        self.roots().lost.iter().any(|node| node.height > 0 && node.range.space == Space::Latest)
     }
 
-    /// Makes each lost inner node again from the intact leaves. A leaf that only a bad block has is then
+    /// Makes each lost inner node of the rows again from the intact leaves. A leaf that only a bad block has is then
     /// absent **without an error**, and `incomplete` gets the ranges in which that can happen.
     pub(crate) fn rebuild_inner_nodes(
         &self,

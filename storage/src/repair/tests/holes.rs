@@ -359,26 +359,35 @@ fn lost_inner_nodes_are_made_again_from_their_children() {
     assert_eq!(pages.verify(&mut |_| true), Ok(()));
 }
 
+fn open_pages(folder: &TempDir, fanout: usize) -> PagedEngine {
+    let disk = DiskEngine::open(folder.path(), &DiskOptions::default()).expect("opens");
+    let options = PageOptions { page_bytes: 5 << 10, fanout, ..PageOptions::default() };
+    PagedEngine::open(Arc::new(disk), &options).expect("opens")
+}
+
+/// Stores this many rows, and returns their values.
+fn fill_pages(pages: &PagedEngine, rows: usize, random: &mut StdRng) -> Vec<[u8; 900]> {
+    let (values, mut batch) =
+        (Vec::from_iter((0..rows).map(|_| random.random::<[u8; 900]>())), WriteBatch::new());
+    pages.enable_pages().expect("enabled");
+    (0..).zip(&values).for_each(|(key, value)| batch.put(Space::Latest, &row_key(key), &[value]));
+    pages.write(&batch).and_then(|()| pages.persist()).expect("stored");
+    values
+}
+
+fn flip_last_block(path: &std::path::Path) -> Flip {
+    let sections = sfa::Reader::new(path).expect("read");
+    flip_at(path, sections.toc().section(b"data").expect("data").len() - 20)
+}
+
 #[test]
 fn salvage_finds_the_intact_leaves_below_a_root_that_is_lost_with_its_last_leaf() {
     // The trees have one, two and three levels of inner nodes.
     for (fanout, rows) in [(64, 205), (8, 205), (4, 305)] {
-        let (folder, mut random) =
-            (tempfile::tempdir().expect("a folder"), StdRng::seed_from_u64(0));
-        let open = || {
-            let disk = DiskEngine::open(folder.path(), &DiskOptions::default()).expect("opens");
-            let options = PageOptions { page_bytes: 5 << 10, fanout, ..PageOptions::default() };
-            PagedEngine::open(Arc::new(disk), &options).expect("opens")
-        };
-        let (pages, mut batch) = (open(), WriteBatch::new());
-        pages.enable_pages().expect("enabled");
-        let values: Vec<[u8; 900]> = (0..rows).map(|_| random.random()).collect();
-        (0..).zip(&values).for_each(|(key, it)| batch.put(Space::Latest, &row_key(key), &[it]));
-        pages.write(&batch).and_then(|()| pages.persist()).expect("stored");
-        drop(pages);
-        let path = files(&folder).pop().expect("a file");
-        let sections = sfa::Reader::new(&path).expect("read");
-        let _flip = flip_at(&path, sections.toc().section(b"data").expect("data").len() - 20);
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || open_pages(&folder, fanout);
+        let values = fill_pages(&open(), rows, &mut StdRng::seed_from_u64(0));
+        let _flip = flip_last_block(&files(&folder).pop().expect("a file"));
         let pages = open();
         assert!(pages.get(Space::Latest, &row_key(0)).is_err());
         assert_eq!(pages.repair(), Ok(vec![KeyRange::all(Space::Latest)]));
@@ -400,6 +409,33 @@ fn salvage_finds_the_intact_leaves_below_a_root_that_is_lost_with_its_last_leaf(
         }
         assert!(absent <= 10, "{absent} rows are absent with a fanout of {fanout}");
     }
+}
+
+#[test]
+fn salvage_keeps_a_lost_leaf_unreadable_if_it_has_a_hole() {
+    let (folder, mut random) = (tempfile::tempdir().expect("a folder"), StdRng::seed_from_u64(0));
+    let pages = open_pages(&folder, 64);
+    let values = fill_pages(&pages, 205, &mut random);
+    drop(pages);
+    let path = files(&folder).pop().expect("a file");
+    let _leaf = flip_at(&path, 90 << 10);
+    let pages = open_pages(&folder, 64);
+    let is_unreadable = |pages: &PagedEngine| {
+        Vec::from_iter(
+            (0..).zip(&values).map(|(key, _)| pages.get(Space::Latest, &row_key(key)).is_err()),
+        )
+    };
+    let unreadable = is_unreadable(&pages);
+    assert!(unreadable.contains(&true) && !pages.repair().expect("searched").is_empty());
+    let lost = Contents::Lost { at: Timestamp(1) };
+    pages.set_aside(&[Space::Latest], lost).and_then(|()| pages.persist()).expect("stored");
+    drop(pages);
+    let _root = flip_last_block(&path);
+    let pages = open_pages(&folder, 64);
+    assert!(pages.verify(&mut |_| true).is_err());
+    pages.rebuild_inner_nodes(&mut Vec::new()).expect("rebuilt");
+    assert!(!pages.repair().expect("searched").is_empty());
+    assert_eq!(is_unreadable(&pages), unreadable);
 }
 
 #[test]

@@ -93,6 +93,7 @@ async fn salvaged_copy_returns_the_intact_rows_below_a_lost_root_page() {
     assert!(copy.log().contains("quorate node salvage"), "{}", copy.log());
     let salvaged = run(&directory, &["node", "salvage"]);
     assert!(salvaged.stdout.contains("absent without an error"), "{salvaged:?}");
+    assert!(run(&directory, &["node", "salvage"]).stderr.contains("was salvaged before"));
     let client = restart(&mut copy).await;
     let intact = "select count(*) > 2500, bool_and(hash = sha256(int4send(n))) from t";
     assert_eq!(rows(&client, intact).await, ["t|t"]);
