@@ -13,7 +13,7 @@ mod pattern;
 mod state;
 pub mod steps;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 use std::{fs, thread};
@@ -82,6 +82,15 @@ fn checkout() -> Result<String, String> {
     Ok(if is_clean { commit } else { format!("{commit} with changes") })
 }
 
+/// A binary's folder tells its profile. Without a binary, the check builds one.
+fn kind_of_build(program: Option<&Path>) -> &'static str {
+    match program {
+        Some(path) if path.ends_with("dist/quorate") => "`dist` build",
+        Some(path) if !path.ends_with("release/quorate") => "build",
+        Some(_) | None => "`release` build",
+    }
+}
+
 fn machine() -> String {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let processors = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -117,10 +126,10 @@ impl Check {
         let version = output(Command::new(runner.program()).arg("--version"), "quorate --version")?;
         let hash = runner.folder.file_name().unwrap_or_default().display();
         let origin = match (&options.commit, state.origin(), program) {
-            (Some(commit), ..) => commit.clone(),
+            (Some(commit), ..) => format!("{} of {commit}", kind_of_build(program)),
             (None, Some(known), _) => known,
-            (None, None, None) => checkout,
-            (None, None, Some(_)) => format!("binary with SHA-256 {hash}"),
+            (None, None, None) => format!("{} of {checkout}", kind_of_build(None)),
+            (None, None, Some(_)) => format!("{} with SHA-256 {hash}", kind_of_build(program)),
         };
         state.set_origin(&origin)?;
         let build =

@@ -1,4 +1,4 @@
-"""The two servers that `cargo xtask bench` has started, and their CPU time."""
+"""The servers that `cargo xtask bench` has started, and their CPU time."""
 
 import argparse
 import os
@@ -34,9 +34,17 @@ class Server(NamedTuple):
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     for name in "--quorate", "--postgres":
-        parser.add_argument(name, nargs=2, required=True, metavar=("URL", "PID"))
+        parser.add_argument(name, nargs=2, action="append", required=True, metavar=("URL", "PID"))
+
+
+def systems_from_arguments(arguments: argparse.Namespace) -> list[list[Server]]:
+    """The nodes of Quorate, and PostgreSQL's primary followed by its standbys."""
+    return [
+        [Server(url, int(process)) for url, process in servers]
+        for servers in (arguments.quorate, arguments.postgres)
+    ]
 
 
 def from_arguments(arguments: argparse.Namespace) -> list[Server]:
-    """Quorate and PostgreSQL, in that order."""
-    return [Server(url, int(process)) for url, process in (arguments.quorate, arguments.postgres)]
+    """The only server of Quorate and that of PostgreSQL, in that order."""
+    return [server for (server,) in systems_from_arguments(arguments)]

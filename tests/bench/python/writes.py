@@ -16,7 +16,7 @@ from statistics import geometric_mean
 from typing import NamedTuple
 
 from app import Client, Encoded, answer, encode
-from servers import Server
+from servers import Server, add_arguments, systems_from_arguments
 from write_workloads import COMPARED_COLUMNS, FIRST_ROWS, TABLES, WORKLOADS, Turn, Workload
 
 # A little more than Quorate's version retention, and than the interval of its garbage collection.
@@ -138,17 +138,14 @@ def compare(systems: list[System], name: str, scale: float) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for option in "--quorate", "--postgres":
-        parser.add_argument(option, nargs=2, action="append", required=True, metavar=("URL", "PID"))
+    add_arguments(parser)
     parser.add_argument("--scale", type=float, required=True)
     parser.add_argument("names", nargs="*")
     arguments = parser.parse_args()
     if not set(arguments.names) <= set(WORKLOADS):
         sys.exit(f"the workloads are {', '.join(WORKLOADS)}")
-    systems = [
-        System([Server(url, int(process)) for url, process in servers], is_quorate)
-        for servers, is_quorate in ((arguments.quorate, True), (arguments.postgres, False))
-    ]
+    nodes, postgres = systems_from_arguments(arguments)
+    systems = [System(nodes, is_quorate=True), System(postgres, is_quorate=False)]
     for system in systems:
         system.set_up()
     print(

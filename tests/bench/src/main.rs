@@ -16,6 +16,7 @@ mod replicas;
 mod scripts;
 mod servers;
 mod soak;
+mod systems;
 mod tpcc;
 mod versus_postgres;
 mod writes;

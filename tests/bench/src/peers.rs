@@ -12,29 +12,23 @@
 
 mod galera;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 use launch::process::output;
-use launch::workspace;
 
 use crate::cluster::report::median;
-use crate::disk::temporary_folder;
-use crate::replicas;
-use crate::servers::{Binaries, PostgresServer, QuorateServer, postgres_16, processor_time};
+use crate::servers::{QuorateServer, processor_time};
+use crate::systems::{Paths, SMALL, SMALL_CACHE_MIB, Systems};
 
 const WORKLOADS: [&str; 6] =
     ["point_select", "read_only", "update_non_index", "update_index", "write_only", "read_write"];
 const DATA: [&str; 4] =
     ["--tables=2", "--table-size=50000", "--auto-inc=off", "--rand-type=uniform"];
 const CLIENTS: usize = 12;
-const CACHE_MIB: u32 = 128;
-/// Old versions expire at once, so that their removal is counted. The election timeout suits a busy machine.
-const QUORATE_OPTIONS: [&str; 4] =
-    ["--cache=64MiB", "--row-cache=64MiB", "--version-retention=1s", "--min-election-timeout=5s"];
 const DEFERRED_WORK: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
@@ -48,18 +42,11 @@ pub struct Options {
     #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..=3_600))]
     seconds: u32,
     /// Where Debian's mariadb-server, mariadb-server-core, mariadb-client, mariadb-client-core, galera-4
-    /// and rsync are installed, or unpacked with dpkg -x. Without them, Galera is skipped.
+    /// and rsync are installed or unpacked, as by `tests/setup --path galera`. Without them, Galera is skipped.
     #[arg(long, env = "GALERA_ROOT", default_value = "/")]
     galera_root: PathBuf,
-    /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
-    #[arg(long, env = "PG16_BIN")]
-    pg_bin: Option<PathBuf>,
-    /// The quorate binary [default: a new release build].
-    #[arg(long, env = "QUORATE_BIN")]
-    quorate: Option<PathBuf>,
-    /// Directory for all data; must be on a real disk.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[command(flatten)]
+    paths: Paths,
 }
 
 struct System {
@@ -81,21 +68,11 @@ pub fn run(options: &Options) -> Result<(), String> {
     if let Err(missing) = &galera {
         println!("Galera is skipped: {} does not exist. See --galera-root.\n", missing.display());
     }
-    let binaries = Binaries::find(Some(&options.pg_bin.clone().map_or_else(postgres_16, Ok)?))?;
-    let program = options.quorate.clone().map_or_else(workspace::release_program, Ok)?;
-    let parent = options.folder.as_deref().map(std::path::absolute).transpose();
-    let temporary = temporary_folder(parent.map_err(|error| error.to_string())?.as_deref())?;
-    let folder: &Path = temporary.path();
-
-    let first =
-        QuorateServer::start(&program, &binaries, &folder.join("quorate"), &QUORATE_OPTIONS)?;
-    let others = replicas::of_quorate(&first, &program, &binaries, folder, &QUORATE_OPTIONS)?;
-    let nodes = Vec::from_iter(std::iter::once(&first).chain(&others).map(QuorateServer::target));
-    let cache = format!("shared_buffers={CACHE_MIB}MB");
-    let postgres = PostgresServer::start_with(&binaries, folder, &[&cache])?;
-    let standbys = replicas::of_postgres(&postgres, &binaries, folder)?;
-    let primary = postgres.target();
-    let galera = galera.ok().map(|galera| galera.start(folder, CACHE_MIB)).transpose()?;
+    let servers = Systems::start(&options.paths, &SMALL, true)?;
+    let nodes = Vec::from_iter(servers.nodes.iter().map(QuorateServer::target));
+    let (primary, standbys) = (servers.primary.target(), &servers.standbys);
+    let galera = galera.ok().map(|galera| galera.start(servers.folder.path(), SMALL_CACHE_MIB));
+    let galera = galera.transpose()?;
 
     let mut systems = vec![
         System {
@@ -117,8 +94,8 @@ pub fn run(options: &Options) -> Result<(), String> {
     for system in &systems {
         sysbench(&system.writers[0], "read_write", &["prepare".to_owned()])?;
     }
-    for target in [first.target(), primary] {
-        target.query(&binaries, "vacuum analyze")?;
+    for target in [nodes[0], primary] {
+        target.query(&servers.binaries, "vacuum analyze")?;
     }
     compare(&systems, options)
 }
@@ -161,7 +138,7 @@ fn compare(systems: &[System], options: &Options) -> Result<(), String> {
         let mean = (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp();
         let lowest = ratios.into_iter().fold(f64::INFINITY, f64::min);
         println!(
-            "Work per CPU-second against {}: geometric mean **{mean:.2}**, lowest {lowest:.2}.",
+            "- Work per CPU-second against {}: geometric mean **{mean:.2}**, lowest {lowest:.2}.",
             peer.name
         );
     }
@@ -235,7 +212,7 @@ mod tests {
 
     #[test]
     fn missing_galera_is_named() {
-        let missing = galera::Installation::find(Path::new("/nowhere")).err();
+        let missing = galera::Installation::find("/nowhere".as_ref()).err();
         assert_eq!(missing, Some("/nowhere/usr/sbin/mariadbd".into()));
     }
 }

@@ -17,8 +17,8 @@ use launch::process::{Server, instead_of_root, output};
 use launch::workspace::{self, root, step};
 use tempfile::TempDir;
 
-use crate::disk::temporary_folder;
-use crate::servers::{Binaries, PostgresServer, postgres_16};
+use crate::servers::{Binaries, PostgresServer};
+use crate::systems::{Paths, Settings, Systems};
 
 const POSTGRES_SETTINGS: [&str; 3] = ["ssl=on", "work_mem=64MB", "random_page_cost=1.1"];
 /// The role `postgres` sets the server up, and the benchmarks connect as `admin`.
@@ -30,15 +30,8 @@ struct Setup {
     /// The cache of each server, in MiB.
     #[arg(long, default_value_t = 512, value_parser = value_parser!(u32).range(32..=65_536))]
     cache_mib: u32,
-    /// Folder with PostgreSQL 16's programs [default: installed by tests/setup].
-    #[arg(long, env = "PG16_BIN")]
-    pg_bin: Option<PathBuf>,
-    /// The quorate binary [default: a new release build].
-    #[arg(long, env = "QUORATE_BIN")]
-    quorate: Option<PathBuf>,
-    /// Directory for all data; must be on a real disk.
-    #[arg(long)]
-    folder: Option<PathBuf>,
+    #[command(flatten)]
+    paths: Paths,
     /// Run Quorate's query processors in child processes.
     #[arg(long)]
     process_isolation: bool,
@@ -61,6 +54,10 @@ pub struct UntunedOptions {
     /// How often the application runs on each system. The median counts.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     rounds: u32,
+    /// Three nodes, against PostgreSQL with two standbys of which one confirms each commit. All have
+    /// their default settings, and no TLS.
+    #[arg(long, conflicts_with_all = ["cache_mib", "process_isolation"])]
+    replicated: bool,
     #[command(flatten)]
     setup: Setup,
 }
@@ -115,9 +112,18 @@ pub fn app(options: &AppOptions) -> Result<(), String> {
 
 pub fn untuned(options: &UntunedOptions) -> Result<(), String> {
     let interpreter = workspace::installed("applications-wagtail")?.join("bin/python");
-    let servers = Servers::start(&options.setup)?;
-    let mut script = servers.comparison("python/untuned.py")?;
-    step(script.arg("--python").arg(interpreter).arg(format!("--rounds={}", options.rounds)))
+    let run = |mut script: Command| {
+        step(script.arg("--python").arg(interpreter).arg(format!("--rounds={}", options.rounds)))
+    };
+    if !options.replicated {
+        let servers = Servers::start(&options.setup)?;
+        return run(servers.comparison("python/untuned.py")?);
+    }
+    let systems = Systems::start(&options.setup.paths, &Settings::default(), true)?;
+    systems.primary.target().query(&systems.binaries, "create role admin superuser login")?;
+    let mut script = python("python/untuned.py")?;
+    systems.pass_to(&mut script);
+    run(script)
 }
 
 pub fn uuid_load(options: &UuidOptions) -> Result<(), String> {
@@ -162,11 +168,7 @@ struct Servers {
 
 impl Servers {
     fn start(setup: &Setup) -> Result<Servers, String> {
-        let pg_bin = setup.pg_bin.clone().map_or_else(postgres_16, Ok)?;
-        let binaries = Binaries::find(Some(&pg_bin))?;
-        let program = setup.quorate.clone().map_or_else(workspace::release_program, Ok)?;
-        let parent = setup.folder.as_deref().map(std::path::absolute).transpose();
-        let folder = temporary_folder(parent.map_err(|error| error.to_string())?.as_deref())?;
+        let (binaries, program, folder) = setup.paths.prepare()?;
         let password = format!("{:032x}", rand::random::<u128>());
         let postgres = start_postgres(&binaries, folder.path(), &password, setup.cache_mib)?;
 

@@ -18,9 +18,27 @@ const APP_LOCKING: Parts = &[
     ("CPU in locking mode: geometric mean **{}**, median {}, lowest {}", CPU),
 ];
 const PGBENCH: Parts = &[("workloads: geometric mean **{}**, median {}, lowest {}", SPEED)];
-const WRITES: Parts = &[
-    ("| simple update (-N) | 32 | {} | {} | {} |", "**{2}** with 32 clients"),
-    ("| simple update (-N), one client | 1 | {} | {} | {} |", "{2} with one"),
+const PEERS: Parts = &[
+    ("against Galera: geometric mean **{}**, lowest {}", "**{0}** against Galera (lowest {1})"),
+    (
+        "against PostgreSQL: geometric mean **{}**, lowest {}",
+        "**{0}** against PostgreSQL (lowest {1})",
+    ),
+];
+const WAGTAIL: Parts = &[("| Wagtail | {} |", "**{0}** per CPU-second")];
+const THREE_REGIONS: Parts = &[
+    (
+        "three regions, leading region: COMMIT | {} ms",
+        "a commit takes {0} ms in the leading region",
+    ),
+    ("three regions, far region: COMMIT | {} ms", "**{0} ms** in another"),
+    ("the rows that these commits write | {} ms", "a read there takes **{0} ms**"),
+];
+const OVERLOAD: Parts = &[
+    ("nodes 3, optimistic: capacity | {} commits/s", "capacity {0} commits/s"),
+    ("nodes 3, optimistic: goodput under overload | {} commits/s", "**{0}** under overload"),
+    ("nodes 3, locking: capacity | {} commits/s", "in locking mode {0}"),
+    ("nodes 3, locking: goodput under overload | {} commits/s", "**{0}** under overload"),
 ];
 const TPCH: Parts = &[("22 queries: geometric mean {}, median {}, lowest {}", SPEED)];
 const UUID_LOAD: Parts = &[
@@ -34,13 +52,9 @@ pub const BENCHMARKS: &[Step] = &[
         Row("app", APP),
         Row("app-locking", APP_LOCKING),
     ]),
-    step("untuned", 180, "cargo xtask bench untuned --rounds 3")
-        .gives(&[Row("untuned", &[("| Wagtail | {} |", "**{0}** per CPU-second")])]),
-    step("everyday", 380, "cargo xtask bench vs-postgres --rounds 3 --seconds 2").gives(&[
-        Report("everyday"),
-        Row("everyday", PGBENCH),
-        Row("writes", WRITES),
-    ]),
+    step("untuned", 180, "cargo xtask bench untuned --rounds 3").gives(&[Row("untuned", WAGTAIL)]),
+    step("everyday", 380, "cargo xtask bench vs-postgres --rounds 3 --seconds 2")
+        .gives(&[Report("everyday"), Row("everyday", PGBENCH)]),
     step("tpcc", 85, "cargo xtask bench tpcc --rounds 3 --seconds 5")
         .gives(&[Row("tpcc", &[("| tpmC | {} | {} | {} |", "**{2}**; {1} tpmC")])]),
     step("tpch", 55, "cargo xtask bench tpch --scale 0.1 --runs 3").gives(&[Row("tpch", TPCH)]),
@@ -48,6 +62,17 @@ pub const BENCHMARKS: &[Step] = &[
         .gives(&[Row("tpch-uncached", TPCH)]),
     step("uuid-load", 190, "cargo xtask bench uuid-load --rows 150000 --cache-mib 64 --rounds 3")
         .gives(&[Report("uuid-load"), Row("uuid-load", UUID_LOAD)]),
+    step("peers", 370, "GALERA_ROOT=$(tests/setup --path galera) cargo xtask bench peers")
+        .gives(&[Report("peers"), Row("peers", PEERS)]),
+    step("cluster-untuned", 220, "cargo xtask bench untuned --replicated --rounds 3")
+        .gives(&[Row("cluster-untuned", WAGTAIL)]),
+    step(
+        "three-regions",
+        45,
+        "cargo xtask bench cluster latency --only three-regions --rounds 3 --seconds 2",
+    )
+    .gives(&[Row("three-regions", THREE_REGIONS)]),
+    step("overload", 170, "cargo xtask bench cluster overload").gives(&[Row("overload", OVERLOAD)]),
     step(
         "cluster-load",
         115,

@@ -26,10 +26,14 @@ pub const CHECKS: &[Step] = &[
     step("tests", 240, "cargo xtask test").gives(&[Row("tests", &[])]),
     step("upgrade", 180, "cargo xtask rolling-upgrade").gives(&[Row(
         "upgrade",
-        &[(
-            "{} pgbench transactions, {} transfers and {} migrations",
-            "none of {0} pgbench transactions, {1} transfers and {2} migrations lost",
-        )],
+        &[
+            (
+                "{} pgbench transactions, {} transfers and {} migrations",
+                "none of {0} pgbench transactions, {1} transfers and {2} migrations lost",
+            ),
+            ("{} locking transactions", "all {0} locking transactions reach the feed"),
+            ("{} notifications, none missing", "{0} notifications, none missing"),
+        ],
     )]),
     step(
         "applications",
@@ -137,7 +141,6 @@ pub const TIMED_CHECKS: &[Step] = &[
             &[("{} targets, {} statements", "no finding in {0} targets and {1} statements")],
         )],
     ),
-    step("overload", 170, "cargo xtask bench cluster overload"),
     step("soak", 420, "cargo xtask soak --minutes 6").gives(&[Row(
         "soak",
         &[("{} transactions; the largest growth is {}%", "{0} transactions; at most {1}% growth")],

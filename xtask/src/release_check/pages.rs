@@ -127,11 +127,15 @@ fn replace_rows(page: &str, name: &str, cells: [&str; 2]) -> Option<String> {
     page.contains(&marker).then(|| page.split_inclusive('\n').map(replace).collect())
 }
 
-/// Replaces the text between the markers of a section. Returns `None` if one is missing.
+/// Replaces the text of every section with this name. Returns `None` if there is none, or it does not end.
 fn replace_section(page: &str, name: &str, body: &str) -> Option<String> {
     let (begin, end) = (format!("<!-- begin {name} -->\n"), format!("<!-- end {name} -->"));
     let (before, rest) = page.split_once(&begin)?;
     let (old, after) = rest.split_once(&end)?;
+    let after = match after.contains(&begin) {
+        true => replace_section(after, name, body)?,
+        false => after.to_owned(),
+    };
     // The blank lines keep a marker from becoming part of a table or paragraph.
     (!old.contains("<!-- ")).then(|| format!("{before}{begin}\n{body}\n\n{end}{after}"))
 }

@@ -5,8 +5,8 @@
 //! with a pause between reads. Without the pause, thousands of fast reads would fit between two
 //! slow ones, and the median would not reflect the slow reads.
 //!
-//! The regions have no time daemon, and the clock of the first is the reference. Reads are then local
-//! everywhere. A commit takes one round trip if the first region both runs and decides it, and otherwise two.
+//! The regions have no time daemon, and the clock of the leading one is the reference. Reads are then local
+//! everywhere. A commit takes one round trip if that region both runs and decides it, and otherwise two.
 
 use std::ops::Range;
 use std::path::Path;
@@ -18,8 +18,8 @@ use tests::wait::poll;
 
 use super::Result;
 use super::nodes::{
-    Cluster, Connectivity, REGION_ROUND_TRIP, REGIONS, WITNESS_ROUND_TRIP, ZONE_ROUND_TRIP, ZONES,
-    set_option,
+    Cluster, Connectivity, REGION_ROUND_TRIP, REGIONS, THREE_REGIONS, WITNESS_ROUND_TRIP,
+    ZONE_ROUND_TRIP, ZONES, set_option,
 };
 use super::report::{Goal, Report, median};
 use super::round_trip::round_trip_millis;
@@ -57,7 +57,11 @@ pub struct Options {
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Part {
+    /// Three zones of one region.
     Zones,
+    /// Three equidistant regions with default options.
+    ThreeRegions,
+    /// Two home regions and a witness.
     Regions,
 }
 
@@ -73,6 +77,7 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
         for part in &options.only {
             match part {
                 Part::Zones => zones(&mut report, median(&fsyncs), length, folder).await?,
+                Part::ThreeRegions => three_regions(&mut report, length, folder).await?,
                 Part::Regions => regions(&mut report, length, folder).await?,
             }
         }
@@ -113,6 +118,28 @@ async fn zones(report: &mut Report, fsync: f64, length: Duration, folder: &Path)
         report.add_median(&format!("zones, {place}: COMMIT"), &millis, "ms", goal);
         let millis = sample(node, "t", Operation::Update, keys.clone(), length).await?;
         report.add_median(&format!("zones, {place}: autocommit UPDATE"), &millis, "ms", Goal::None);
+    }
+    Ok(())
+}
+
+async fn three_regions(report: &mut Report, length: Duration, folder: &Path) -> Result<()> {
+    let cluster = Cluster::start(&THREE_REGIONS, Connectivity::Delayed, &[], folder)?;
+    Table::create(&cluster.nodes[0], "t", None).await?.fill(KEYS).await?;
+    let leaders = cluster.stable_leaders().await?;
+    let far = (0..THREE_REGIONS.len()).find(|node| !leaders.contains(node));
+    let far = far.ok_or("every region leads a shard")?;
+    await_reference(&cluster, leaders[0])?;
+    let sample =
+        |node: usize, operation| sample(&cluster.nodes[node], "t", operation, KEYS, length);
+    let (commits, reads) =
+        tokio::try_join!(sample(leaders[0], Operation::Commit), sample(far, Operation::Read))?;
+    let far_commits = sample(far, Operation::Commit).await?;
+    for (what, millis) in [
+        ("leading region: COMMIT", commits),
+        ("far region: read of the rows that these commits write", reads),
+        ("far region: COMMIT", far_commits),
+    ] {
+        report.add_median(&format!("three regions, {what}"), &millis, "ms", Goal::None);
     }
     Ok(())
 }
@@ -178,11 +205,16 @@ async fn with_homes(folder: &Path) -> Result<Cluster> {
     for home in HOMES {
         Table::create(&cluster.nodes[0], home, Some(home)).await?.fill(KEYS).await?;
     }
-    let is_reference = || {
-        let bound =
-            tests::forming::status(&cluster.nodes[0])["nodes"][0]["clock_bound_ms"].as_f64();
-        bound.filter(|millis| *millis < REFERENCE_BOUND_MILLIS)
-    };
-    poll(ANSWER_LIMIT, is_reference).ok_or("the first region's clock is not the reference")?;
+    await_reference(&cluster, 0)?;
     Ok(cluster)
+}
+
+/// Waits until the clock of the node with this index is the reference.
+fn await_reference(cluster: &Cluster, node: usize) -> Result<()> {
+    let is_reference = || {
+        let status = tests::forming::status(&cluster.nodes[node]);
+        let bound = status["nodes"][node]["clock_bound_ms"].as_f64();
+        bound.filter(|millis| *millis < REFERENCE_BOUND_MILLIS).map(drop)
+    };
+    Ok(poll(ANSWER_LIMIT, is_reference).ok_or("the leading region's clock is not the reference")?)
 }

@@ -29,6 +29,7 @@ const fn spec(region: &'static str, zone: &'static str) -> NodeSpec {
 pub const ZONES: [NodeSpec; 3] = [spec("here", "a"), spec("here", "b"), spec("here", "c")];
 pub const REGIONS: [NodeSpec; 3] =
     [spec("east", "a"), spec("west", "a"), NodeSpec { role: "witness", ..spec("north", "a") }];
+pub const THREE_REGIONS: [NodeSpec; 3] = [spec("east", "a"), spec("west", "a"), spec("north", "a")];
 
 /// The network between the nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
