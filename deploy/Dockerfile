@@ -1,5 +1,5 @@
 # From the root of the repository: docker build -f deploy/Dockerfile -t quorate:0.6.0 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN rustup component add llvm-tools && cargo fetch --locked && cargo xtask dist --pgo --format tar

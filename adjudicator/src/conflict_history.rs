@@ -469,13 +469,12 @@ impl ConflictHistory {
             (product as u64) ^ ((product >> 64) as u64)
         }
         let mut state = self.seed ^ (key.len() as u64).wrapping_mul(MULTIPLIER);
-        let mut chunks = key.chunks_exact(8);
-        for chunk in &mut chunks {
-            let word = u64::from_le_bytes(chunk.try_into().expect("eight bytes"));
+        let (chunks, rest) = key.as_chunks();
+        for chunk in chunks {
+            let word = u64::from_le_bytes(*chunk);
             state = fold(state ^ word, MULTIPLIER | 1);
         }
         let mut last = [0u8; 8];
-        let rest = chunks.remainder();
         last[..rest.len()].copy_from_slice(rest);
         state = fold(state ^ u64::from_le_bytes(last), 0xD6E8_FEB8_6659_FD93);
         fold(state ^ self.seed.rotate_left(32), MULTIPLIER)
@@ -613,7 +612,7 @@ fn conflict(
 mod tests {
     use super::*;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     const CLASSES: [ConflictClass; 5] = [
         ConflictClass::Exclusive,

@@ -62,7 +62,7 @@ pub struct Blocker {
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Fences {
     prepared: BTreeMap<TransactionId, Prepared>,
-    keys: BTreeMap<Bytes, SmallVec<[(TransactionId, ConflictClass); 2]>>,
+    keys: BTreeMap<Bytes, SmallVec<(TransactionId, ConflictClass), 2>>,
     /// The keys of large transactions, which are not in `keys`.
     runs: BTreeMap<TransactionId, SortedKeys>,
     ranges: Vec<(TransactionId, RangeCheck)>,

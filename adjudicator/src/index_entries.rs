@@ -57,7 +57,7 @@ pub(crate) fn is_entry(&(key, class): &(&[u8], ConflictClass)) -> bool {
 
 /// The entries that `request` writes, each with the row whose shard gets it.
 pub(crate) fn of_request(request: &CommitRequest) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
-    let (mut rows, mut has_entries) = (SmallVec::<[(TableId, &[u8]); 8]>::new(), false);
+    let (mut rows, mut has_entries) = (SmallVec::<(TableId, &[u8]), 8>::new(), false);
     for write in request.writes.iter() {
         match (index_of(write.key), write.class) {
             (Some((table, PRIMARY_INDEX)), Some(_)) => {
@@ -168,7 +168,7 @@ impl EntryLog {
         ranges: &[RangeCheck],
         tau_start: Timestamp,
     ) -> Option<(&[u8], TransactionId)> {
-        let mut bounds: SmallVec<[(&[u8], &[u8]); 4]> =
+        let mut bounds: SmallVec<(&[u8], &[u8]), 4> =
             in_indexes(ranges).map(|range| (&range.start[..], &range.end[..])).collect();
         if bounds.is_empty() {
             return None;
@@ -196,7 +196,7 @@ mod tests {
     use bytes::Bytes;
     use protocol::key::prefix;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

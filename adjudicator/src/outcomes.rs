@@ -129,7 +129,7 @@ impl Outcomes {
             let record = if used <= bytes { self.records.get(&id) } else { None };
             used += FINISHED_BYTES;
             if let Some(Record::Refused(refusal)) = record {
-                used += postcard::to_stdvec(refusal).map_or(0, |encoded| encoded.len());
+                used += postcard::to_vec(refusal).map_or(0, |encoded| encoded.len());
             }
             match record.filter(|_| used <= bytes) {
                 Some(record) => kept.push(Finished { id, record: record.clone(), floor }),

@@ -66,7 +66,7 @@ enum PushMessage {
 fn encode(notice: &PushMessage) -> Option<Bytes> {
     let mut bytes = Vec::with_capacity(128);
     bytes.put_u8(WIRE_VERSION);
-    postcard::to_extend(notice, bytes).ok().map(Bytes::from)
+    postcard::serialize_with_flavor(notice, bytes).ok().map(Bytes::from)
 }
 
 fn decode(bytes: &Bytes) -> Option<PushMessage> {

@@ -41,7 +41,8 @@ fn encode(shard: ShardId, message: &impl Serialize) -> Result<Bytes, String> {
     let mut bytes = Vec::with_capacity(256);
     bytes.put_u8(WIRE_VERSION);
     bytes.put_u32_le(shard.0);
-    let bytes = postcard::to_extend(message, bytes).map_err(|error| error.to_string())?;
+    let bytes =
+        postcard::serialize_with_flavor(message, bytes).map_err(|error| error.to_string())?;
     Ok(bytes.into())
 }
 
@@ -54,7 +55,7 @@ fn decode<T: serde::de::DeserializeOwned>(mut bytes: Bytes) -> Result<(ShardId, 
         version => return Err(format!("unsupported shard message version {version}")),
     }
     let shard = ShardId(bytes.get_u32_le());
-    let message = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
+    let message = postcard::from_bytes(&bytes).map_err(|error| format!("{error:?}"))?;
     Ok((shard, message))
 }
 
@@ -126,7 +127,7 @@ impl RemoteShards for RpcRemoteShards {
         Box::pin(async move {
             match asked.await {
                 Ok(answer) => postcard::from_bytes(&answer).map_err(|error| RpcError::Unknown {
-                    reason: format!("node {node} answered: {error}"),
+                    reason: format!("node {node} answered: {error:?}"),
                 }),
                 Err(CallError::Refused(refusal)) => {
                     Err(RpcError::NotSent { reason: format!("node {node}: {refusal}") })
@@ -194,7 +195,7 @@ impl Service for ShardService {
                 pusher.on_remote_write();
             }
             let answer = cluster.handle_request(shard, request).await;
-            postcard::to_stdvec(&answer).map(Bytes::from).map_err(|error| error.to_string())
+            postcard::to_vec(&answer).map(Bytes::from).map_err(|error| error.to_string())
         })
     }
 

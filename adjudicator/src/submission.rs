@@ -97,8 +97,7 @@ impl Submission {
                 && matches!(message, ShardMessage::Prepare(one)
                     if one.id == id && one.deciding_shard == shard && one.deciding_part.is_none())
         };
-        let size = postcard::ser_flavors::Size::default();
-        let bytes: usize = postcard::serialize_with_flavor(&(&message, &prepares), size).ok()?;
+        let bytes = postcard::serialized_size(&(&message, &prepares)).ok()?;
         let is_large = bytes > SMALL_BYTES.get();
         let is_valid = prepares.iter().all(asks_for_vote);
         is_valid.then_some(Submission { id, shard, message, prepares, is_large })

@@ -39,7 +39,7 @@ impl TimestampCloser for Adjudicators {
         *self.asked.lock().entry(journal).or_default() += 1;
         let fails = self
             .failures
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
             .is_ok();
         let after = self.delivered.lock().get(&journal).copied().unwrap_or_default();
         let closed = ClosedTimestamp { journal, up_to: at_least, after };

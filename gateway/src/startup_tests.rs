@@ -1,7 +1,7 @@
 //! Tests of startup packet decoding, with valid and malformed input.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -51,7 +51,8 @@ const DAMAGES: [Damage; 5] =
 
 /// Damages the entry `number`, or its segment.
 fn damage(files: &SimulatedFiles, kind: Damage, number: u64) {
-    let wanted = postcard::to_extend(&Timestamp(BASE + number), Vec::new()).expect("encoded");
+    let wanted =
+        postcard::serialize_with_flavor(&Timestamp(BASE + number), Vec::new()).expect("encoded");
     let found = segments(files).into_iter().find_map(|(path, bytes)| {
         Some((path, bytes.windows(wanted.len()).position(|window| window == wanted)? as u64))
     });

@@ -78,7 +78,7 @@ pub struct Tail {
 
 impl Tail {
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, Vec::new()).expect("plain data")
+        postcard::serialize_with_flavor(self, Vec::new()).expect("plain data")
     }
 
     pub fn decode(bytes: &[u8]) -> io::Result<Tail> {

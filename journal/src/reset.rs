@@ -73,7 +73,7 @@ impl Continuation {
             let decoded = from_log_entry(entry.clone()).map_err(io::Error::other)?;
             let EntryPayload::Normal(proposal) = decoded.payload else { continue };
             position.0 += 1;
-            let previous = Some(last_commit).filter(|_| is_last_known);
+            let previous = is_last_known.then_some(last_commit);
             agrees &= stored.check_entry(position, &proposal.entry, previous).is_ok();
             match &*proposal.entry {
                 JournalEntry::Ceiling(new) => ceiling = ceiling.max(*new),

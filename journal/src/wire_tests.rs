@@ -427,7 +427,7 @@ fn append_stream_responses_match_golden_bytes() {
         (Err(StreamAppendError::HigherVote(Vote::new_committed(3, 2))), &[1, 1, 3, 1, 2, 1]),
     ];
     for (response, golden) in samples {
-        assert_eq!(postcard::to_stdvec(&response).expect("encodes"), golden);
+        assert_eq!(postcard::to_vec(&response).expect("encodes"), golden);
         assert_eq!(postcard::from_bytes(golden), Ok(response));
     }
 }

@@ -10,8 +10,11 @@ use mimalloc::MiMalloc;
 pub(crate) type Setting = (c_int, &'static str);
 pub(crate) const PURGE_DELAY: Setting = (15, "MIMALLOC_PURGE_DELAY");
 pub(crate) const ARENA_RESERVE: Setting = (23, "MIMALLOC_ARENA_RESERVE");
+pub(crate) const ARENA_PURGE_MULT: Setting = (24, "MIMALLOC_ARENA_PURGE_MULT");
 pub(crate) const ARENA_MAX_OBJECT_SIZE: Setting = (45, "MIMALLOC_ARENA_MAX_OBJECT_SIZE");
-const ANY_OBJECT_KIB: c_long = 2 << 20;
+pub(crate) const ARENA_PURGE_IMMEDIATE_SIZE: Setting = (53, "MIMALLOC_ARENA_PURGE_IMMEDIATE_SIZE");
+pub(crate) const REMAP_THRESHOLD: Setting = (55, "MIMALLOC_REMAP_THRESHOLD");
+pub(crate) const ANY_OBJECT_KIB: c_long = 2 << 20;
 
 // SAFETY: these are the signatures in mimalloc.h. The functions accept any option number, and store or
 // load one word, which the allocator reads when it next needs it.

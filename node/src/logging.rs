@@ -21,7 +21,9 @@ pub fn start(level: &str) {
     // Always enable the `statements` log target. Settings such as `log_statement` decide which
     // statements are logged. Likewise, always say why the node stops.
     // The LSM library logs every read of a bad block, which storage reports once.
-    let level = format!("statements=info,shutdown=info,lsm_tree::table::block=off,{level}");
+    // It also warns of a small cache where a folder is opened only to read its log.
+    let library = "lsm_tree::table::block=off,lsm_tree::tree=error";
+    let level = format!("statements=info,shutdown=info,{library},{level}");
     let filter = EnvFilter::try_from_env("QUORATE_LOG").unwrap_or_else(|_| EnvFilter::new(level));
     // Do not report failures to write the log. They would be reported with `eprintln!`, which
     // panics when standard error is a file on a full disk.

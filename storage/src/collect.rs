@@ -198,8 +198,8 @@ pub fn collect_outcomes(
     let mut key = [0; PREFIX_BYTES + 16];
     key[..PREFIX_BYTES].copy_from_slice(&prefix(OUTCOME_TABLE, PRIMARY_INDEX));
     let removed = queue.take(engine, (until, most), &mut batch, |record, batch| {
-        let ids = record.chunks_exact(16);
-        if !ids.remainder().is_empty() {
+        let (ids, rest) = record.as_chunks::<16>();
+        if !rest.is_empty() {
             return Err(EngineError::Corrupt("invalid outcome record".to_owned()));
         }
         let mut removed = 0;

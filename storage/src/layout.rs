@@ -276,7 +276,7 @@ impl Applied {
         if !rest.len().is_multiple_of(12) {
             return Err(broken());
         }
-        let positions = rest.chunks_exact(12).map(|pair| {
+        let positions = rest.as_chunks::<12>().0.iter().map(|pair| {
             let journal = u32::from_be_bytes(pair[..4].try_into().expect("four bytes"));
             let position = u64::from_be_bytes(pair[4..].try_into().expect("eight bytes"));
             (JournalId(journal), Position(position))

@@ -1,7 +1,7 @@
 //! Tests of the state machine in simulated time: recycling, crashes and stuck drains.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

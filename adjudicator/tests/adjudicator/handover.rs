@@ -70,7 +70,7 @@ impl Leader {
     /// and decoding it as the network would.
     fn hand_over(&mut self) -> Arc<Handover> {
         let [Output::Handover(handover)] = &self.step(Input::Drain)[..] else { panic!("not idle") };
-        let bytes = postcard::to_stdvec(&**handover).expect("encodes");
+        let bytes = postcard::to_vec(&**handover).expect("encodes");
         Arc::new(postcard::from_bytes(&bytes).expect("decodes"))
     }
 

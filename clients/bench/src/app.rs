@@ -5,7 +5,7 @@
 //! computes a product's new sales from the value that it has locked, so a lost update breaks the
 //! invariant. The read is a join that lists a customer's last orders.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::{Client, Error, Statement};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use html_report::Outcome;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use shell::connection::{Driver, Session};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

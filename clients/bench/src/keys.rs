@@ -4,7 +4,7 @@
 //! Databases" (SIGMOD 1994), section 3, as YCSB uses it. Ranks are spread over the key space by a
 //! multiplication modulo its size, so that the hot keys are not neighbours that share a shard.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::options::Distribution;
 
@@ -26,7 +26,7 @@ impl KeyChooser {
         }
     }
 
-    pub(crate) fn choose(&self, random: &mut impl Rng) -> u64 {
+    pub(crate) fn choose(&self, random: &mut impl RngExt) -> u64 {
         match self {
             Self::Uniform { count } => random.random_range(0..*count),
             Self::Zipf { zipf, multiplier } => {
@@ -38,7 +38,7 @@ impl KeyChooser {
     }
 
     /// Two different keys; `count` must be at least 2.
-    pub(crate) fn choose_pair(&self, random: &mut impl Rng) -> (u64, u64) {
+    pub(crate) fn choose_pair(&self, random: &mut impl RngExt) -> (u64, u64) {
         let count = match self {
             Self::Uniform { count } => *count,
             Self::Zipf { zipf, .. } => zipf.count,

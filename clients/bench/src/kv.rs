@@ -1,6 +1,6 @@
 //! Reads and writes of single rows by key, each a transaction of its own.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::{Client, Statement};
 

@@ -7,7 +7,7 @@
 //!
 //! If the cluster has home regions, each region's rows are homed there.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::{Client, Statement};
 

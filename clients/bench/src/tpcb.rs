@@ -1,6 +1,6 @@
 //! The TPC-B-like transaction of pgbench, on tables of the same names and columns.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::{Client, Statement};
 

@@ -18,7 +18,7 @@ mod population;
 mod random;
 pub(crate) mod transactions;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;

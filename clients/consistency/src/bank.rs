@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use checkers::durability::{self, Fault, Reported};
 use checkers::{Level, Status, invariants};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

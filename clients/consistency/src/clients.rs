@@ -12,7 +12,7 @@ use checkers::Status;
 use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use shell::connection::ConnectOptions;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::lists::Lists;

@@ -34,6 +34,7 @@ impl TlsOptions {
             "require" | "verify-ca" | "verify-full" => SslMode::Require,
             mode => return Err(Error::Config(format!("invalid sslmode \"{mode}\""))),
         };
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
         let provider = Arc::new(crypto::ring::default_provider());
         let any = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
         let builder = ClientConfig::builder_with_provider(provider)

@@ -19,8 +19,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use reedline::{
-    ColumnarMenu, Completer, Emacs, Highlighter, KeyCode, KeyModifiers, MenuBuilder, Reedline,
-    ReedlineEvent, ReedlineMenu, Span, StyledText, Suggestion, default_emacs_keybindings,
+    ColumnarMenu, Completer, CompletionResult, Emacs, Highlighter, KeyCode, KeyModifiers,
+    MenuBuilder, Reedline, ReedlineEvent, ReedlineMenu, Span, StyledText, Suggestion,
+    default_emacs_keybindings,
 };
 
 pub(crate) use self::catalog::may_change_names;
@@ -64,8 +65,8 @@ struct SqlCompleter {
 }
 
 impl Completer for SqlCompleter {
-    fn complete(&mut self, line: &str, cursor: usize) -> Vec<Suggestion> {
-        let Some(before) = line.get(..cursor) else { return Vec::new() };
+    fn complete(&mut self, line: &str, cursor: usize) -> CompletionResult {
+        let Some(before) = line.get(..cursor) else { return CompletionResult::fresh(Vec::new()) };
         let found = completion::complete(before, &self.painted.after(before), &mut self.names);
         let span = Span::new(found.start, cursor);
         let suggestion = |candidate: completion::Candidate| Suggestion {
@@ -74,7 +75,7 @@ impl Completer for SqlCompleter {
             append_whitespace: candidate.ends_with_space,
             ..Suggestion::default()
         };
-        found.candidates.into_iter().map(suggestion).collect()
+        CompletionResult::fresh(found.candidates.into_iter().map(suggestion).collect::<Vec<_>>())
     }
 }
 

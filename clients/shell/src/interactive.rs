@@ -167,8 +167,9 @@ pub(crate) async fn run(runner: &mut Runner) -> Result<Flow, ShellError> {
                 }
                 flow
             }
-            Ok(Signal::CtrlC) => Flow::Continue,
+            Ok(Signal::CtrlC(_)) => Flow::Continue,
             Ok(Signal::CtrlD) => return Ok(runner.quit()),
+            Ok(other) => return Err(ShellError::Terminal(format!("unexpected input: {other:?}"))),
             Err(error) => return Err(ShellError::Terminal(error.to_string())),
         };
         if flow != Flow::Continue {

@@ -7,7 +7,9 @@
 use std::io::Write;
 
 use comfy_table::presets::NOTHING;
-use comfy_table::{Attribute, Cell, CellAlignment, ContentArrangement, Table, TableComponent};
+use comfy_table::{
+    Attribute, Cell, CellAlignment, ContentArrangement, ContentLineStyle, LineStyle, Table,
+};
 
 use crate::report::Colour;
 
@@ -164,11 +166,10 @@ impl ResultWriter {
 
     fn write_table(&mut self, output: &mut dyn Write) -> std::io::Result<()> {
         let mut table = Table::new();
-        table.set_content_arrangement(ContentArrangement::Disabled).load_preset(NOTHING);
-        table
-            .set_style(TableComponent::HeaderLines, '-')
-            .set_style(TableComponent::MiddleHeaderIntersections, '+')
-            .set_style(TableComponent::VerticalLines, '|');
+        let columns = ContentLineStyle::none().junction('|');
+        let rule = LineStyle::none().fill('-').junction('+');
+        let style = NOTHING.header_lines(columns).header_separator(rule).content_lines(columns);
+        table.set_content_arrangement(ContentArrangement::Disabled).load_style(style);
         if self.colour == Colour::On {
             table.enforce_styling();
         } else {

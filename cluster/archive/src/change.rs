@@ -66,7 +66,7 @@ impl Change {
                 None => sums.push(*delta),
             }
         }
-        self.0 = postcard::to_extend(&sums, vec![ADD]).expect("plain data");
+        self.0 = postcard::serialize_with_flavor(&sums, vec![ADD]).expect("plain data");
         Ok(())
     }
 

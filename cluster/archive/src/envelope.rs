@@ -219,7 +219,7 @@ impl Objects {
 
     fn seal_as(&self, format: u8, name: &str, plain: &[u8], object: &mut Vec<u8>) {
         let context = self.context(name, object.len() as u64);
-        let body = lz4_flex::compress_prepend_size(plain);
+        let body = lz4_flex::block::compress_prepend_size(plain);
         let mut rest = vec![format];
         match self.key_ring.as_ref().map(KeyRing::current) {
             None => rest.extend_from_slice(&body),
@@ -268,7 +268,7 @@ impl Objects {
             plain.ok_or_else(|| Error::damaged(name, "authentication failed"))
         };
         let plain = secret.map(decrypt).transpose()?;
-        lz4_flex::decompress_size_prepended(plain.as_deref().unwrap_or(body))
+        lz4_flex::block::decompress_size_prepended(plain.as_deref().unwrap_or(body))
             .map_err(|error| Error::damaged(name, error))
     }
 
@@ -276,7 +276,7 @@ impl Objects {
     /// taken.
     pub fn create(&self, name: &str, format: u8, value: &impl Serialize) -> Result<bool> {
         let mut object = Vec::new();
-        self.seal_as(format, name, &postcard::to_stdvec(value).expect("plain data"), &mut object);
+        self.seal_as(format, name, &postcard::to_vec(value).expect("plain data"), &mut object);
         self.store.create(name, object.into())
     }
 

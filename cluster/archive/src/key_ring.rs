@@ -87,7 +87,7 @@ impl Stored {
             wrapping
         };
         let wrappings: Vec<Vec<u8>> = keys.iter().map(wrap).collect();
-        let rest = postcard::to_stdvec(&(FORMAT_WITH_KEY_RING, wrappings)).expect("plain data");
+        let rest = postcard::to_vec(&(FORMAT_WITH_KEY_RING, wrappings)).expect("plain data");
         [&xxh3_64_with_seed(&rest, xxh3_64(context)).to_le_bytes()[..], &rest].concat().into()
     }
 
@@ -100,7 +100,8 @@ impl Stored {
             return Err(Error::damaged(name, "checksum mismatch"));
         }
         check_format(*format, FORMAT_WITH_KEY_RING)?;
-        let wrappings = postcard::from_bytes(body).map_err(|error| Error::damaged(name, error))?;
+        let wrappings = postcard::from_bytes(body)
+            .map_err(|error| Error::damaged(name, format!("{error:?}")))?;
         Ok(Stored { bytes, wrappings })
     }
 

@@ -183,7 +183,7 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
     // Record no location while `quorate cluster detach` is unfinished, so that the next start
     // cannot classify this directory as a copy. That classification would be wrong, because no
     // other directory has the new cluster id yet.
-    next.place = Some(place).filter(|_| last.detached_id.is_none());
+    next.place = last.detached_id.is_none().then_some(place);
     if let Some(id) = next.copy_id {
         take_id(&mut directory.identity, id);
         directory.provenance = Provenance::Copy;

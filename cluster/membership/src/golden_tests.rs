@@ -37,9 +37,9 @@ use crate::{ClusterSettings, NodeState, Role};
 
 /// The value encodes to the golden bytes, and those bytes decode without loss.
 pub fn binary<T: Serialize + DeserializeOwned>(golden: &str, value: &str) -> Checked {
-    let bytes = postcard::to_stdvec(&serde_json::from_str::<T>(value)?)?;
+    let bytes = postcard::to_vec(&serde_json::from_str::<T>(value)?)?;
     compare(&bytes, golden)?;
-    compare(&postcard::to_stdvec(&postcard::from_bytes::<T>(&bytes)?)?, golden)
+    compare(&postcard::to_vec(&postcard::from_bytes::<T>(&bytes)?)?, golden)
 }
 
 /// For a message with its own codec, which writes the version byte 1 and then the fields `T`.
@@ -50,7 +50,7 @@ pub fn recoded<T: Serialize + DeserializeOwned>(
     recode: fn(&[u8]) -> Result<Vec<u8>, String>,
 ) -> Checked {
     binary::<T>(golden, value)?;
-    let sent = postcard::to_extend(&serde_json::from_str::<T>(value)?, vec![1])?;
+    let sent = postcard::serialize_with_flavor(&serde_json::from_str::<T>(value)?, vec![1])?;
     compare(&recode(&sent)?, &format!("01{golden}"))
 }
 

@@ -9,14 +9,14 @@ use serde::de::DeserializeOwned;
 const VERSION: u8 = 1;
 
 pub fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_extend(message, vec![VERSION]).expect("plain data").into()
+    postcard::serialize_with_flavor(message, vec![VERSION]).expect("plain data").into()
 }
 
 /// Decodes a message from the start of `bytes`, and returns it with the bytes that follow it.
 pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => {
-            postcard::take_from_bytes(rest).map_err(|error| error.to_string())
+            postcard::take_from_bytes(rest).map_err(|error| format!("{error:?}"))
         }
         _ => Err("unsupported message version".to_owned()),
     }
@@ -31,7 +31,8 @@ pub fn take_optional<T: DeserializeOwned + Default>(trailing: &mut &[u8]) -> Res
     if trailing.is_empty() {
         return Ok(T::default());
     }
-    let (field, rest) = postcard::take_from_bytes(trailing).map_err(|error| error.to_string())?;
+    let (field, rest) =
+        postcard::take_from_bytes(trailing).map_err(|error| format!("{error:?}"))?;
     *trailing = rest;
     Ok(field)
 }

@@ -29,7 +29,7 @@ use std::collections::{HashSet, VecDeque};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::world::{Action, Budget, Ending, World, digest};
 use crate::simulated::{self, Mutation};

@@ -172,7 +172,7 @@ pub fn unexpected() -> Error {
 }
 
 pub async fn send(sender: &mut StreamSender, message: &Message) -> Result<()> {
-    let encoded = postcard::to_stdvec(message).expect("plain data");
+    let encoded = postcard::to_vec(message).expect("plain data");
     let mut pieces = encoded.chunks(PIECE_BYTES).peekable();
     while let Some(piece) = pieces.next() {
         let body = [&[u8::from(pieces.peek().is_none())], piece].concat();
@@ -246,12 +246,12 @@ mod tests {
         let position = archive::stream::StreamPosition { heads, ..Default::default() };
         let new = Checkpoint::of_snapshot(old.timeline, position);
         let old_fields = (old.timeline, &old.position, old.last_write, old.marker);
-        assert_eq!(postcard::to_stdvec(&old), postcard::to_stdvec(&old_fields));
+        assert_eq!(postcard::to_vec(&old), postcard::to_vec(&old_fields));
         assert!(new.write_digest.is_some());
         for end in [old, new] {
             let (changes, commits, transactions) = Default::default();
             let batch = Batch { changes, commits, transactions, end: end.clone() };
-            let encoded = postcard::to_stdvec(&Message::Batch(batch)).unwrap();
+            let encoded = postcard::to_vec(&Message::Batch(batch)).unwrap();
             let decoded: Message = postcard::from_bytes(&encoded).unwrap();
             assert!(matches!(decoded, Message::Batch(batch) if batch.end == end));
             assert_eq!(from_json::<Checkpoint>(&to_json(&end)), Ok(end));

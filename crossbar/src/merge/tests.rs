@@ -3,7 +3,7 @@
 use super::*;
 use protocol::TransactionId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 fn transaction(tau: u64) -> DecidedTransaction {

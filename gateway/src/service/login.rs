@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rand::TryRngCore;
+use rand::TryRng;
 use session::state::ServerInfo;
 use session::{CancelKey, ClientConnection, DatabaseAccess, RoleCredentials, SessionState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -339,7 +339,7 @@ fn check_database(
 /// Registers the session under an unused process id, with a random cancel key.
 fn register(shared: &Shared, slot: SessionSlot, minor: u16) -> Result<RegisteredSession, SqlError> {
     let mut key = vec![0u8; if minor >= 2 { 32 } else { 4 }];
-    rand::rngs::OsRng
+    rand::rngs::SysRng
         .try_fill_bytes(&mut key)
         .map_err(|_| fatal(sqlstate::INTERNAL_ERROR, "could not generate random cancel key"))?;
     // The loop tries more process ids than there can be sessions, so it finds a free one.

@@ -1,7 +1,7 @@
 //! Malformed and malicious input before authentication: threats W1 to W8 and W10 of `SECURITY.md`.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::*;

@@ -193,6 +193,7 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
         rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
     let certificate = generated.cert.der().clone();
     let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("key");
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -408,6 +409,7 @@ pub fn error_of(body: &[u8]) -> (String, String) {
 pub fn client_config(server: &Server, alpn: Option<&str>) -> rustls::ClientConfig {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(server.certificate.clone()).expect("a certificate");
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn fetched_entries_must_begin_and_end_as_the_omitted_ones() {
         let omitted = Omitted { source: 2, first: 7, last: LogId::new_term_index(3, 8), bytes: 9 };
-        assert_eq!(postcard::to_stdvec(&omitted).expect("encodes"), [2, 7, 3, 8, 9]);
+        assert_eq!(postcard::to_vec(&omitted).expect("encodes"), [2, 7, 3, 8, 9]);
         let accepts = |ids: &[(u64, u64)]| {
             let entries = ids.iter().map(|(term, index)| Entry {
                 log_id: LogId::new_term_index(*term, *index),

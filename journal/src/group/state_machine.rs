@@ -63,14 +63,14 @@ pub struct MachineState {
 
 impl MachineState {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, io::Error> {
-        postcard::to_extend(self, vec![SNAPSHOT_VERSION]).map_err(io::Error::other)
+        postcard::serialize_with_flavor(self, vec![SNAPSHOT_VERSION]).map_err(io::Error::other)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<MachineState, io::Error> {
         let damaged = |problem: String| io::Error::new(io::ErrorKind::InvalidData, problem);
         match bytes.split_first() {
             Some((&SNAPSHOT_VERSION, rest)) => {
-                postcard::from_bytes(rest).map_err(|error| damaged(error.to_string()))
+                postcard::from_bytes(rest).map_err(|error| damaged(format!("{error:?}")))
             }
             _ => Err(damaged("unsupported snapshot version".into())),
         }
@@ -498,8 +498,7 @@ impl RaftStateMachine<JournalTypes> for StateMachine {
                 if let EntryPayload::Normal(proposal) = &entry.payload {
                     bytes += proposal.encoded.len();
                     let position = Position(self.state.position.0 + 1);
-                    let previous =
-                        Some(self.state.last_commit).filter(|_| !self.unknown.last_commit);
+                    let previous = (!self.unknown.last_commit).then_some(self.state.last_commit);
                     self.stored
                         .check_entry(position, &proposal.entry, previous)
                         .map_err(|found| self.log.log.stop_for(found))?;

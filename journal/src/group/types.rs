@@ -1,5 +1,6 @@
 //! openraft's type configuration, and the conversion between Raft entries and WAL entries.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
@@ -66,8 +67,10 @@ pub struct Proposal {
     pub reservation: Option<Arc<Reservation>>,
 }
 
+type EncodeError = postcard::SerializerError<Infallible, Infallible>;
+
 impl Proposal {
-    pub fn new(entry: Arc<JournalEntry>) -> Result<Proposal, postcard::Error> {
+    pub fn new(entry: Arc<JournalEntry>) -> Result<Proposal, EncodeError> {
         // The room for lengths, ids and timestamps spares a large entry the copies of a growing buffer.
         let bytes = match &*entry {
             JournalEntry::Transactions(all) => {
@@ -77,7 +80,7 @@ impl Proposal {
         };
         let mut encoded = Vec::with_capacity(bytes);
         encoded.extend([PAYLOAD_VERSION, NORMAL]);
-        let encoded = postcard::to_extend(&*entry, encoded)?;
+        let encoded = postcard::serialize_with_flavor(&*entry, encoded)?;
         Ok(Proposal { entry, encoded: encoded.into(), reservation: None })
     }
 
@@ -86,7 +89,7 @@ impl Proposal {
             Some([PAYLOAD_VERSION, NORMAL]) => {}
             _ => return Err("unsupported entry version".into()),
         }
-        let entry = postcard::from_bytes(&encoded[2..]).map_err(|error| error.to_string())?;
+        let entry = postcard::from_bytes(&encoded[2..]).map_err(|error| format!("{error:?}"))?;
         Ok(Proposal { entry: Arc::new(entry), encoded, reservation: None })
     }
 }
@@ -165,7 +168,7 @@ pub(crate) fn vote(stored: StoredVote) -> Vote {
     }
 }
 
-pub(crate) fn to_log_entry(entry: Entry) -> Result<LogEntry, postcard::Error> {
+pub(crate) fn to_log_entry(entry: Entry) -> Result<LogEntry, EncodeError> {
     let id = entry_id(&entry.log_id);
     Ok(match entry.payload {
         EntryPayload::Blank => {
@@ -179,7 +182,8 @@ pub(crate) fn to_log_entry(entry: Entry) -> Result<LogEntry, postcard::Error> {
             reservation: proposal.reservation,
         },
         EntryPayload::Membership(membership) => {
-            let payload = postcard::to_extend(&membership, vec![PAYLOAD_VERSION, MEMBERSHIP])?;
+            let payload =
+                postcard::serialize_with_flavor(&membership, vec![PAYLOAD_VERSION, MEMBERSHIP])?;
             LogEntry { id, payload: payload.into(), decoded: None, reservation: None }
         }
     })
@@ -191,7 +195,7 @@ pub(crate) fn from_log_entry(entry: LogEntry) -> Result<Entry, String> {
         (Some([PAYLOAD_VERSION, BLANK]), _) => EntryPayload::Blank,
         (Some([PAYLOAD_VERSION, MEMBERSHIP]), _) => {
             let membership: Membership<u64, ()> =
-                postcard::from_bytes(&entry.payload[2..]).map_err(|error| error.to_string())?;
+                postcard::from_bytes(&entry.payload[2..]).map_err(|error| format!("{error:?}"))?;
             EntryPayload::Membership(membership)
         }
         (_, Some(decoded)) => EntryPayload::Normal(Proposal {

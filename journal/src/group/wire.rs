@@ -81,8 +81,10 @@ fn encode(message: &impl Serialize) -> Result<Bytes, String> {
 
 /// The room for `entry_bytes` spares a large message the copies of a growing buffer.
 fn encode_with_entries(message: &impl Serialize, entry_bytes: usize) -> Result<Bytes, String> {
-    let bytes =
-        postcard::to_extend(message, Vec::with_capacity(256 + entry_bytes + entry_bytes / 16));
+    let bytes = postcard::serialize_with_flavor(
+        message,
+        Vec::with_capacity(256 + entry_bytes + entry_bytes / 16),
+    );
     bytes.map(Bytes::from).map_err(|error| error.to_string())
 }
 
@@ -129,7 +131,7 @@ impl Transport for WireTransport {
     ) -> BoxFuture<Result<GroupResponse, TransportError>> {
         let route = Route { node: target, class: class(&request), service: ServiceId::Journal };
         let mut body = header(journal).to_vec();
-        body = match postcard::to_extend(&request, body) {
+        body = match postcard::serialize_with_flavor(&request, body) {
             Ok(body) => body,
             Err(error) => return Box::pin(async move { Err(failed(error)) }),
         };
@@ -166,8 +168,8 @@ impl Transport for WireTransport {
     fn notify_synced(&self, target: u64, journal: JournalId, synced: Synced, listeners: &[u64]) {
         let route = Route { node: target, class: Class::Control, service: ServiceId::Journal };
         let body = match listeners {
-            [] => postcard::to_extend(&synced, header(journal).to_vec()),
-            _ => postcard::to_extend(&(synced, listeners), header(journal).to_vec()),
+            [] => postcard::serialize_with_flavor(&synced, header(journal).to_vec()),
+            _ => postcard::serialize_with_flavor(&(synced, listeners), header(journal).to_vec()),
         };
         if let Ok(body) = body {
             // Losing the notice is harmless, because the leader's next append carries the commit index.
@@ -285,7 +287,7 @@ impl Service for JournalService {
         let receiver = self.receiver.clone();
         Box::pin(async move {
             let journal = take_header(&mut body)?;
-            let request = postcard::from_bytes(&body).map_err(|error| error.to_string())?;
+            let request = postcard::from_bytes(&body).map_err(|error| format!("{error:?}"))?;
             let response =
                 receiver.receive(journal, request).await.map_err(|error| error.reason)?;
             encode(&response)

@@ -98,7 +98,8 @@ pub(super) fn encode_outlines(config: &LogConfig, generation: u64, outlines: &Ou
 fn encode_as(version: u8, config: &LogConfig, contents: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.resize(8, 0);
-    let mut bytes = postcard::to_extend(&(version, contents), bytes).expect("plain data");
+    let mut bytes =
+        postcard::serialize_with_flavor(&(version, contents), bytes).expect("plain data");
     let (prefix, contents) = bytes.split_at_mut(8);
     prefix[..4].copy_from_slice(&checksum(owner(config), contents).to_le_bytes());
     prefix[4..].copy_from_slice(&(contents.len() as u32).to_le_bytes());

@@ -90,7 +90,7 @@ fn check_group(
             }
             Some(EntryPayload::Normal(proposal)) => {
                 end.0 += 1;
-                let previous = Some(last_committed).filter(|_| is_last_known);
+                let previous = is_last_known.then_some(last_committed);
                 let checked = stored.check_entry(end, &proposal.entry, previous);
                 match group.metadata.committed.is_some_and(|id| index <= id.index) {
                     true => checked?,

@@ -79,11 +79,11 @@ impl Output {
     fn open_file(&mut self) -> io::Result<()> {
         let Destination::File(path) = &self.config.destination else { return Ok(()) };
         let file = open_for_appending(path, self.config.file_mode)?;
-        let (metadata, mut last) = (file.metadata()?, [b'\n']);
+        let (metadata, mut last) = (file.metadata()?, *b"\n");
         let is_unreadable = metadata.len().checked_sub(1).is_some_and(|offset| {
             File::open(path).and_then(|reader| reader.read_exact_at(&mut last, offset)).is_err()
         });
-        self.has_partial_line = is_unreadable || last != [b'\n'];
+        self.has_partial_line = is_unreadable || last != *b"\n";
         self.is_regular = metadata.is_file();
         self.rotated = self.file.replace(Arc::new(file));
         Ok(())

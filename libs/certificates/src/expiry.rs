@@ -93,6 +93,7 @@ fn is_signed_by(
     let at = UnixTime::since_unix_epoch(now().min(last_valid));
     let between: Vec<CertificateDer<'_>> =
         intermediates.iter().map(|one| one.der.clone()).collect();
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &between, at, algorithms).is_ok()
 }

@@ -79,6 +79,11 @@ pub struct Authority {
     key: String,
 }
 
+/// Generates a P-256 key. The library's default, P-384, makes every handshake slower.
+fn new_key() -> Result<KeyPair, Exit> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)
+}
+
 fn failed(error: impl std::fmt::Display) -> Exit {
     Exit::failure(format!("could not create a certificate: {error}"))
 }
@@ -119,7 +124,7 @@ fn is_key_of(key: &KeyPair, certificates: &str) -> bool {
 
 impl Authority {
     pub fn create(days: u32) -> Result<Authority, Exit> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let mut params = CertificateParams::new(Vec::new()).map_err(failed)?;
         params.distinguished_name.push(DnType::CommonName, "Quorate cluster CA");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -230,7 +235,7 @@ impl Authority {
         serial: Option<Vec<u8>>,
         write: fn(&Path, &[u8]) -> Result<(), Exit>,
     ) -> Result<(), Exit> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = new_key()?;
         let (addresses, names): (Vec<_>, Vec<_>) =
             request.names.iter().partition(|name| name.parse::<IpAddr>().is_ok());
         let names: Vec<String> = names.into_iter().cloned().collect();

@@ -112,6 +112,7 @@ pub fn server_config(
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| unusable(&error))?;
     let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|error| unusable(&error))?;
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match clients {
         None => WebPkiClientVerifier::no_client_auth(),

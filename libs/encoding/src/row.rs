@@ -87,7 +87,7 @@ pub fn encode_row(values: &[Datum], types: &[Oid], out: &mut Vec<u8>) -> Result<
     let offsets = bitmap + values.len().div_ceil(8);
     let body = offsets + values.len() * 2;
     out.resize(body, 0);
-    let mut ends = smallvec::SmallVec::<[u32; 32]>::new();
+    let mut ends = smallvec::SmallVec::<u32, 32>::new();
     for (index, (value, &type_oid)) in values.iter().zip(types).enumerate() {
         if value.is_null() {
             out[bitmap + index / 8] |= 1 << (index % 8);

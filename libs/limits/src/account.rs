@@ -98,7 +98,7 @@ impl Account {
         let growth = now.wrapping_sub(SETTLED.replace(now));
         let add = |charged: usize| Some(charged.saturating_add_signed(growth));
         let (Ok(before) | Err(before)) =
-            self.charged.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            self.charged.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         before.saturating_add_signed(growth)
     }
 }

@@ -113,6 +113,7 @@ fn configuration(
     ca_file: Option<&Path>,
     read: fn(&Path) -> io::Result<Vec<u8>>,
 ) -> Result<ClientConfig, TlsError> {
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let trust = match verification {
         Verification::None => None,

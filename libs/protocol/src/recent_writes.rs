@@ -144,7 +144,7 @@ impl RecentWrites {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::key::{prefix, range_deletion_key};

@@ -137,7 +137,7 @@ mod tests {
             (Refusal::unavailable("too many commits"), "too many commits"),
         ] {
             let released = [&[UNAVAILABLE_TAG, text.len() as u8], text.as_bytes()].concat();
-            assert_eq!(postcard::to_stdvec(&refusal).expect("encodes"), released);
+            assert_eq!(postcard::to_vec(&refusal).expect("encodes"), released);
             assert_eq!(postcard::from_bytes(&released), Ok(refusal));
         }
     }

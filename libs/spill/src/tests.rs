@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use types::SqlResult;
 
 use super::*;

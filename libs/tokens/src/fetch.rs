@@ -73,6 +73,7 @@ fn key_set_address(json: &[u8], (issuer, document): (&str, &Url)) -> Result<Url,
 /// Reads the CAs each time, so that a changed file takes effect. It blocks.
 fn client(url: &Url, authorities: Option<&Path>) -> Result<Client, String> {
     // It fails only if a provider is installed already.
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().redirect(redirect::Policy::none());
     if is_loopback(url) {

@@ -218,6 +218,7 @@ fn read(files: &CertificateFiles) -> Result<Configs, OpenError> {
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .map_err(|error| unusable(&files.key, error.to_string()))?;
     let of_chain = |error: rustls::Error| unusable(&files.certificate, error.to_string());
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         .build()

@@ -239,8 +239,7 @@ impl Numeric {
         {
             return None;
         }
-        let mut digits =
-            Digits { negative, weight, scale: 0, groups: GroupVec::from_slice(groups) };
+        let mut digits = Digits { negative, weight, scale: 0, groups: GroupVec::from(groups) };
         digits.strip();
         let scale = digits.least_scale();
         digits.scale = u16::try_from(scale).ok().filter(|&scale| i32::from(scale) <= MAX_SCALE)?;

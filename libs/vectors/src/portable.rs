@@ -49,10 +49,10 @@ fn distance(metric: Metric, left: &[f32], right: &[f32]) -> f32 {
 /// order.
 fn sum(left: &[f32], right: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
     let mut lanes = [0.0_f32; 8];
-    let (left_parts, right_parts) = (left.chunks_exact(8), right.chunks_exact(8));
-    let rest: f32 =
-        left_parts.remainder().iter().zip(right_parts.remainder()).map(|(a, b)| term(*a, *b)).sum();
-    for (left, right) in left_parts.zip(right_parts) {
+    let (left_parts, left_rest) = left.as_chunks::<8>();
+    let (right_parts, right_rest) = right.as_chunks::<8>();
+    let rest: f32 = left_rest.iter().zip(right_rest).map(|(a, b)| term(*a, *b)).sum();
+    for (left, right) in left_parts.iter().zip(right_parts) {
         for lane in 0..8 {
             lanes[lane] += term(left[lane], right[lane]);
         }

@@ -56,12 +56,18 @@ pub fn fit(options: &mut StartOptions, node_bytes: u64) {
     if working < AMPLE_BYTES {
         allocator::set(allocator::ARENA_MAX_OBJECT_SIZE, ARENA_OBJECT_KIB);
         allocator::set(allocator::ARENA_RESERVE, ARENA_KIB);
+        // A block that grows by remapping reserves twice its size.
+        allocator::set(allocator::REMAP_THRESHOLD, 0);
     }
 }
 
 /// Sets how many milliseconds the allocator keeps freed memory.
 pub fn keep_freed_memory(milliseconds: c_long) {
     allocator::set(allocator::PURGE_DELAY, milliseconds);
+    allocator::set(allocator::ARENA_PURGE_MULT, 1);
+    if milliseconds >= LONG_PURGE_DELAY {
+        allocator::set(allocator::ARENA_PURGE_IMMEDIATE_SIZE, allocator::ANY_OBJECT_KIB);
+    }
 }
 
 fn fitted_caches(wanted: [u64; 2], node_bytes: u64) -> [u64; 2] {

@@ -1,7 +1,7 @@
 //! Tests the gate with examples, and with seeded random histories.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use types::Oid;
 
 use crate::admission::gate::{Capacity, Gate, Permit, Request, SUPERUSER_STATEMENTS, Ticket};

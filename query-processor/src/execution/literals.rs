@@ -52,8 +52,8 @@ pub struct Literals {
 
 /// What must stay the same for the literals to keep their values.
 struct Basis {
-    search_path: SmallVec<[Oid; 4]>,
-    relations: SmallVec<[UsedRelation; 2]>,
+    search_path: SmallVec<Oid, 4>,
+    relations: SmallVec<UsedRelation, 2>,
     /// The catalog and the statistics epoch in which `relations` were last found unchanged.
     checked: (Weak<Catalog>, u64),
 }

@@ -43,7 +43,7 @@ pub type SequenceValues = (BTreeMap<Oid, i64>, Option<Oid>);
 /// The same values and the state of `random()`, at the start of a statement that may run again.
 pub struct DrawnValues {
     random: u64,
-    values: SmallVec<[(Oid, i64); 4]>,
+    values: SmallVec<(Oid, i64), 4>,
     last: Option<Oid>,
     changes: u64,
 }

@@ -44,7 +44,7 @@ pub fn last_oid(key: &[u8]) -> Oid {
 }
 
 pub fn put(key: Bytes, value: &impl Serialize) -> Write {
-    let value = postcard::to_stdvec(value).expect("the state always serializes");
+    let value = postcard::to_vec(value).expect("the state always serializes");
     Write { key, value: Some(value.into()), class: Some(ConflictClass::Exclusive) }
 }
 

@@ -103,7 +103,7 @@ impl Channel {
             }
             return Ok(());
         };
-        let update = postcard::to_stdvec(&update).map_err(io::Error::other)?;
+        let update = postcard::to_vec(&update).map_err(io::Error::other)?;
         let length = (update.len() as u32).to_le_bytes();
         put(&mut self.outgoing, STATE, &[&length, &update, bytes]);
         Ok(())
@@ -279,7 +279,7 @@ mod tests {
         let mut bytes = BytesMut::new();
         put(&mut bytes, OUTPUT, &[b"abcdef"]);
         let update = StateUpdate { taken: 7, ..StateUpdate::default() };
-        let encoded = postcard::to_stdvec(&update).expect("plain data");
+        let encoded = postcard::to_vec(&update).expect("plain data");
         put(&mut bytes, STATE, &[&(encoded.len() as u32).to_le_bytes(), &encoded, b"xyz"]);
         put(&mut bytes, CLOSED, &[]);
         let mut frames = Frames::default();

@@ -47,7 +47,7 @@ impl ControlSocket {
         socket: Option<BorrowedFd<'_>>,
         waits: bool,
     ) -> io::Result<()> {
-        let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(message).map_err(io::Error::other)?;
         self.send_bytes(&bytes, socket, waits)
     }
 

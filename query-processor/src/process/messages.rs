@@ -90,7 +90,7 @@ pub fn protocol() -> String {
     };
     let config = ProcessorConfig { spill_directory: "s".into(), ..ProcessorConfig::default() };
     let samples = (state, request, outcome, sequence, config, SessionActivity::default());
-    let samples = postcard::to_stdvec(&samples).expect("plain data");
+    let samples = postcard::to_vec(&samples).expect("plain data");
     format!("{NUMBER}-{:08x}", crc32c::crc32c(&samples))
 }
 
@@ -170,9 +170,9 @@ impl NodeProgress {
             u64::from(self.cluster_version.0),
             self.flags.0,
         ];
-        for (place, number) in bytes.chunks_exact_mut(8).zip(numbers.into_iter().chain(self.clock))
-        {
-            place.copy_from_slice(&number.to_le_bytes());
+        let (places, _) = bytes.as_chunks_mut();
+        for (place, number) in places.iter_mut().zip(numbers.into_iter().chain(self.clock)) {
+            *place = number.to_le_bytes();
         }
         bytes
     }

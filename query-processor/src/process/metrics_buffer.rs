@@ -59,7 +59,7 @@ impl Recorder for MetricsBuffer {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::clone(&self.0.counters.held().entry(key.clone()).or_default()))
+        Counter::from_arc(self.0.counters.held().entry(key.clone()).or_default().clone())
     }
 
     /// Gauges are ignored in a query processor process, because only the node sets them.
@@ -68,7 +68,7 @@ impl Recorder for MetricsBuffer {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::clone(&self.0.histograms.held().entry(key.clone()).or_default()))
+        Histogram::from_arc(self.0.histograms.held().entry(key.clone()).or_default().clone())
     }
 }
 

@@ -165,7 +165,7 @@ pub fn encode(head: &[u8], message: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(SHORT_MESSAGE_BYTES);
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(head);
-    let mut bytes = postcard::to_extend(message, bytes).map_err(io::Error::other)?;
+    let mut bytes = postcard::serialize_with_flavor(message, bytes).map_err(io::Error::other)?;
     let length = bytes.len() - 4;
     if length > MAXIMUM_MESSAGE_BYTES {
         return Err(io::Error::other("RPC message is too long"));

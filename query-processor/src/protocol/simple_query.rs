@@ -83,7 +83,7 @@ async fn run_query_string(session: &mut Session, text: &Arc<str>) -> SqlResult<(
             session.restart_limits();
         }
         session.simple_query.begin_statement(position, last + 1, text, one.text_range.clone());
-        let range = Some(one.text_range).filter(|_| last > 0);
+        let range = (last > 0).then_some(one.text_range);
         let result = run_simple_statement(session, one.statement, text, range).await;
         if !report_statement_end(session, result, text).await? {
             return Ok(());

@@ -90,7 +90,7 @@ impl Log {
             event.description.truncate(event.description.floor_char_boundary(DESCRIPTION_BYTES));
             event.description.push('…');
         }
-        let value = postcard::to_extend(&event, vec![FORMAT]).expect("plain data");
+        let value = postcard::serialize_with_flavor(&event, vec![FORMAT]).expect("plain data");
         Write { key: self.key(event.happened_at, unique), value: Some(value.into()), class: None }
     }
 

@@ -61,7 +61,7 @@ pub fn propose_temporary() -> Oid {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let start = |next: u64| (next == 0).then(|| u64::from(rand::random::<u32>()) + 1);
     // The update fails if the counter has started.
-    let _ = NEXT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, start);
+    let _ = NEXT.try_update(Ordering::Relaxed, Ordering::Relaxed, start);
     let count = u64::from(TEMPORARY_OIDS.end - TEMPORARY_OIDS.start);
     TEMPORARY_OIDS.start + (NEXT.fetch_add(1, Ordering::Relaxed) % count) as u32
 }

@@ -75,7 +75,7 @@ pub struct Origin {
     pub application: Arc<str>,
     /// The statement during or after which the transaction commits.
     pub statement: StatementId,
-    pub keys: SmallVec<[KeyUse; MAXIMUM_KEYS]>,
+    pub keys: SmallVec<KeyUse, MAXIMUM_KEYS>,
 }
 
 #[derive(Default)]
@@ -90,7 +90,7 @@ struct State {
     /// The costs that no entry has got yet.
     costs: Costs,
     application: Arc<str>,
-    keys: SmallVec<[(KeyUse, Arc<Counters>); MAXIMUM_KEYS]>,
+    keys: SmallVec<(KeyUse, Arc<Counters>), MAXIMUM_KEYS>,
     /// The transaction has written keys that are not in `keys`.
     has_other_writes: bool,
     finding: Option<Box<(SqlError, Finding)>>,

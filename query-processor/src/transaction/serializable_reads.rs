@@ -133,7 +133,7 @@ fn writes_to(request: &CommitRequest, table: TableId) -> bool {
 fn secondary_indexes<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> BTreeSet<(TableId, u16)> {
     let index_of = |key: &Bytes| {
         let index = u16::from_be_bytes(key.get(4..PREFIX_BYTES)?.try_into().ok()?);
-        Some((table_of(key)?, index)).filter(|_| index != PRIMARY_INDEX)
+        (index != PRIMARY_INDEX).then_some((table_of(key)?, index))
     };
     keys.into_iter().filter_map(index_of).collect()
 }
@@ -283,7 +283,7 @@ impl ScanCursor for RecordedScan {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

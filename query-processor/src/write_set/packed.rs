@@ -11,7 +11,7 @@ use bytes::Bytes;
 use protocol::key::PREFIX_BYTES;
 use protocol::threshold::Threshold;
 use protocol::transaction::ConflictClass;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{Step, Version};
 use crate::write_set::buffered_write::BufferedWrite;
@@ -113,11 +113,11 @@ impl<'a> Entry<'a> {
     }
 
     /// A copy of the versions, oldest first.
-    pub fn versions(self) -> SmallVec<[Version; 1]> {
+    pub fn versions(self) -> SmallVec<Version, 1> {
         match *self.stored {
             Stored::Packed { step, depth, value_length, class } => {
                 let value = value_length.map(|_| Bytes::copy_from_slice(self.packed_value));
-                smallvec![Version { step, depth, write: BufferedWrite::whole(value, class) }]
+                SmallVec::from([Version { step, depth, write: BufferedWrite::whole(value, class) }])
             }
             Stored::Separate(ref all) => all.iter().cloned().collect(),
         }
@@ -444,7 +444,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

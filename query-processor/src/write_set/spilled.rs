@@ -58,7 +58,7 @@ impl SpilledRun {
 /// The encoded versions of one key, with one entry for each spill file that has the key, newest
 /// file first. Each entry also holds the file's `valid_below`. Versions written at that step or
 /// later were rolled back.
-type Parts = SmallVec<[(Bytes, Step); 2]>;
+type Parts = SmallVec<(Bytes, Step), 2>;
 
 /// Encodes a version for a spill file. A delta is stored as an ordinary update of the whole row. A
 /// version of class `Delta` without a value is a FOR SHARE lock, and keeps its class.
@@ -114,7 +114,7 @@ impl Spilled {
         &mut self,
         file: Arc<TemporaryFile>,
         keys: usize,
-        entries: impl Iterator<Item = (Bytes, SmallVec<[Version; 1]>)>,
+        entries: impl Iterator<Item = (Bytes, SmallVec<Version, 1>)>,
     ) -> SqlResult<()> {
         let entries = entries.map(|(key, versions)| {
             assert!(!super::is_system_key(&key), "rows of system tables are never spilled");

@@ -6,7 +6,7 @@ use commit::claim::Claim;
 use commit::staged::staging::user_keys;
 use protocol::run::RunWrite;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::*;
 

@@ -4,6 +4,7 @@
 //! descriptor, and replaces each `u32` that it writes unless the field is in `NON_OID_FIELDS`.
 
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 
 use serde::ser::{self, Serialize};
 use types::Oid;
@@ -57,17 +58,18 @@ impl Writer<'_> {
         self.varint(((value << 1) ^ (value >> 127)) as u128);
     }
 
-    fn length(&mut self, length: Option<usize>) -> Result<(), postcard::Error> {
-        self.varint(length.ok_or(postcard::Error::SerializeSeqLengthUnknown)? as u128);
+    fn length(&mut self, length: Option<usize>) -> Result<(), Error> {
+        self.varint(length.ok_or(Error::SeqLengthUnknown)? as u128);
         Ok(())
     }
 }
 
-type Done = Result<(), postcard::Error>;
+type Error = postcard::SerializerError<Infallible, Infallible>;
+type Done = Result<(), Error>;
 
 impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
     type SerializeSeq = &'a mut Writer<'b>;
     type SerializeTuple = &'a mut Writer<'b>;
     type SerializeTupleStruct = &'a mut Writer<'b>;
@@ -193,16 +195,16 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
         value.serialize(self)
     }
 
-    fn serialize_seq(self, length: Option<usize>) -> Result<Self, postcard::Error> {
+    fn serialize_seq(self, length: Option<usize>) -> Result<Self, Error> {
         self.length(length)?;
         Ok(self)
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Self, postcard::Error> {
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
         Ok(self)
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, postcard::Error> {
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
         Ok(self)
     }
 
@@ -212,17 +214,17 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
         index: u32,
         _: &'static str,
         _: usize,
-    ) -> Result<Self, postcard::Error> {
+    ) -> Result<Self, Error> {
         self.varint(index.into());
         Ok(self)
     }
 
-    fn serialize_map(self, length: Option<usize>) -> Result<Self, postcard::Error> {
+    fn serialize_map(self, length: Option<usize>) -> Result<Self, Error> {
         self.length(length)?;
         Ok(self)
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, postcard::Error> {
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
         Ok(self)
     }
 
@@ -232,7 +234,7 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
         index: u32,
         _: &'static str,
         _: usize,
-    ) -> Result<Self, postcard::Error> {
+    ) -> Result<Self, Error> {
         self.varint(index.into());
         Ok(self)
     }
@@ -240,7 +242,7 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
 
 impl ser::SerializeSeq for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         value.serialize(&mut **self)
@@ -253,7 +255,7 @@ impl ser::SerializeSeq for &mut Writer<'_> {
 
 impl ser::SerializeTuple for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         value.serialize(&mut **self)
@@ -266,7 +268,7 @@ impl ser::SerializeTuple for &mut Writer<'_> {
 
 impl ser::SerializeTupleStruct for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         value.serialize(&mut **self)
@@ -279,7 +281,7 @@ impl ser::SerializeTupleStruct for &mut Writer<'_> {
 
 impl ser::SerializeTupleVariant for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
         value.serialize(&mut **self)
@@ -292,7 +294,7 @@ impl ser::SerializeTupleVariant for &mut Writer<'_> {
 
 impl ser::SerializeMap for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
         key.serialize(&mut **self)
@@ -309,7 +311,7 @@ impl ser::SerializeMap for &mut Writer<'_> {
 
 impl ser::SerializeStruct for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
         self.in_non_oid_field = NON_OID_FIELDS.contains(&name);
@@ -325,7 +327,7 @@ impl ser::SerializeStruct for &mut Writer<'_> {
 
 impl ser::SerializeStructVariant for &mut Writer<'_> {
     type Ok = ();
-    type Error = postcard::Error;
+    type Error = Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
         ser::SerializeStruct::serialize_field(self, name, value)

@@ -464,7 +464,7 @@ fn null_if(
 
 /// Evaluates the row constructor `ROW(…)`.
 fn record(fields: &[Expr], row: &[Datum], scope: &Scope<'_>) -> SqlResult<Datum> {
-    let mut values = SmallVec::<[(Oid, Datum); 8]>::with_capacity(fields.len());
+    let mut values = SmallVec::<(Oid, Datum), 8>::with_capacity(fields.len());
     for field in fields {
         let field_type = functions::record_shapes::identifier(expression_type(field));
         values.push((field_type, evaluate(field, row, scope)?));
@@ -531,7 +531,7 @@ fn evaluate_call(call: &Call, row: &[Datum], scope: &Scope<'_>) -> SqlResult<Dat
             apply(&[first.clone(), second.clone(), third.clone()])
         }
         (all, _) => {
-            let mut arguments: SmallVec<[Datum; 8]> = SmallVec::with_capacity(all.len());
+            let mut arguments: SmallVec<Datum, 8> = SmallVec::with_capacity(all.len());
             for argument in all {
                 arguments.push(evaluate(argument, row, scope)?);
             }

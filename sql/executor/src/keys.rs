@@ -25,13 +25,10 @@ impl Hasher for FastHasher {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        let mut chunks = bytes.chunks_exact(8);
-        for chunk in &mut chunks {
-            let mut word = [0; 8];
-            word.copy_from_slice(chunk);
-            self.write_u64(u64::from_le_bytes(word));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.write_u64(u64::from_le_bytes(*word));
         }
-        let rest = chunks.remainder();
         if !rest.is_empty() {
             let mut word = [0; 8];
             word[..rest.len()].copy_from_slice(rest);
@@ -165,7 +162,7 @@ pub fn denormalize(value: &Datum, ty: SqlType) -> Datum {
 
 /// The values of key expressions for one row. If an expression is just a column, its value is
 /// borrowed from the row instead of copied.
-pub type BorrowedKeys<'a> = SmallVec<[Cow<'a, Datum>; 4]>;
+pub type BorrowedKeys<'a> = SmallVec<Cow<'a, Datum>, 4>;
 
 #[inline(always)]
 pub fn borrowed_keys<'a>(

@@ -318,7 +318,7 @@ fn index_range(
     let mut start = Vec::with_capacity(2 * (PREFIX_BYTES + 24));
     start.extend_from_slice(&prefix(codec.relation().table_id, index.number));
     let (mut has_null, mut items) = (false, 0);
-    let mut prefixes = SmallVec::<[Vec<u8>; 1]>::from_buf([start]);
+    let mut prefixes = SmallVec::<Vec<u8>, 1>::from([start]);
     for (equal, column) in range.equal.iter().zip(&index.columns) {
         match equal {
             EqualTo::Value(expression) => {

@@ -312,7 +312,7 @@ mod tests {
 
     use protocol::transaction::DecidedWrite;
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

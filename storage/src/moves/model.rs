@@ -22,7 +22,7 @@ use protocol::storage::{
 use protocol::{ClusterVersion, Timestamp};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::history::History;
 use self::replica::{RETENTION, Replica};

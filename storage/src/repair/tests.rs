@@ -13,7 +13,7 @@ use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::{ActiveVersion, ClusterVersion};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::*;

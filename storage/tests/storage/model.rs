@@ -17,7 +17,7 @@ use protocol::storage::{Changed, Direction, ReadError, ReadStorage, ScanRequest,
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::{Space, WriteBatch};
 use storage::{
     DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage,

@@ -6,7 +6,7 @@ use protocol::delivery::DeliverySink;
 use protocol::transaction::DecidedTransaction;
 use protocol::{ActiveVersion, ClusterVersion, Timestamp, TransactionId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::{KeyRange, Space};
 use storage::{KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions};
 

@@ -8,7 +8,7 @@ use protocol::delivery::DeliverySink;
 use protocol::key::{PRIMARY_INDEX, prefix, range_deletion_key};
 use protocol::transaction::DecidedWrite;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::{KeyRange, Space};
 use storage::{KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions};
 

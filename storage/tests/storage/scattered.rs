@@ -17,7 +17,7 @@ use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::copy::copy_in;
 use storage::scattered::{LATE, ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use storage::{MemoryEngine, Storage, StorageOptions};

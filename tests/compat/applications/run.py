@@ -125,7 +125,7 @@ def run_script(application: Application, database_url: str) -> tuple[str, int | 
     environment = {name: os.environ[name] for name in ("PATH", "TMPDIR") if name in os.environ}
     environment |= {"LANG": "C.UTF-8", "DO_NOT_TRACK": "1", "NODE_PATH": f"{packages}/node_modules"}
     is_javascript = application.is_javascript
-    interpreter = f"{install('nodejs-22')}/node" if is_javascript else f"{packages}/bin/python"
+    interpreter = "node" if is_javascript else f"{packages}/bin/python"
     script = str(HERE / "programs" / application.script)
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryFile("w+") as output:
         process = subprocess.Popen(

@@ -12,7 +12,7 @@ mod model;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

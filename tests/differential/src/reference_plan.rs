@@ -21,7 +21,7 @@ use launch::workspace;
 use queries::{Generator, Query};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tables::{Schema, Step};
 
 use super::compare::Outcome;

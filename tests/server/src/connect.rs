@@ -122,6 +122,7 @@ impl Tls {
         for authority in authorities {
             roots.add(authority.expect("a certificate")).expect("a CA certificate");
         }
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -6,7 +6,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::shape::{Change, Choices, DIMENSIONS, Keys, Load, Shape};
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::SinkExt;
 use md5::{Digest, Md5};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};

@@ -74,6 +74,7 @@ pub async fn start(nodes: &Arc<Mutex<Nodes>>, login: &shell::ShellOptions) -> Re
 fn connector(ca_file: &Path) -> Result<TlsConnector, Box<dyn std::error::Error + Send + Sync>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca_file)?)?;
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

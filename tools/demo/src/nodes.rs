@@ -94,7 +94,7 @@ impl Nodes {
         create_folder(&folder)?;
         authority.write_trusted(&folder, "")?;
         let mut all = Vec::new();
-        for (index, ports) in (0..count).zip(addresses.chunks_exact(3)) {
+        for (index, ports) in (0..count).zip(addresses.as_chunks::<3>().0) {
             let (number, region) = (index + 1, index / per_region);
             let is_standby = index >= first_standby;
             let (id, named) = match is_standby {

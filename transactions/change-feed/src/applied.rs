@@ -90,7 +90,7 @@ pub fn markers(commits: Vec<DecidedTransaction>, offset: u64) -> Vec<Bytes> {
         [_, _, ..] => Applied::Several { offset, commits },
     };
     let start = SystemIndex::AppliedMarkers.prefix();
-    let encoded = postcard::to_stdvec(&applied).expect("plain data");
+    let encoded = postcard::to_vec(&applied).expect("plain data");
     let key = |(bytes, part): (&[u8], u32)| [&start[..], &part.to_be_bytes(), bytes].concat();
     keys.extend(encoded.chunks(PART_BYTES).zip(0_u32..).map(key).map(Bytes::from));
     keys

@@ -229,11 +229,12 @@ impl Slot {
         let value = slot.map(|slot| {
             let kept = slot.invalidation.map_or(slot.position.watermark, |_| Timestamp::MAX);
             let head = [&kept.0.to_be_bytes()[..], &[FORMAT]].concat();
-            let row = postcard::to_extend(&(slot, slot.progress), head).expect("plain data");
+            let row =
+                postcard::serialize_with_flavor(&(slot, slot.progress), head).expect("plain data");
             let times = (slot.time, slot.missing_after);
             match times == (slot.position.watermark, None) {
                 true => row.into(),
-                false => postcard::to_extend(&times, row).expect("plain data").into(),
+                false => postcard::serialize_with_flavor(&times, row).expect("plain data").into(),
             }
         });
         Write { key: key(name), value, class: Some(ConflictClass::Exclusive) }

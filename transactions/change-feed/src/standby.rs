@@ -177,7 +177,7 @@ impl StandbySlots {
         let mut writes = Vec::from_iter(dropped.map(|name| Slot::write(name, None)));
         writes.extend(changed.map(|(name, slot)| Slot::write(name, Some(slot))));
         if self.positions != after.positions {
-            let encode = || postcard::to_stdvec(&after.positions).expect("plain data").into();
+            let encode = || postcard::to_vec(&after.positions).expect("plain data").into();
             let value = (!after.positions.is_empty()).then(encode);
             writes.push(Write { key: positions_key(), value, class: None });
         }

@@ -234,6 +234,6 @@ impl Fresh {
         let mut probe = Probe::new(new_id(), since);
         // The class `Read` does not conflict with the transaction's real commit, which follows.
         probe.checks.extend(self.reclaim_checks(ConflictClass::Read));
-        Some(probe).filter(|_| !Mutation::NoProbe.is_active())
+        (!Mutation::NoProbe.is_active()).then_some(probe)
     }
 }

@@ -56,7 +56,7 @@ pub(crate) fn for_attempt(
     request: &mut CommitRequest,
     storage: &dyn ReadStorage,
     version: ClusterVersion,
-) -> SmallVec<[TableId; 8]> {
+) -> SmallVec<TableId, 8> {
     if version.has(Feature::LockLog)
         && let Some(write) = lock_log::write_of(request)
     {
@@ -85,12 +85,12 @@ pub(crate) fn for_attempt(
 
 /// The user tables that a request touches. Each comes with a flag that says whether the request has
 /// a conflict check on any key of that table.
-fn tables_of(request: &CommitRequest) -> SmallVec<[(TableId, bool); 8]> {
+fn tables_of(request: &CommitRequest) -> SmallVec<(TableId, bool), 8> {
     let writes = request.writes.iter().map(|write| (write.key, write.class.is_some()));
     let checked = (request.row_deltas.iter().map(|row_delta| &row_delta.key))
         .chain(request.checks.iter().map(|check| &check.key))
         .chain(request.ranges.iter().map(|range| &range.start));
-    let mut tables = SmallVec::<[(TableId, bool); 8]>::new();
+    let mut tables = SmallVec::<(TableId, bool), 8>::new();
     for (key, is_checked) in writes.chain(checked.map(|key| (&key[..], true))) {
         let Some(table) = table_of(key).filter(|table| table.0 >= FIRST_USER_TABLE) else {
             continue;

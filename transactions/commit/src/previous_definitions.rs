@@ -47,7 +47,7 @@ pub(crate) fn write_of(request: &CommitRequest, storage: &dyn ReadStorage) -> Op
             bytes <= MAXIMUM_BYTES
         })
         .collect();
-    let value = Some(postcard::to_stdvec(&definitions).expect("plain data").into());
+    let value = Some(postcard::to_vec(&definitions).expect("plain data").into());
     Some(Write { key: Bytes::copy_from_slice(&key), value, class: None })
 }
 

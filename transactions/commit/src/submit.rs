@@ -355,7 +355,7 @@ mod tests {
     /// The encoding is that of cluster version 1.
     #[test]
     fn disk_full_refusal_encoding_is_backward_compatible() {
-        let encode = |refusal: &Refusal| postcard::to_stdvec(refusal).expect("plain data");
+        let encode = |refusal: &Refusal| postcard::to_vec(refusal).expect("plain data");
         let old = Refusal::unavailable("the disk is full (53100)");
         assert_eq!(encode(&Refusal::DiskFull), encode(&old));
         assert_eq!(postcard::from_bytes(&encode(&old)), Ok(Refusal::DiskFull));

@@ -282,7 +282,7 @@ impl Handle {
         &self,
         sequences: &Range<u64>,
         horizon: Timestamp,
-    ) -> SmallVec<[(Target, BoxFuture<Routed>); 2]> {
+    ) -> SmallVec<(Target, BoxFuture<Routed>), 2> {
         let mut calls = SmallVec::new();
         self.targets.lock().retain(|(target, last)| {
             if *last >= sequences.start {

@@ -23,7 +23,7 @@ pub trait Claimant {
 /// stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock<H, W> {
-    pub holders: SmallVec<[H; 1]>,
+    pub holders: SmallVec<H, 1>,
     /// The waiters, in order of arrival.
     pub queue: Vec<W>,
 }

@@ -26,7 +26,7 @@ const MAXIMUM_RANGES: usize = 32;
 #[derive(Default)]
 pub(crate) struct Releases {
     /// In ascending order, with gaps between them.
-    pub ranges: SmallVec<[Range<u64>; 1]>,
+    pub ranges: SmallVec<Range<u64>, 1>,
     /// The highest horizon of these releases.
     pub horizon: Timestamp,
 }

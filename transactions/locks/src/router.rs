@@ -262,7 +262,7 @@ impl NodeRouter {
 
     /// The leaders of the shards in the bit set `shards`; all nodes if one of these shards has no
     /// leader.
-    fn leaders(&self, shards: u64) -> SmallVec<[u32; 4]> {
+    fn leaders(&self, shards: u64) -> SmallVec<u32, 4> {
         let mut nodes = SmallVec::new();
         for shard in self.network.shards().shards().filter(|shard| shards & bit(*shard) != 0) {
             match self.network.leader(shard) {
@@ -384,7 +384,7 @@ impl NodeRouter {
             *shards |= bit(shard);
             keys.push(key.clone());
         }
-        let mut calls: SmallVec<[(u32, Acquire); 1]> = SmallVec::new();
+        let mut calls: SmallVec<(u32, Acquire), 1> = SmallVec::new();
         for (node, (shards, keys)) in parts {
             let target = Target::Leader { node, shards };
             if !targets.contains(&target) {

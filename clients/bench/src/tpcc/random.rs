@@ -2,7 +2,7 @@
 //!
 //! Clause numbers are those of the TPC-C standard, revision 5.11.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// The syllables of customers' last names (TPC-C clause 4.3.2.3).
 const SYLLABLES: [&str; 10] =
@@ -19,7 +19,7 @@ const ITEM: i32 = 7_911;
 
 /// TPC-C's non-uniform random function NURand(A, x, y), from clause 2.1.6.
 pub(crate) fn non_uniform(
-    random: &mut impl Rng,
+    random: &mut impl RngExt,
     spread: i32,
     range: (i32, i32),
     constant: i32,
@@ -30,17 +30,17 @@ pub(crate) fn non_uniform(
 }
 
 /// A customer number in `1..=customers`.
-pub(crate) fn customer(random: &mut impl Rng, customers: i32) -> i32 {
+pub(crate) fn customer(random: &mut impl RngExt, customers: i32) -> i32 {
     non_uniform(random, 1_023, (1, customers), CUSTOMER)
 }
 
 /// An item number in `1..=items`.
-pub(crate) fn item(random: &mut impl Rng, items: i32) -> i32 {
+pub(crate) fn item(random: &mut impl RngExt, items: i32) -> i32 {
     non_uniform(random, 8_191, (1, items), ITEM)
 }
 
 /// Picks a random last name that exists in every district, as a number for `last_name`.
-pub(crate) fn last_name_number(random: &mut impl Rng, customers: i32, constant: i32) -> i32 {
+pub(crate) fn last_name_number(random: &mut impl RngExt, customers: i32, constant: i32) -> i32 {
     non_uniform(random, 255, (0, customers.min(1_000) - 1), constant)
 }
 
@@ -54,23 +54,23 @@ pub(crate) fn last_name(number: i32) -> String {
 }
 
 /// A random alphanumeric string whose length is in `least..=most`.
-pub(crate) fn letters(random: &mut impl Rng, least: usize, most: usize) -> String {
+pub(crate) fn letters(random: &mut impl RngExt, least: usize, most: usize) -> String {
     let length = random.random_range(least..=most);
     (0..length).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()
 }
 
-pub(crate) fn digits(random: &mut impl Rng, length: usize) -> String {
+pub(crate) fn digits(random: &mut impl RngExt, length: usize) -> String {
     (0..length).map(|_| char::from(b'0' + random.random_range(0..10u8))).collect()
 }
 
 /// A random ZIP code (TPC-C clause 4.3.2.7).
-pub(crate) fn zip(random: &mut impl Rng) -> String {
+pub(crate) fn zip(random: &mut impl RngExt) -> String {
     digits(random, 4) + "11111"
 }
 
 /// A random value for the column `i_data` or `s_data`. One in ten contains the text `ORIGINAL`
 /// (TPC-C clause 4.3.3.1).
-pub(crate) fn original(random: &mut impl Rng) -> String {
+pub(crate) fn original(random: &mut impl RngExt) -> String {
     let mut text = letters(random, 26, 50);
     if random.random_range(0..10) == 0 {
         let start = random.random_range(0..=text.len() - 8);

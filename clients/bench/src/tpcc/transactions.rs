@@ -3,7 +3,7 @@
 //!
 //! The contended rows (warehouse, district) are updated as late as the transaction allows.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Error, Row, Statement};

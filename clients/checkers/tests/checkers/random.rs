@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use checkers::{Class, History, Level, Operation, Recorder, Status, brute, check};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::generator::{Flaw, history};
 

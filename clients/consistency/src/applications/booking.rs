@@ -4,7 +4,7 @@
 //! the read sees their commits. Each room has its own kind of lock, and most kinds write nothing.
 //! The client takes the lock and reads, or leaves both to a trigger.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::recorder::{Recorder, run};

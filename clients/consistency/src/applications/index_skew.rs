@@ -4,7 +4,7 @@
 //! Writers share no row and take no lock. So a number is taken twice unless the server notices that
 //! a row has entered a range that another transaction read. Rows enter by INSERT and by UPDATE.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

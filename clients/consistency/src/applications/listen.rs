@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use checkers::applications::notifications::Listener;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::recorder::{Recorder, run};

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use checkers::Status;
 use checkers::applications::{self as rules, History, Row, Violation};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

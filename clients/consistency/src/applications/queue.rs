@@ -1,7 +1,7 @@
 //! The queue workload: clients add jobs, and claim the oldest with `FOR UPDATE SKIP LOCKED`.
 
 use checkers::applications::queue::{DONE, WAITING};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

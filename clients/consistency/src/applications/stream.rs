@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use checkers::applications::stream::Poll;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::recorder::{Recorder, run};

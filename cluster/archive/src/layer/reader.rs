@@ -124,8 +124,8 @@ impl LayerReader {
             let (name, &Extent { start, end, .. }) =
                 (self.layer.id.file_name(file), &self.layer.files[file]);
             let plain = self.objects.unseal(&name, start, &fetch(start..end)?)?;
-            let index: FileIndex =
-                postcard::from_bytes(&plain).map_err(|error| Error::damaged(&name, error))?;
+            let index: FileIndex = postcard::from_bytes(&plain)
+                .map_err(|error| Error::damaged(&name, format!("{error:?}")))?;
             if index.blocks.iter().any(|block| block.start >= block.end || block.end > start) {
                 return Err(Error::damaged(&name, "a block lies outside the file"));
             }
@@ -175,14 +175,19 @@ impl LayerReader {
         })
     }
 
-    fn decode(&self, bytes: &[u8], superseded: Option<&[u8]>) -> postcard::Result<Vec<Slot>> {
+    fn decode(
+        &self,
+        bytes: &[u8],
+        superseded: Option<&[u8]>,
+    ) -> std::result::Result<Vec<Slot>, String> {
         let locate = |part: &[u8]| {
             let start = part.as_ptr().addr() - bytes.as_ptr().addr();
             start..start + part.len()
         };
         let (mut slots, mut rest) = (Vec::<Slot>::new(), bytes);
         while !rest.is_empty() {
-            let (Record { key, tau, change }, after) = postcard::take_from_bytes(rest)?;
+            let (Record { key, tau, change }, after) =
+                postcard::take_from_bytes(rest).map_err(|error| format!("{error:?}"))?;
             rest = after;
             if let Some(at) = self.as_of {
                 if tau > at {

@@ -110,7 +110,7 @@ impl<'a> LayerWriter<'a> {
         key_hashes.dedup();
         let (name, index) =
             (self.file_name(), FileIndex { blocks, filter: Bloom::new(&key_hashes) });
-        self.objects.seal(&name, &postcard::to_stdvec(&index).expect("plain data"), &mut bytes);
+        self.objects.seal(&name, &postcard::to_vec(&index).expect("plain data"), &mut bytes);
         let end = bytes.len() as u64;
         if !self.objects.store().create(&name, bytes.into())? {
             // An object with this file's name already exists. Names are unique, so an earlier

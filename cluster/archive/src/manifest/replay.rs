@@ -51,7 +51,7 @@ pub(crate) fn separate_damage<T>(read: Result<T>) -> Result<Result<T>> {
 /// repair overwrite the object.
 pub(super) fn decode<'a, T: Deserialize<'a>>(name: &str, plain: &'a [u8]) -> Result<(T, &'a [u8])> {
     postcard::take_from_bytes(plain).map_err(|error| {
-        Error::Incompatible(format!("cannot decode {name} ({error}); use a newer Quorate"))
+        Error::Incompatible(format!("cannot decode {name} ({error:?}); use a newer Quorate"))
     })
 }
 

@@ -55,6 +55,7 @@ impl Bucket {
         requests: Requests,
     ) -> object_store::Result<Bucket> {
         // This fails harmlessly if a provider is already installed.
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         Ok(Bucket {
             client: Arc::new(builder.build()?),

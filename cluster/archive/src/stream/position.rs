@@ -146,7 +146,7 @@ mod tests {
         for position in samples(&JournalHeads::default()) {
             let StreamPosition { watermark, positions, last_commit, .. } = position.clone();
             let old = Version2 { watermark, positions, last_commit };
-            assert_eq!(postcard::to_stdvec(&position), postcard::to_stdvec(&old));
+            assert_eq!(postcard::to_vec(&position), postcard::to_vec(&old));
             assert_eq!(serde_json::to_vec(&position).unwrap(), serde_json::to_vec(&old).unwrap());
         }
     }
@@ -156,7 +156,7 @@ mod tests {
         let heads = [(JournalId(0), Timestamp(300)), (JournalId(1), Timestamp::ZERO)];
         for heads in [JournalHeads::default(), JournalHeads::from_iter(heads)] {
             let sent = samples(&heads);
-            let binary = postcard::to_stdvec(&sent).unwrap();
+            let binary = postcard::to_vec(&sent).unwrap();
             assert_eq!(postcard::from_bytes::<[StreamPosition; 2]>(&binary).unwrap(), sent);
             let json = serde_json::to_vec(&sent).unwrap();
             assert_eq!(serde_json::from_slice::<[StreamPosition; 2]>(&json).unwrap(), sent);

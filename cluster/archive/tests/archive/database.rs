@@ -15,7 +15,7 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use storage::{KvEngine, MemoryEngine, Storage, StorageOptions};
 use types::{Datum, oid};

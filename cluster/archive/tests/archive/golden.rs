@@ -104,7 +104,7 @@ fn write_rotated(location: &Location, keys: [Key; 3]) -> archive::Result<()> {
 fn archive_of_format_3_stays_readable() {
     let mut model = Database::empty();
     (0..5).for_each(|round| run_round(&mut model, round));
-    let keys = [b'k', b'l', b'm'].map(|byte| Key::new(&[byte; 32]).expect("long enough"));
+    let keys = b"klm".map(|byte| Key::new(&[byte; 32]).expect("long enough"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/format-3-rotated");
     let location = Location::Directory(path.clone());
     if std::env::var_os("UPDATE_GOLDEN").is_some() && !path.exists() {

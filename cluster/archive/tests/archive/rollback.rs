@@ -8,7 +8,7 @@ use archive::{ClusterShape, Error, OnGap};
 use protocol::ClusterVersion;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;

@@ -11,7 +11,7 @@ use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::MemoryEngine;
 
 use crate::database::{DAY, Database, KEYS, SECOND, key, pairs, scan, settle};

@@ -109,7 +109,7 @@ impl LogReports {
         // The wait cannot fail, because `membership` owns the channel's sender.
         let _ = membership.subscribe().wait_for(|_| membership.is_multi_node()).await;
         let mut sent = SyncedIndexes::new();
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             let synced = |journal| Some((journal, journals.synced_index(journal)?));
             let synced: SyncedIndexes = self.context.journal_ids().filter_map(synced).collect();
             let is_leaderless = |journal: &JournalId| {

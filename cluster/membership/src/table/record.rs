@@ -264,16 +264,18 @@ impl NodeRecord {
         let slots = (self.wanted, self.held, self.assigned);
         let has_slots = slots != (None, None, None) || self.commit_bytes.is_some();
         if more == (Role::Full, NodeState::Member) && self.tags.is_empty() && !has_slots {
-            return postcard::to_extend(self, vec![PLAIN_VERSION]).expect("plain data");
+            return postcard::serialize_with_flavor(self, vec![PLAIN_VERSION]).expect("plain data");
         }
         let fields = (self, more, &self.tags, self.share);
-        let mut bytes = postcard::to_extend(&fields, vec![EXTENDED_VERSION]).expect("plain data");
+        let mut bytes =
+            postcard::serialize_with_flavor(&fields, vec![EXTENDED_VERSION]).expect("plain data");
         if self.commit_bytes.is_some() {
             let rest = (self.is_ephemeral, slots, self.commit_bytes);
-            return postcard::to_extend(&rest, bytes).expect("plain data");
+            return postcard::serialize_with_flavor(&rest, bytes).expect("plain data");
         }
         if has_slots {
-            return postcard::to_extend(&(self.is_ephemeral, slots), bytes).expect("plain data");
+            return postcard::serialize_with_flavor(&(self.is_ephemeral, slots), bytes)
+                .expect("plain data");
         }
         // Append the `is_ephemeral` byte only for an ephemeral node, so that the rows of all other
         // nodes keep the encoding of cluster version 2.
@@ -387,22 +389,24 @@ impl ClusterSettings {
     }
 
     pub fn write(&self) -> Write {
-        let mut value = postcard::to_extend(self, vec![SETTINGS_VERSION]).expect("plain data");
+        let mut value =
+            postcard::serialize_with_flavor(self, vec![SETTINGS_VERSION]).expect("plain data");
         let has_losses = !self.lost_commits_on.is_empty();
         let has_weights = self.weights != Weights::default() || has_losses;
         let has_division = self.division != Division::default() || has_weights;
         if self.is_automatic() || !self.voters.is_empty() || has_division {
-            value =
-                postcard::to_extend(&(self.placement, &self.voters), value).expect("plain data");
+            value = postcard::serialize_with_flavor(&(self.placement, &self.voters), value)
+                .expect("plain data");
         }
         if has_division {
-            value = postcard::to_extend(&self.division, value).expect("plain data");
+            value = postcard::serialize_with_flavor(&self.division, value).expect("plain data");
         }
         if has_weights {
-            value = postcard::to_extend(&self.weights, value).expect("plain data");
+            value = postcard::serialize_with_flavor(&self.weights, value).expect("plain data");
         }
         if has_losses {
-            value = postcard::to_extend(&self.lost_commits_on, value).expect("plain data");
+            value =
+                postcard::serialize_with_flavor(&self.lost_commits_on, value).expect("plain data");
         }
         let class = Some(ConflictClass::Exclusive);
         let key = Bytes::copy_from_slice(&SystemIndex::ClusterSettings.prefix());

@@ -17,7 +17,7 @@ use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, REPLICATION_TABLE, prefix};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use crate::batch::Batcher;

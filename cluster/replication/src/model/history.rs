@@ -22,7 +22,7 @@ use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::seeds;

@@ -85,6 +85,7 @@ fn server_with_key(
     version: &'static SupportedProtocolVersion,
 ) -> Arc<ServerConfig> {
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(holder.issuer.key().serialize_der()));
+    #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let key = provider.key_provider.load_private_key(key).expect("a key");
     let resolver = SingleCertAndKey::from(CertifiedKey::new(shown.chain.clone(), key));

@@ -26,8 +26,8 @@ fn assert_same_encoding<T>(packed: &T, derived: &impl Serialize)
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug,
 {
-    let bytes = postcard::to_stdvec(derived).unwrap();
-    assert_eq!(postcard::to_stdvec(packed).unwrap(), bytes);
+    let bytes = postcard::to_vec(derived).unwrap();
+    assert_eq!(postcard::to_vec(packed).unwrap(), bytes);
     assert_eq!(&postcard::from_bytes::<T>(&bytes).unwrap(), packed);
     assert!(postcard::from_bytes::<T>(&bytes[..bytes.len() - 1]).is_err());
     let json = serde_json::to_string(derived).unwrap();

@@ -35,7 +35,7 @@ pub(super) enum Token<'a> {
 pub(super) fn tokens(
     text: &str,
     continues: fn(&str, u8) -> bool,
-) -> Result<SmallVec<[Token<'_>; 8]>, Failure> {
+) -> Result<SmallVec<Token<'_>, 8>, Failure> {
     let at = |position: usize| text.as_bytes().get(position).copied().unwrap_or(0);
     let run = |mut end: usize, class: fn(&u8) -> bool, extra: &[u8]| {
         while class(&at(end)) || extra.contains(&at(end)) {

@@ -16,7 +16,7 @@ use crate::varint;
 pub struct Builder {
     bytes: Vec<u8>,
     /// The offsets of the open containers, and of the keys and values directly in them.
-    starts: SmallVec<[usize; 16]>,
+    starts: SmallVec<usize, 16>,
 }
 
 /// An array or object that is being written. It holds the container's position in
@@ -141,7 +141,7 @@ impl Builder {
         }
         let body = self.starts[object.0] + HEADER_BYTES..self.bytes.len();
         let ends = keys.clone().skip(1).chain([body.end]);
-        let mut members: SmallVec<[Range<usize>; 16]> =
+        let mut members: SmallVec<Range<usize>, 16> =
             keys.zip(ends).map(|(start, end)| start..end).collect();
         members
             .sort_by(|left, right| order(left.start, right.start).then(right.end.cmp(&left.end)));

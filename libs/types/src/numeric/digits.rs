@@ -10,7 +10,7 @@ const POWERS: [u16; 4] = [1_000, 100, 10, 1];
 
 /// The four-digit groups of a number, the most significant first. Up to 16 groups are stored
 /// without a heap allocation.
-pub type GroupVec = SmallVec<[u16; 16]>;
+pub type GroupVec = SmallVec<u16, 16>;
 
 /// A number of any size, as groups of four decimal digits. Its value is `±Σ groups[i] ·
 /// 10000^(weight − i)`, and it is displayed with `scale` digits after the point.
@@ -185,7 +185,7 @@ impl Digits {
     fn add_magnitude(&self, other: &Digits) -> Digits {
         let top = self.weight.max(other.weight) + 1;
         let bottom = self.lowest_exponent().min(other.lowest_exponent());
-        let mut groups = GroupVec::from_elem(0, (top - bottom + 1) as usize);
+        let mut groups: GroupVec = std::iter::repeat_n(0, (top - bottom + 1) as usize).collect();
         let mut carry = 0;
         for exponent in bottom..=top {
             let sum = self.group_at(exponent) + other.group_at(exponent) + carry;
@@ -199,7 +199,7 @@ impl Digits {
     fn sub_magnitude(&self, other: &Digits) -> Digits {
         let top = self.weight;
         let bottom = self.lowest_exponent().min(other.lowest_exponent());
-        let mut groups = GroupVec::from_elem(0, (top - bottom + 1) as usize);
+        let mut groups: GroupVec = std::iter::repeat_n(0, (top - bottom + 1) as usize).collect();
         let mut borrow = 0;
         for exponent in bottom..=top {
             let left = i32::from(self.group_at(exponent));
@@ -215,7 +215,8 @@ impl Digits {
         if self.is_zero() || other.is_zero() {
             return Digits::zero(scale);
         }
-        let mut sums = SmallVec::<[u64; 32]>::from_elem(0, self.groups.len() + other.groups.len());
+        let mut sums: SmallVec<u64, 32> =
+            std::iter::repeat_n(0, self.groups.len() + other.groups.len()).collect();
         for (left_index, &left) in self.groups.iter().enumerate() {
             limits::check();
             let left = u64::from(left);
@@ -225,7 +226,7 @@ impl Digits {
                 *sum += left * u64::from(right);
             }
         }
-        let mut groups = GroupVec::from_elem(0, sums.len());
+        let mut groups: GroupVec = std::iter::repeat_n(0, sums.len()).collect();
         let mut carry = 0;
         for (group, sum) in groups.iter_mut().zip(&sums).rev() {
             let sum = sum + carry;
@@ -331,11 +332,11 @@ impl Digits {
 
 /// Division works on pairs of groups, which quarters the number of its steps.
 const PAIR_BASE: u64 = GROUP_BASE as u64 * GROUP_BASE as u64;
-type PairVec = SmallVec<[u64; 24]>;
+type PairVec = SmallVec<u64, 24>;
 
 /// The integer `groups` times `factor` as pairs of groups, with one more pair in front.
 fn scaled_pairs(groups: &[u16], factor: u64) -> PairVec {
-    let mut pairs = PairVec::from_elem(0, groups.len().div_ceil(2) + 1);
+    let mut pairs: PairVec = std::iter::repeat_n(0, groups.len().div_ceil(2) + 1).collect();
     let mut carry = 0;
     for (pair, groups) in pairs.iter_mut().rev().zip(groups.rchunks(2)) {
         let product = pair_value(groups) * factor + carry;
@@ -353,13 +354,13 @@ fn pair_value(groups: &[u16]) -> u64 {
 /// D). The first group of `divisor` is not zero. The quotient may begin with zeros.
 fn divide_groups(dividend: &[u16], divisor: &[u16]) -> GroupVec {
     if dividend.len() < divisor.len() {
-        return GroupVec::from_elem(0, 1);
+        return SmallVec::from([0]);
     }
     let factor = PAIR_BASE / (pair_value(&divisor[..2 - divisor.len() % 2]) + 1);
     let (mut rest, divisor) = (scaled_pairs(dividend, factor), scaled_pairs(divisor, factor));
     let (rest, divisor) = (&mut rest[..], &divisor[1..]);
-    let mut quotient = GroupVec::from_elem(0, 2 * (rest.len() - divisor.len()));
-    for (position, groups) in quotient.chunks_exact_mut(2).enumerate() {
+    let mut quotient: GroupVec = std::iter::repeat_n(0, 2 * (rest.len() - divisor.len())).collect();
+    for (position, groups) in quotient.as_chunks_mut::<2>().0.iter_mut().enumerate() {
         limits::check();
         let pair = divide_once(&mut rest[position..=position + divisor.len()], divisor);
         groups[0] = (pair / u64::from(GROUP_BASE)) as u16;

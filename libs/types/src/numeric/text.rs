@@ -14,7 +14,7 @@ use crate::sqlstate;
 const MAX_EXPONENT: i64 = 1 << 29;
 
 /// Decimal digits, one in each byte.
-type DigitVec = SmallVec<[u8; 48]>;
+type DigitVec = SmallVec<u8, 48>;
 
 fn syntax_error(text: &str) -> SqlError {
     SqlError::new(

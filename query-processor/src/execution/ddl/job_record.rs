@@ -142,7 +142,7 @@ impl Job {
     /// check.
     pub fn write(&self, class: Option<ConflictClass>) -> SqlResult<Write> {
         let mut value = vec![FORMAT];
-        value = postcard::to_extend(self, value).map_err(|error| {
+        value = postcard::serialize_with_flavor(self, value).map_err(|error| {
             SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not encode the job: {error}"))
         })?;
         value.extend((self.attempts > 0).then_some(self.attempts));

@@ -74,7 +74,9 @@ impl Header {
     }
 
     fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![HEADER_FORMAT]).expect("a vector has no size limit").into()
+        postcard::serialize_with_flavor(self, vec![HEADER_FORMAT])
+            .expect("a vector has no size limit")
+            .into()
     }
 
     fn decode(value: &[u8]) -> SqlResult<Header> {

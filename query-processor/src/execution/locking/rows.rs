@@ -47,7 +47,7 @@ use crate::transaction::Transaction;
 /// pending checks locks the groups of its further rows instead, unless others have rows in them.
 const MAXIMUM_ANNOUNCEMENTS: Threshold = Threshold::new(1_000, 8..=64);
 
-type Keys = SmallVec<[Bytes; 1]>;
+type Keys = SmallVec<Bytes, 1>;
 
 /// Returns the keys that need a lock, which are those that other transactions can also access.
 /// Returns no keys in a read-only transaction, because the caller will reject the write or row lock

@@ -58,21 +58,21 @@ enum Tag {
     Custom,
 }
 
-struct Key(SmallVec<[u8; 256]>);
+struct Key(SmallVec<u8, 256>);
 
 impl Key {
     fn new(tag: Tag) -> Key {
-        Key(SmallVec::from_slice(&[tag as u8]))
+        Key(SmallVec::from([tag as u8]))
     }
 
     fn add(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-        self.0.extend_from_slice(bytes);
+        self.0.extend_from_slice_copy(&(bytes.len() as u32).to_le_bytes());
+        self.0.extend_from_slice_copy(bytes);
     }
 
     fn add_oids(&mut self, oids: &[Oid]) {
         for number in [oids.len() as u32].iter().chain(oids) {
-            self.0.extend_from_slice(&number.to_le_bytes());
+            self.0.extend_from_slice_copy(&number.to_le_bytes());
         }
     }
 

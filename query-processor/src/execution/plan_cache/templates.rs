@@ -115,7 +115,7 @@ impl PlanCache {
             (is_stored && verify::is_on()).then_some(new)
         })?;
         let is_familiar = history.observe(pattern);
-        let replaced: SmallVec<[bool; 64]> =
+        let replaced: SmallVec<bool, 64> =
             history.is_replaced.iter().map(|one| one.load(Ordering::Relaxed)).collect();
         let mut key = Key::new(Tag::Template);
         key.add(&history.identity.to_le_bytes());
@@ -200,7 +200,7 @@ impl Template {
         {
             return Ok(None);
         }
-        let mut values = SmallVec::<[Datum; 8]>::with_capacity(self.constants.len());
+        let mut values = SmallVec::<Datum, 8>::with_capacity(self.constants.len());
         for (position, ty) in self.constants.iter().zip(&generic.plan.parameters) {
             let constant = &pattern.constants[*position];
             values.push(match (constant.is_literal() && !constant.is_null(), ty.oid) {
@@ -241,7 +241,7 @@ impl Arguments {
     /// The types of the client's parameters, of which it has declared `declared`. `types` are those
     /// of the template's. `None` if a parameter is unused, or its copies in a list differ in type.
     pub fn client_types(&self, types: &[SqlType], declared: usize) -> Option<Vec<SqlType>> {
-        let mut found = SmallVec::<[_; 16]>::from_elem(None, declared);
+        let mut found: SmallVec<_, 16> = std::iter::repeat_n(None, declared).collect();
         found.reserve(types.len());
         for (source, ty) in self.0.iter().zip(types) {
             if let Source::Parameter(number) = source {

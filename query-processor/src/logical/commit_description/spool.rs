@@ -38,12 +38,12 @@ impl Spool {
     }
 
     pub fn put_writes(&mut self, writes: &DecidedRun) -> SqlResult<Extent> {
-        self.put(&postcard::to_stdvec(writes).expect("plain data"))
+        self.put(&postcard::to_vec(writes).expect("plain data"))
     }
 
     pub fn get_writes(&self, extent: Extent) -> SqlResult<DecidedRun> {
         postcard::from_bytes(&self.get(extent)?).map_err(|error| {
-            SqlError::new(sqlstate::DATA_CORRUPTED, format!("invalid temporary file: {error}"))
+            SqlError::new(sqlstate::DATA_CORRUPTED, format!("invalid temporary file: {error:?}"))
         })
     }
 

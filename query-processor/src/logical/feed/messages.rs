@@ -45,7 +45,7 @@ impl LogicalMessage {
     fn write(&self, transaction: &Transaction) -> SqlResult<()> {
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         let start = [&SystemIndex::MessageMarkers.prefix()[..], &number].concat();
-        let encoded = postcard::to_stdvec(self).expect("plain data");
+        let encoded = postcard::to_vec(self).expect("plain data");
         for (bytes, part) in encoded.chunks(PART_BYTES).zip(0_u32..) {
             limits::check();
             let key = [&start[..], &part.to_be_bytes(), bytes].concat().into();

@@ -162,7 +162,7 @@ impl<'a> Stream<'a> {
                 (end, sent_at, false)
             }
             Ok(SenderMessage::Keepalive { end, sent_at, reply_requested }) => {
-                self.idle_at = Some(end).filter(|_| !self.in_transaction);
+                self.idle_at = (!self.in_transaction).then_some(end);
                 (end, sent_at, reply_requested)
             }
             Err(error) => return Err(protocol_error(error)),

@@ -164,7 +164,7 @@ fn reserve(services: &Services, space: Space, block_expiry: Timestamp) -> SqlRes
                 counter.reserve(space.block_size(), &numbers, times, in_use)?
             }
         };
-        writes.push(write(space.key(), postcard::to_stdvec(&counter).expect("a counter encodes")));
+        writes.push(write(space.key(), postcard::to_vec(&counter).expect("a counter encodes")));
         Ok((writes, block.ok_or_else(|| space.exhausted())?))
     };
     interruptible::block_on(services, services.committer.run_internal_transaction(make))

@@ -147,7 +147,7 @@ mod tests {
     use std::convert::Infallible;
 
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 
@@ -179,7 +179,7 @@ mod tests {
         let mut late = Counter::after(9_000, &ALL, at(0, 0));
         let block = reserve(&mut late, at(0, 0), &[100, 101, 110]);
         assert_eq!((block, late.has_wrapped), (Some(111..115), true));
-        let bytes = postcard::to_stdvec(&Counter::after(150, &ALL, at(0, 0))).expect("it encodes");
+        let bytes = postcard::to_vec(&Counter::after(150, &ALL, at(0, 0))).expect("it encodes");
         assert_eq!(bytes, [150, 1, 144, 3, 1, 132, 1, 150, 1, 5, 45, 0], "it must not change");
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::key::prefix;
 use protocol::storage::Direction;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::services::temporary_tables::{FIRST_LOCAL_TABLE, local_keys};

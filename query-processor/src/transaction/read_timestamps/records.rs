@@ -146,7 +146,7 @@ impl Records {
     fn spill(&mut self, directory: &Path, count: usize) -> SqlResult<()> {
         let (first, records) = (self.spilled(), &self.memory[..count]);
         let Some(oldest) = records.iter().map(|record| record.since).min() else { return Ok(()) };
-        let encoded = postcard::to_stdvec(records).expect("plain data");
+        let encoded = postcard::to_vec(records).expect("plain data");
         let file = match &mut self.file {
             Some(file) => file,
             absent @ None => {
@@ -189,7 +189,7 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -56,7 +56,7 @@ struct State {
     /// Relations created by this transaction, which need no lock.
     created: BTreeSet<Oid>,
     /// The tables whose rows statements may have changed, in ascending order.
-    written: SmallVec<[Oid; 8]>,
+    written: SmallVec<Oid, 8>,
     /// The tables whose rows were copied to a new storage id.
     rewritten: BTreeSet<Oid>,
     locks: Vec<TableLock>,

@@ -184,7 +184,7 @@ impl Tree {
     }
 
     fn with_sql(&self, sql: &str) -> String {
-        let tree = URL_SAFE_NO_PAD.encode(postcard::to_stdvec(self).expect("trees serialize"));
+        let tree = URL_SAFE_NO_PAD.encode(postcard::to_vec(self).expect("trees serialize"));
         format!("{PREFIX}{}:{tree}*/{sql}", sql.len())
     }
 

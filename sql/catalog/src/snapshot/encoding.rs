@@ -79,7 +79,7 @@ impl Descriptor {
     pub fn encode(&self) -> Bytes {
         let mut bytes = vec![DESCRIPTOR_VERSION];
         let serialize = |descriptor: &Descriptor| {
-            postcard::to_stdvec(descriptor).expect("descriptors always serialize")
+            postcard::to_vec(descriptor).expect("descriptors always serialize")
         };
         let encoded = serialize(self);
         bytes.extend(type_numbers::swapped(self, &encoded).as_ref().map_or(encoded, serialize));
@@ -99,7 +99,7 @@ impl Descriptor {
     pub fn decode_prefix(bytes: &[u8]) -> Option<(Descriptor, &[u8])> {
         let body = bytes.strip_prefix(&[DESCRIPTOR_VERSION])?;
         let (descriptor, extra): (Descriptor, &[u8]) = match postcard::take_from_bytes(body) {
-            Err(postcard::Error::DeserializeUnexpectedEnd) => {
+            Err(postcard::DeserializerError::Decode(postcard::DecodeError::Pop(_))) => {
                 let mut longer = body.to_vec();
                 longer.resize(body.len() + ADDED_BYTES, 0);
                 (postcard::from_bytes(&longer).ok()?, &[])

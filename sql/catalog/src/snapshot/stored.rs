@@ -100,7 +100,7 @@ impl Catalog {
         }
         // The name of an unreadable role or database stays reserved.
         for (name, oid) in &first.gaps.names {
-            if [b'a', b'd'].iter().any(|kind| name.starts_with(&name_key(*kind, 0, ""))) {
+            if b"ad".iter().any(|kind| name.starts_with(&name_key(*kind, 0, ""))) {
                 Arc::make_mut(&mut self.gaps).names.insert(name.clone(), *oid);
             }
         }

@@ -430,7 +430,7 @@ impl<'a> TableWriter<'a> {
     /// key changed.
     pub fn update(&self, key: &Bytes, old: &[Datum], new: &Row) -> SqlResult<Bytes> {
         self.check_unmodified(key, old, "updated")?;
-        let changed: SmallVec<[bool; 64]> =
+        let changed: SmallVec<bool, 64> =
             old.iter().zip(new).map(|(old, new)| !identical(old, new)).collect();
         let differs = |attributes: &[Option<usize>]| {
             attributes.iter().flatten().any(|&attribute| changed.get(attribute) == Some(&true))

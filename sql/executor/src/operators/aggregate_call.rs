@@ -103,7 +103,7 @@ impl AggregateCall {
             self.accumulator.add(session, &[])?;
             return Ok(self.grown());
         }
-        let mut arguments: SmallVec<[Datum; 2]> = SmallVec::new();
+        let mut arguments: SmallVec<Datum, 2> = SmallVec::new();
         for argument in &aggregate.arguments {
             arguments.push(evaluate(argument, row, scope)?);
         }
@@ -112,7 +112,7 @@ impl AggregateCall {
         }
         let mut grown = 0;
         if let Some(distinct) = &mut self.distinct {
-            let values: SmallVec<[Datum; 2]> =
+            let values: SmallVec<Datum, 2> =
                 normalized(&arguments, aggregate).collect::<SqlResult<_>>()?;
             let hash = hash_values(&values);
             let is_same = |known: &HashKey| {
@@ -129,7 +129,7 @@ impl AggregateCall {
             self.accumulator.add(session, &arguments)?;
             return Ok(grown + self.grown());
         };
-        let mut keys = SmallVec::<[Datum; 2]>::new();
+        let mut keys = SmallVec::<Datum, 2>::new();
         for key in &aggregate.order_by {
             let value = evaluate(&key.expression, row, scope)?;
             keys.push(normalize(value, expression_type(&key.expression).oid));
@@ -234,7 +234,7 @@ impl AggregateCall {
         if self.runs.is_empty() {
             // The collected rows already hold their evaluated sort keys, so sort by those values
             // without evaluating the ORDER BY expressions again.
-            let mut rows: SmallVec<[&[Datum]; 16]> =
+            let mut rows: SmallVec<&[Datum], 16> =
                 collected.chunks_exact(collected_width(aggregate)).collect();
             if rows.len() > 1 {
                 let order = SortOrder::over_keys(&aggregate.order_by);

@@ -228,7 +228,7 @@ impl KeyFilter {
             codec.column_into(view, *attribute, &mut value)?;
             return Ok(self.keys.passes(std::iter::once(&value)));
         }
-        let mut values: SmallVec<[Datum; 4]> = SmallVec::new();
+        let mut values: SmallVec<Datum, 4> = SmallVec::new();
         for &column in &self.columns {
             match columns.get(column) {
                 Some(ScanColumn::Attribute(attribute)) => {

@@ -429,7 +429,7 @@ const LIST_MAX: usize = 8;
 /// with a longer constant is not sent.
 const SENT_VALUE_BYTES: usize = 1 << 10;
 
-type PartialRow = SmallVec<[Datum; 12]>;
+type PartialRow = SmallVec<Datum, 12>;
 
 impl PushedFilter {
     pub fn new(program: &Arc<PushedProgram>, context: &Context) -> PushedFilter {
@@ -522,7 +522,8 @@ impl PushedFilter {
         if step.comparison.is_some() || step.integers.is_some() {
             // `step.columns` is not precomputed for a simple comparison, because such a step rarely
             // falls back to general evaluation. Find and decode its columns now.
-            let mut used = SmallVec::<[bool; 32]>::from_elem(false, program.columns.len());
+            let mut used: SmallVec<bool, 32> =
+                std::iter::repeat_n(false, program.columns.len()).collect();
             mark_columns(&step.condition, &mut used);
             (0..used.len()).filter(|&column| used[column]).try_for_each(fill)?;
         }

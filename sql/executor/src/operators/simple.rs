@@ -180,12 +180,12 @@ pub(crate) fn project(
     let scope = context.scope();
     let mut projected = Batch::with_capacity(batch.len(), expressions.len());
     // The first use of each input column takes its value, after all else has been computed.
-    let mut is_used = SmallVec::<[bool; 128]>::from_elem(false, batch.width());
+    let mut is_used: SmallVec<bool, 128> = std::iter::repeat_n(false, batch.width()).collect();
     let source = |expression: &Expr| {
         let Expr::Column { index, .. } = expression else { return None };
         (!std::mem::replace(is_used.get_mut(*index)?, true)).then_some(*index)
     };
-    let sources: SmallVec<[Option<usize>; 32]> = expressions.iter().map(source).collect();
+    let sources: SmallVec<Option<usize>, 32> = expressions.iter().map(source).collect();
     let may_grow = batch.len() > 1 && sources.contains(&None);
     let mut batch = batch.into_iter();
     while let Some(row) = batch.next_slice() {

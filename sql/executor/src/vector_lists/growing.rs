@@ -126,7 +126,7 @@ pub struct ListSummary {
 
 impl Summary {
     pub fn encode(&self) -> Bytes {
-        postcard::to_stdvec(self).expect("numbers can be serialized").into()
+        postcard::to_vec(self).expect("numbers can be serialized").into()
     }
 
     pub fn decode(value: &[u8]) -> SqlResult<Summary> {

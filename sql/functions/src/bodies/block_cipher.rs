@@ -1,7 +1,6 @@
 //! The block ciphers of pgcrypto behind one interface, and the CFB mode.
 
-use aes::cipher::generic_array::GenericArray;
-use aes::cipher::{BlockDecrypt, BlockEncrypt, KeyInit};
+use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes192, Aes256};
 use blowfish::Blowfish;
 use cast5::Cast5;
@@ -31,15 +30,16 @@ pub(crate) trait BlockCipher {
     fn apply(&self, direction: Direction, block: &mut [u8]);
 }
 
-impl<C: BlockEncrypt + BlockDecrypt> BlockCipher for C {
+impl<C: BlockCipherEncrypt + BlockCipherDecrypt> BlockCipher for C {
     fn block_bytes(&self) -> usize {
         C::block_size()
     }
 
     fn apply(&self, direction: Direction, block: &mut [u8]) {
+        let block = block.try_into().expect("callers pass whole blocks");
         match direction {
-            Direction::Encrypt => self.encrypt_block(GenericArray::from_mut_slice(block)),
-            Direction::Decrypt => self.decrypt_block(GenericArray::from_mut_slice(block)),
+            Direction::Encrypt => self.encrypt_block(block),
+            Direction::Decrypt => self.decrypt_block(block),
         }
     }
 }

@@ -80,7 +80,7 @@ pub(crate) fn pg_random_bytes(_: &dyn EvalContext, arguments: &[Datum]) -> SqlRe
         return Err(SqlError::new(sqlstate::INVALID_PARAMETER_VALUE, "Length not in range"));
     }
     let mut bytes = vec![0_u8; count as usize];
-    rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
+    rand::Rng::fill_bytes(&mut rand::rng(), &mut bytes);
     Ok(blob(bytes))
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn pg_gen_salt(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult
     match kind.to_ascii_lowercase().as_str() {
         "bf" if (4..=31).contains(&rounds) => {
             let mut salt = [0_u8; 16];
-            rand::RngCore::fill_bytes(&mut rand::rng(), &mut salt);
+            rand::Rng::fill_bytes(&mut rand::rng(), &mut salt);
             Ok(Datum::text(format!("$2a${rounds:02}${}", bcrypt_base64().encode(salt))))
         }
         "bf" => Err(invalid_parameter("gen_salt: Incorrect number of rounds")),
@@ -237,7 +237,7 @@ pub(crate) fn uuid_generate_v1mc(context: &dyn EvalContext, _: &[Datum]) -> SqlR
     /// The time from the UUID epoch, 1582-10-15, to 2000-01-01, in units of 100 nanoseconds.
     const GREGORIAN: u64 = 131_659_776_000_000_000;
     let mut bytes = [0_u8; 16];
-    rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
+    rand::Rng::fill_bytes(&mut rand::rng(), &mut bytes);
     let ticks = GREGORIAN.wrapping_add((context.clock_time() as u64).wrapping_mul(10));
     bytes[..4].copy_from_slice(&(ticks as u32).to_be_bytes());
     bytes[4..6].copy_from_slice(&((ticks >> 32) as u16).to_be_bytes());

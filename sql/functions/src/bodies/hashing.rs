@@ -44,17 +44,16 @@ fn start(length: usize, seed: u64) -> [u32; 3] {
 /// seed 0.
 fn hash_bytes(bytes: &[u8], seed: u64) -> u64 {
     let mut state = start(bytes.len(), seed);
-    let mut chunks = bytes.chunks_exact(12);
+    let (chunks, rest) = bytes.as_chunks::<12>();
     let word =
         |part: &[u8]| part.iter().rev().fold(0_u32, |word, &byte| word << 8 | u32::from(byte));
-    for chunk in &mut chunks {
+    for chunk in chunks {
         limits::check();
-        for (sum, part) in state.iter_mut().zip(chunk.chunks_exact(4)) {
+        for (sum, part) in state.iter_mut().zip(chunk.as_chunks::<4>().0) {
             *sum = sum.wrapping_add(word(part));
         }
         state = mix(state);
     }
-    let rest = chunks.remainder();
     state[0] = state[0].wrapping_add(word(&rest[..rest.len().min(4)]));
     state[1] = state[1].wrapping_add(word(rest.get(4..rest.len().min(8)).unwrap_or_default()));
     // Shift the input bytes of the last word up by one byte, because the hash algorithm reserves

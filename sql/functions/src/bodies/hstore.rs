@@ -135,7 +135,7 @@ pub(crate) fn from_array(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<
         [only] if only.length % 2 != 0 => bad_shape("array must have even number of elements"),
         [_, columns] if columns.length != 2 => bad_shape("array must have two columns"),
         [_, _, _, ..] => bad_shape("wrong number of array subscripts"),
-        _ => built(items.elements.chunks_exact(2).map(|pair| (&pair[0], &pair[1]))),
+        _ => built(items.elements.as_chunks::<2>().0.iter().map(|pair| (&pair[0], &pair[1]))),
     }
 }
 

@@ -130,8 +130,8 @@ pub(crate) fn network_broadcast(_: &dyn EvalContext, arguments: &[Datum]) -> Sql
 /// An address of the same family as `like`, with the given bytes and the full mask length.
 fn with_bytes(like: &Inet, byte: impl Fn(usize) -> u8) -> Datum {
     let mut changed = Inet { bits: like.max_bits(), ..*like };
-    for at in 0..like.bytes().len() {
-        changed.address[at] = byte(at);
+    for (at, place) in changed.address[..like.bytes().len()].iter_mut().enumerate() {
+        *place = byte(at);
     }
     inet_datum(changed)
 }

@@ -15,7 +15,7 @@ mod packets;
 use std::borrow::Cow;
 
 use limits::Checked;
-use rand::RngCore;
+use rand::Rng;
 use sha1::Sha1;
 use types::charset::Charset;
 use types::{Datum, SqlError, SqlResult, sqlstate};

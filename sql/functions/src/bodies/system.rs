@@ -101,7 +101,7 @@ system_functions! {
     };
     gen_random_uuid(c, a) => {
         let mut bytes = [0u8; 16];
-        rand::RngCore::fill_bytes(&mut rand::rng(), &mut bytes);
+        rand::Rng::fill_bytes(&mut rand::rng(), &mut bytes);
         let generated = uuid::Builder::from_random_bytes(bytes).into_uuid();
         Ok(Datum::Uuid(generated))
     };

@@ -165,7 +165,7 @@ impl Pattern<'_> {
         let found = parse_one(&text).map(|statement| places::find(&statement, &text));
         for (location, group) in found.into_iter().flatten() {
             if let Ok(position) = offsets.binary_search(&(location as usize)) {
-                groups[position] = Some(group).filter(|_| self.constants[position].is_literal());
+                groups[position] = self.constants[position].is_literal().then_some(group);
             }
         }
         for position in (1..groups.len()).filter(|position| self.constants[*position].is_padding) {

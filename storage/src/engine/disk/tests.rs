@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
 use protocol::storage::Direction;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::compaction::choose;
@@ -361,7 +361,7 @@ fn every_step_of_merges_of_random_spans_leaves_the_same_contents() {
             Merge::of_span(&store, &runs[kept..], garbage::KeySpan { start, end })
         });
         let has_more = running.step(&store, u64::MAX).expect("merges");
-        merge = Some(running).filter(|_| has_more && random.random_bool(0.97));
+        merge = (has_more && random.random_bool(0.97)).then_some(running);
         assert!(stored_contents(&store) == model, "after step {seqno}");
     }
 }

@@ -140,7 +140,7 @@ impl Holes {
                 let tau = Timestamp(bytes.try_get_u64().ok()?);
                 let kinds = [Contents::Lost { at: tau }, Contents::Vacant { since: tau }];
                 let (start, has_end) = (key(&mut bytes)?, bytes.try_get_u8().ok()? != 0);
-                let end = Some(key(&mut bytes)?).filter(|_| has_end);
+                let end = has_end.then_some(key(&mut bytes)?);
                 holes.list.push((KeyRange { space, start, end }, *kinds.get(usize::from(kind))?));
             }
             while !bytes.is_empty() {
@@ -156,7 +156,7 @@ impl Holes {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -94,7 +94,7 @@ impl ReadPool {
     pub fn expects_loads(&self) -> bool {
         let count_down = |left: u32| left.checked_sub(1);
         self.expecting_operations
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
             .is_ok()
     }
 

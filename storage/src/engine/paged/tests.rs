@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use protocol::Timestamp;
 use protocol::storage::Direction;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::areas::Area;
 use super::node::Place;

@@ -11,7 +11,7 @@ use protocol::key::{SLOT_TABLE, prefix, range_deletion_key};
 use protocol::storage::{ReadStorage, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
 use protocol::{JournalId, TableId, Timestamp, TransactionId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use types::{Datum, oid};

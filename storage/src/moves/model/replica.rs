@@ -9,7 +9,7 @@ use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{Direction, StoredRow};
 use protocol::storage_shard::StorageShard;
 use protocol::{ActiveVersion, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::engine::{EngineError, KvEngine, KvView, Space, WriteBatch};

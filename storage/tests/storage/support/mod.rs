@@ -14,7 +14,7 @@ use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRo
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use storage::engine::{KvView, Space, WriteBatch};
 use storage::{
     EngineError, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use ::tests::Server;
 use futures::future::{join_all, try_join_all};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use launch::workspace;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The lines of each section of the file.
 pub struct Vocabulary(BTreeMap<String, Vec<String>>);

@@ -6,7 +6,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The maximum depth of generated expressions. Deeper ones take longer and find few additional
 /// bugs.

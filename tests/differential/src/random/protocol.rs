@@ -121,7 +121,7 @@ impl Run<'_> {
             return None;
         }
         let next = |round| (round < limits.rounds).then(|| round + 1);
-        let round = self.rounds.fetch_update(Relaxed, Relaxed, next).ok()?;
+        let round = self.rounds.try_update(Relaxed, Relaxed, next).ok()?;
         Some(self.first_seed.wrapping_add(round))
     }
 

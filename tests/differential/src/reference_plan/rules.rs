@@ -7,7 +7,7 @@
 
 use launch::workspace;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::super::random::grammar::Grammar;
 use super::tables::{Step, pick, pick_type};

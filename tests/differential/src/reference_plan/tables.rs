@@ -5,7 +5,7 @@
 //! on `id`. In rows where `ok` is true, the column `word` holds the text of the column `number`. In
 //! other rows, `word` is not numeric.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -3,7 +3,7 @@
 //! A pattern is a text whose parts in `«»` are all repeated equally often, until the text has the
 //! wanted size. In such a part, `№` stands for the number of the repetition.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -194,7 +194,7 @@ impl Values {
 
 fn random_pattern(random: &mut StdRng) -> String {
     let length = random.random_range(1..=3);
-    let unit: String = TOKENS.choose_multiple(random, length).copied().collect();
+    let unit: String = TOKENS.sample(random, length).copied().collect();
     let (before, after) = ENCLOSURES.choose(random).expect("the list is not empty");
     format!("{before}«{unit}»{after}")
 }

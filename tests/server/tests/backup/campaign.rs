@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::command::assert_intact;
 use tests::connect::{config, connect, rows, sqlstate};
 use tests::wait::poll_async;

@@ -1,7 +1,7 @@
 //! Tests that exclusion constraints hold under concurrent inserts.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::connect::{connect, rows, sqlstate};
 use tests::{Options, Server};
 

@@ -6,7 +6,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::connect::{connect, failure, rows, sqlstate};
 use tests::{Options, Server};
 use tokio_postgres::{Client, SimpleQueryMessage};

@@ -5,7 +5,7 @@
 
 use futures::SinkExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::connect::{connect, failure, rows, sqlstate};
 use tests::server::metric;
 use tests::{Options, Server, forming, seed};

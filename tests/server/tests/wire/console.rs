@@ -58,6 +58,7 @@ impl Browser {
         let mut roots = rustls::RootCertStore::empty();
         let ca = CertificateDer::from_pem_file(server.authority_file()).expect("a CA file");
         roots.add(ca).expect("a CA");
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

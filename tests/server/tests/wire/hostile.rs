@@ -247,7 +247,7 @@ fn queries_before_authentication_are_not_executed() {
 
 #[test]
 fn random_bytes_cause_no_panic() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let mut server = server();
     let seed = tests::seed();
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::connect::{Tls, config, connect, connect_as, failure, rows, sqlstate};
 use tests::server::{http_get, wait_for_increase};
 use tests::wire::{PROTOCOL_3_0, Wire, frontend, values};

@@ -249,7 +249,7 @@ fn strike(world: &mut World, victim: usize, lagging: &[usize], earlier: Segments
     world.trace.mark(name);
     world.trace.line(format_args!("node {}: {name}", victim + 1));
     apply(kind, &mut segments, earlier, &mut world.random);
-    store(&files, &segments, Some(&end[..]).filter(|_| kind != Kind::MissingEndFile));
+    store(&files, &segments, (kind != Kind::MissingEndFile).then_some(&end[..]));
     world.schedule(20 * MILLI, Action::Start(victim));
     if world.random.per_mille(750) {
         let holders =
@@ -272,7 +272,7 @@ fn strike_single(world: &mut World, segments: Segments, end: Vec<u8>) -> Step {
     damaged.retain(|_, _| kind != Kind::MissingSegments);
     damaged.extend(last);
     // If the end file is gone too, only storage shows the loss.
-    store(files, &damaged, Some(&end[..]).filter(|_| kind != Kind::MissingSegments));
+    store(files, &damaged, (kind != Kind::MissingSegments).then_some(&end[..]));
     world.trace.mark("damage: single node");
     Step::Refusal { segments, end }
 }

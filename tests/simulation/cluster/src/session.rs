@@ -55,7 +55,7 @@ pub enum Response {
 
 /// Writes one message.
 pub async fn send(socket: &mut Socket, message: &impl Serialize) -> io::Result<()> {
-    let body = postcard::to_stdvec(message).map_err(io::Error::other)?;
+    let body = postcard::to_vec(message).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     let mut bytes = length.to_le_bytes().to_vec();
     bytes.extend_from_slice(&body);

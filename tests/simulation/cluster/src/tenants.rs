@@ -115,7 +115,7 @@ impl Session {
         mut writes: Vec<Write>,
         tau: Timestamp,
     ) -> Option<()> {
-        let value = Some(postcard::to_stdvec(definition).expect("plain data").into());
+        let value = Some(postcard::to_vec(definition).expect("plain data").into());
         writes.push(Write { key: catalog_key(), value, class: Some(ConflictClass::Exclusive) });
         writes.sort_by(|left, right| left.key.cmp(&right.key));
         let id = new_commit_id(self.node.member.clock().now().latest);

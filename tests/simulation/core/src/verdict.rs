@@ -406,7 +406,7 @@ pub fn check_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
     }
     if covers(work::DUTIES) {
         let rows = part(work::DUTIES);
-        let pairs: Vec<_> = rows.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+        let pairs: Vec<_> = rows.as_chunks::<2>().0.iter().map(|pair| (pair[0], pair[1])).collect();
         if let Err(what) = invariants::on_duty(&pairs) {
             faults.push(Fault { checker: Checker::Duty, what });
         }

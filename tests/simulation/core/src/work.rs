@@ -295,8 +295,7 @@ pub fn number(value: u64) -> Bytes {
 /// Decodes a stored value as a list of numbers. A value that is a single number gives a list with
 /// one element.
 pub fn elements(value: &[u8]) -> Vec<u64> {
-    let numbers = value.chunks_exact(8).map(|chunk| chunk.try_into().expect("eight bytes"));
-    numbers.map(u64::from_be_bytes).collect()
+    value.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect()
 }
 
 /// Encodes a counter with `value` as a row in the production row format, so that the production

@@ -22,7 +22,7 @@
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The time limit for one input, with a margin for a busy machine.
 const INPUT_LIMIT: Duration = Duration::from_secs(5);

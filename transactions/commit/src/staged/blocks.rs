@@ -157,7 +157,7 @@ impl BlockBuilder {
             replaced_bytes,
             contents: Some(contents.clone()),
         };
-        let head = postcard::to_extend(&head, vec![HEAD_MARKER]).expect("plain data");
+        let head = postcard::serialize_with_flavor(&head, vec![HEAD_MARKER]).expect("plain data");
         Some(Built { writes: vec![put(key, head.into()), put(contents, body)], bytes })
     }
 }
@@ -223,7 +223,7 @@ impl Block {
     /// The writes that delete this staged block. The last has a conflict check, so that only one
     /// commit can move the block's writes to their tables.
     pub fn deletions(&self) -> impl Iterator<Item = Write> {
-        let class = Some(ConflictClass::Exclusive).filter(|_| !Mutation::ResolveTwice.is_active());
+        let class = (!Mutation::ResolveTwice.is_active()).then_some(ConflictClass::Exclusive);
         let contents =
             self.head.contents.clone().map(|key| Write { key, value: None, class: None });
         contents.into_iter().chain([Write { key: self.key.clone(), value: None, class }])

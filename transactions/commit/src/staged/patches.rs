@@ -184,7 +184,7 @@ mod tests {
     use protocol::key::{FIRST_USER_TABLE, PRIMARY_INDEX, prefix};
     use protocol::storage::{ScanCursor, ScanRequest, SnapshotPin};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -161,7 +161,7 @@ pub fn is_fence(id: TableId) -> bool {
 impl State {
     pub fn decode(row: &[u8]) -> Result<State, ReadError> {
         postcard::from_bytes(row).map_err(|error| {
-            ReadError::Corrupt(format!("invalid state of a large transaction: {error}"))
+            ReadError::Corrupt(format!("invalid state of a large transaction: {error:?}"))
         })
     }
 
@@ -189,14 +189,14 @@ impl State {
     }
 
     pub fn write(&self) -> Write {
-        let value = postcard::to_stdvec(self).expect("plain data").into();
+        let value = postcard::to_vec(self).expect("plain data").into();
         Write { value: Some(value), ..self.deletion() }
     }
 
     /// Like [`State::write`], for steps that may be in flight together. Their class conflicts with
     /// every write of the row except its own kind.
     pub(super) fn shared_write(&self) -> Write {
-        let class = Some(ConflictClass::Delta).filter(|_| !Mutation::UncheckedStep.is_active());
+        let class = (!Mutation::UncheckedStep.is_active()).then_some(ConflictClass::Delta);
         Write { class, ..self.write() }
     }
 

@@ -176,7 +176,7 @@ impl Lease {
             let epoch = kept.map_or_else(rand::random, |kept| kept.epoch);
             let until = now.plus_nanos(time.as_nanos() as u64);
             let lease = Lease { epoch, until };
-            let value = postcard::to_stdvec(&lease).expect("two numbers always serialize");
+            let value = postcard::to_vec(&lease).expect("two numbers always serialize");
             let mut writes = vec![Write { value: Some(value.into()), ..deletion(row_key(node)) }];
             let replaced = by_node.get(node).filter(|stored| **stored != epoch);
             writes.extend(replaced.map(|old| deletion(lease_fence(node, *old))));

@@ -90,7 +90,7 @@ fn decode(value: &[u8]) -> SqlResult<Lock> {
 
 /// The write that stores `lock` under `key`, or deletes the row if the lock is unused.
 fn write(key: Bytes, lock: &Lock, class: Option<ConflictClass>) -> Write {
-    let encode = || postcard::to_stdvec(lock).expect("plain numbers always serialize").into();
+    let encode = || postcard::to_vec(lock).expect("plain numbers always serialize").into();
     Write { key, value: (!lock.is_unused()).then(encode), class }
 }
 

@@ -76,7 +76,7 @@ impl Leases {
         });
         let mut stored: Vec<StoredLease> = stored.collect();
         stored.sort_unstable_by_key(|lease| lease.holder);
-        let encode = || postcard::to_stdvec(&stored).expect("leases always serialize").into();
+        let encode = || postcard::to_vec(&stored).expect("leases always serialize").into();
         (!stored.is_empty()).then(encode)
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Place {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lock {
     /// Ordered by [`order`]. A session may hold the lock several times.
-    holders: SmallVec<[Claim; 1]>,
+    holders: SmallVec<Claim, 1>,
     /// A session appears at most once.
     pub queue: BTreeMap<Place, Waiter>,
 }

@@ -1,7 +1,7 @@
 //! Tests of the lock table in isolation: queues, releases, leases and random requests.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::message::{Choice, RowLock, Verdict};

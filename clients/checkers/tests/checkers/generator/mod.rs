@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use checkers::{History, Operation, Recorder, Status};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The bug that the model database has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! Checks: L1
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use runtime::clock::Calibration;
 
 use super::estimator::{Estimator, Local};

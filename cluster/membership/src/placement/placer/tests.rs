@@ -4,7 +4,7 @@
 
 use protocol::slots::HeldSlots;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::{Locality, PlacementMode, Role};

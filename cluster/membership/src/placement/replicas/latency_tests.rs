@@ -6,7 +6,7 @@ use std::time::Duration;
 use journal::{GroupStatus, Member};
 use protocol::JournalId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 
 use super::distances::{Distances, Measurements};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use journal::{GroupStatus, Member};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::failure_detector::Liveness::{self, Late, Live, Recovering, Silent};
 use super::{MAX_LAG_TO_VOTE, Placement, Step};

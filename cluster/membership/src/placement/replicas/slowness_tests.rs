@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use journal::{GroupStatus, Member};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::failure_detector::Liveness;
 use super::{Placement, Step};

@@ -88,7 +88,7 @@ impl Budget {
     }
 
     fn update(&self, change: impl FnMut(u32) -> Option<u32>) -> bool {
-        self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok()
+        self.spent.try_update(Ordering::Relaxed, Ordering::Relaxed, change).is_ok()
     }
 }
 

@@ -9,9 +9,9 @@ use crate::Result;
 use crate::wire::{Description, Exchanged, Message, Request, Subscription};
 
 fn message(golden: &str, value: &str) -> Checked {
-    let bytes = postcard::to_stdvec(&serde_json::from_str::<Message>(value)?)?;
+    let bytes = postcard::to_vec(&serde_json::from_str::<Message>(value)?)?;
     compare(&bytes, golden)?;
-    compare(&postcard::to_stdvec(&postcard::from_bytes::<Message>(&bytes)?)?, golden)
+    compare(&postcard::to_vec(&postcard::from_bytes::<Message>(&bytes)?)?, golden)
 }
 
 #[test]

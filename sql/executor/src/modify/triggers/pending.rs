@@ -20,7 +20,7 @@ use crate::spill::{RowBuffer, SpillFile};
 pub(super) struct PendingRow {
     /// The number of the table and event.
     pub group: usize,
-    pub triggers: SmallVec<[Oid; 4]>,
+    pub triggers: SmallVec<Oid, 4>,
     pub old: Option<Row>,
     pub new: Option<Row>,
     /// The part of the temporary file that begins with this change, if it has spilled.

@@ -7,7 +7,7 @@ use encoding::references::has_references;
 use planner::plan::{TargetIndex, deferrable_arbiter_error};
 use protocol::key::PREFIX_BYTES;
 use protocol::transaction::{ConflictClass, Write};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use types::{Datum, Row, SqlResult};
 
 use super::identical::identical;
@@ -21,7 +21,7 @@ use crate::rows::{IndexEntry, split_entry};
 use crate::vector_lists::growing::removal_key;
 
 /// The entries of one row in one index, and the row's values for the index's columns.
-type Entries = (SmallVec<[IndexEntry; 1]>, SmallVec<[Datum; 3]>);
+type Entries = (SmallVec<IndexEntry, 1>, SmallVec<Datum, 3>);
 
 /// The key of a conflicting row, and its stored value if the search has read all of the latest one.
 type Conflict = (Bytes, Option<Bytes>);
@@ -282,7 +282,7 @@ impl TableWriter<'_> {
         let index = self.codec.index(position)?;
         let columns = index.attributes.iter().map(|attribute| row.get((*attribute)?).cloned());
         let is_partial = self.target_index(position).is_some_and(|bound| bound.predicate.is_some());
-        let plain: Option<SmallVec<_>> = if is_partial { None } else { columns.collect() };
+        let plain: Option<SmallVec<_, 3>> = if is_partial { None } else { columns.collect() };
         let values = match plain {
             Some(values) => values,
             None => match self.index_values(position, row)? {
@@ -291,7 +291,7 @@ impl TableWriter<'_> {
             },
         };
         let entries = if index.inverted.is_empty() && index.vector.is_none() {
-            smallvec![self.codec.index_entry(position, &values, row, key)?]
+            SmallVec::from([self.codec.index_entry(position, &values, row, key)?])
         } else {
             let lists = |position| self.env.vector_lists(&self.codec, position);
             self.codec.index_entries(position, &values, row, key, &lists)?.into()

@@ -263,7 +263,7 @@ impl Program {
                 .collect()
         });
         let program = Program { columns, keys, conditions: sent, trims, reduction };
-        let program = postcard::to_stdvec(&(RELEASE, program)).ok()?;
+        let program = postcard::to_vec(&(RELEASE, program)).ok()?;
         (program.len() <= PROGRAM_BYTES_MAX).then(|| Pushdown {
             program: Bytes::from(program),
             reduces,

@@ -56,7 +56,7 @@ impl Summary {
     }
 
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
-        postcard::to_extend(self, MARKER.to_vec()).ok()
+        postcard::serialize_with_flavor(self, MARKER.to_vec()).ok()
     }
 
     /// Returns the partial groups of an entry, and the number of scanned rows that it accounts for.

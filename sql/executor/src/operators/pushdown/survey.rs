@@ -70,7 +70,7 @@ impl Survey {
 
     /// Offers the program to a new cursor. Returns `false` if all entries will be returned.
     pub fn push_down(self, cursor: &mut dyn ScanCursor) -> bool {
-        postcard::to_stdvec(&(NAME, self)).is_ok_and(|program| {
+        postcard::to_vec(&(NAME, self)).is_ok_and(|program| {
             cursor.push_down(Pushdown {
                 program: program.into(),
                 reduces: true,
@@ -114,7 +114,9 @@ impl Survey {
             page.len() >= SAMPLED_BYTES.get()
         })?;
         if let Some((position, key)) = first_kept {
-            let Ok(totals) = postcard::to_extend(&kept, MARKER.to_vec()) else { return Ok(None) };
+            let Ok(totals) = postcard::serialize_with_flavor(&kept, MARKER.to_vec()) else {
+                return Ok(None);
+            };
             let later = page.split_off(position);
             Page::encode_row(&key, &totals, &mut page);
             page.extend_from_slice(&later);

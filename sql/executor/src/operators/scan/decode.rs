@@ -43,7 +43,7 @@ pub(crate) struct Decoder<'a> {
     conditions: &'a [Expr],
     /// Each column, after the position of the first condition that reads it, in ascending order. The
     /// position is the number of conditions if none reads the column.
-    order: SmallVec<[(usize, usize); 16]>,
+    order: SmallVec<(usize, usize), 16>,
     /// The row that is being tested.
     row: Row,
     loading: Option<Loading<'a>>,
@@ -64,7 +64,7 @@ impl<'a> Decoder<'a> {
             Some(Expr::And(conditions)) => conditions.as_slice(),
             Some(condition) => std::slice::from_ref(condition),
         };
-        let mut order: SmallVec<[(usize, usize); 16]> = SmallVec::new();
+        let mut order: SmallVec<(usize, usize), 16> = SmallVec::new();
         if !conditions.is_empty() {
             order.extend((0..scan.columns.len()).map(|column| (conditions.len(), column)));
             for (position, condition) in conditions.iter().enumerate().rev() {

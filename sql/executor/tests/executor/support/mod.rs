@@ -550,7 +550,7 @@ pub fn ints(values: &[i32]) -> Row {
 }
 
 pub fn random_rows(count: usize, width: usize, distinct: i32) -> Vec<Row> {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     thread_local! {
         /// Each test has its own thread, so its inputs are the same in every run.
         static CALLS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };

@@ -146,7 +146,7 @@ fn unique_keys(_: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
 /// The variables in a list of names and values.
 pub(super) fn variables(pairs: &[Datum]) -> SqlResult<Vec<(&str, Item<'_>)>> {
     let mut variables = Vec::with_capacity(pairs.len() / 2);
-    for pair in pairs.chunks_exact(2) {
+    for pair in pairs.as_chunks::<2>().0 {
         let item = match &pair[1] {
             Datum::Null => Item::Null,
             Datum::Bool(value) => Item::Bool(*value),

@@ -19,10 +19,11 @@ fn sum(arguments: &[Datum], of: impl Fn(f32, f32) -> f32) -> SqlResult<f64> {
     }
     let (_, left, right) = two_dense(arguments)?;
     let mut lanes = [0.0_f32; LANES];
-    let (left_chunks, right_chunks) = (left.chunks_exact(LANES), right.chunks_exact(LANES));
-    let rest = left_chunks.remainder().iter().zip(right_chunks.remainder());
+    let (left_chunks, left_rest) = left.as_chunks::<LANES>();
+    let (right_chunks, right_rest) = right.as_chunks::<LANES>();
+    let rest = left_rest.iter().zip(right_rest);
     let rest: f32 = rest.map(|(left, right)| of(*left, *right)).sum();
-    for (left, right) in left_chunks.zip(right_chunks) {
+    for (left, right) in left_chunks.iter().zip(right_chunks) {
         for lane in 0..LANES {
             lanes[lane] += of(left[lane], right[lane]);
         }

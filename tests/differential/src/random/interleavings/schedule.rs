@@ -2,7 +2,7 @@
 //! the order in which the sessions run their statements.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::Mode;
 use crate::random::grammar::{self, Grammar};

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use pg_client::{Decoder, Frame, Message, frontend};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -39,6 +39,7 @@ impl Transport {
     pub fn tls(ca_file: &Path) -> Result<Transport, Box<dyn Error>> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca_file)?)?;
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

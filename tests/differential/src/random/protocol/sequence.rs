@@ -9,7 +9,7 @@ use std::fmt;
 use pg_client::frontend;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::random::grammar::Grammar;
 

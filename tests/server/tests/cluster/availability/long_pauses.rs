@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;
 use tests::command::assert_intact;
 use tests::connect::{connect, sqlstate, try_connect};

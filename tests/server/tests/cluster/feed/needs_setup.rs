@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::SinkExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tests::connect::{config, connect, rows, try_connect};
 use tests::global::try_rows;
 use tests::postgres::Postgres;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use memchr::memmem;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 const BLOCK_BYTES: usize = 4096;

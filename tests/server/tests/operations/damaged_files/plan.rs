@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The commits that follow the load. Each inserts one note.
 pub const NOTES: usize = 12;
@@ -79,11 +79,11 @@ impl Plan {
         let mut nodes = Vec::from_iter((0..count).map(|index| {
             let is_witness = has_witness && index == 2;
             let (blocks, entries) = (random.random_range(0..3), random.random_range(0..3));
-            let blocks = OBJECTS.choose_multiple(random, if is_witness { 0 } else { blocks });
+            let blocks = OBJECTS.sample(random, if is_witness { 0 } else { blocks });
             Node {
                 is_witness,
                 bad_blocks: blocks.copied().collect(),
-                bad_entries: notes.choose_multiple(random, entries).copied().collect(),
+                bad_entries: notes.sample(random, entries).copied().collect(),
                 history: if random.random() { History::Stopped } else { History::Killed },
                 loses_wal: false,
             }

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tempfile::TempDir;
@@ -237,7 +237,7 @@ impl Subject {
     ) -> Result<Option<String>, String> {
         let Some(name) = self.damage(kind, damage, random) else { return Ok(None) };
         let (before, rows, logged) = (self.listing(), self.rows, self.node.log().len());
-        let _unreadable = self.spawn(Some(&*name).filter(|_| damage == Damage::Unreadable));
+        let _unreadable = self.spawn((damage == Damage::Unreadable).then_some(&*name));
         let is_alone = self.peers.is_empty();
         let mut result = self.verify(COMMITS_PER_CASE).await;
         if result.is_ok() && kind == TABLE && !is_alone {

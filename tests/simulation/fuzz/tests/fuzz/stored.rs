@@ -11,7 +11,7 @@ use encoding::{
 };
 use fuzz::{campaign, mutate, noise};
 use journal::log::{EntryId, Log, LogConfig, LogEntry};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use runtime::files::{Files, SimulatedFiles};
 use transport::frame::Frame;

@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use fuzz::{campaign, mutate, mutated_text, noise};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use types::builtin::TYPE_INFO;
 use types::formats::Formats;

@@ -134,7 +134,7 @@ impl Definition {
         // If row security was enabled on the table after the point in time that is being restored,
         // it must protect the restored rows too.
         let mut has_row_security: bool = table.get(4);
-        for oid in [present_oid, Some(oid).filter(|_| request.follows_renames)] {
+        for oid in [present_oid, request.follows_renames.then_some(oid)] {
             let now = present.query_opt(TABLE, &[&oid]).await.map_err(sql_error)?;
             has_row_security |= now.is_some_and(|now| now.get::<_, bool>(4));
         }
