@@ -28,6 +28,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use forward::Forwarded;
 use launch::workspace::{cargo, step};
+#[cfg(test)]
+use workspace_hack as _;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Build, test and benchmark tasks")]

@@ -189,10 +189,11 @@ pub struct Server {
 }
 
 pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
-    let generated =
-        rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("certificate");
-    let certificate = generated.cert.der().clone();
-    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).expect("key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key");
+    let parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    let generated = parameters.self_signed(&key).expect("certificate");
+    let certificate = generated.der().clone();
+    let key = PrivateKeyDer::try_from(key.serialize_der()).expect("key");
     #[expect(deprecated, reason = "ring is our only TLS provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
@@ -202,7 +203,7 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
         .with_single_cert(vec![certificate.clone()], key)
         .expect("a fitting key");
     server.alpn_protocols = vec![b"postgresql".to_vec()];
-    let certificate_pem = generated.cert.pem().into_bytes();
+    let certificate_pem = generated.pem().into_bytes();
     (TlsIdentity { server: Arc::new(server), certificate_pem }, certificate)
 }
 

@@ -25,6 +25,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use versus_postgres::exchange;
+#[cfg(test)]
+use workspace_hack as _;
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask bench")]

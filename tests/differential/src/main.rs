@@ -33,6 +33,8 @@ mod wire;
 use std::process::ExitCode;
 
 use clap::Parser;
+#[cfg(test)]
+use workspace_hack as _;
 
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask")]

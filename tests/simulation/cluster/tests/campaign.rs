@@ -249,11 +249,15 @@ fn assert_commit_mutants_are_detected(part: usize) {
             Mutant::Commit(_) => 0,
             _ => continue,
         };
-        let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(80) };
-        let failed = campaign(&broken, |_| {}).failed;
         let checkers = ["Rows", "Conflicts", "Outcomes", "Ahead"];
-        let is_detected = |fault: &String| checkers.iter().any(|name| fault.starts_with(name));
-        assert!(failed.iter().any(|run| run.faults.iter().any(is_detected)), "{name}: {failed:#?}");
+        // Another checker may notice the bug first, so the search goes on after such a seed.
+        let mut faults = Vec::new();
+        let is_detected = (first..first + 80).any(|first| {
+            let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(1) };
+            faults.extend(campaign(&broken, |_| {}).failed.into_iter().flat_map(|run| run.faults));
+            faults.iter().any(|fault| checkers.iter().any(|name| fault.starts_with(name)))
+        });
+        assert!(is_detected, "not detected: {name}; faults: {faults:#?}");
     }
 }
 

@@ -68,7 +68,7 @@ const BUGS: &[Bug] = &[
         Mutation::JumpQueue.inject();
     }),
     Bug {
-        seed: 61,
+        seed: 32,
         ..bug("advisory: each node aborts a member of a deadlock", "Advisory K4", || {
             Mutation::AbortWholeCycle.inject();
         })
