@@ -24,7 +24,7 @@ pub struct TlsIdentity {
     /// The TLS configuration. It must offer TLS 1.2 or newer and the ALPN protocol `postgresql`. If
     /// [`HbaRules::use_client_certificates`] is true, it must also request a client certificate,
     /// but not require one.
-    pub server: Arc<rustls::ServerConfig>,
+    pub server: tls_acceptor::Acceptor,
     /// The certificate chain in PEM format. The server's own certificate must come first, because
     /// SCRAM channel binding hashes it.
     pub certificate_pem: Vec<u8>,

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use session::ByteStream;
+use tls_acceptor::Acceptor;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use types::{SqlError, sqlstate};
 
 use crate::config::MAXIMUM_STARTUP_BYTES;
@@ -26,7 +26,7 @@ const ALPN: &[u8] = b"postgresql";
 /// The server side of TLS for one certificate. A reload replaces it.
 #[derive(Clone)]
 pub struct TlsContext {
-    pub acceptor: TlsAcceptor,
+    pub acceptor: Acceptor,
     /// The SCRAM server, configured with the certificate for channel binding.
     pub scram: ScramServerAuth,
 }

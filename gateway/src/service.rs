@@ -30,7 +30,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
 
 use self::login::establish_session;
 use crate::admission::{Admission, SessionSlot, UnauthenticatedSlot};
@@ -206,7 +205,7 @@ fn tls_context(identity: &TlsIdentity) -> TlsContext {
     if let Err(error) = scram.configure_certificate(&identity.certificate_pem) {
         tracing::warn!(%error, "the certificate does not support channel binding");
     }
-    TlsContext { acceptor: TlsAcceptor::from(Arc::clone(&identity.server)), scram }
+    TlsContext { acceptor: identity.server.clone(), scram }
 }
 
 async fn accept(shared: Arc<Shared>, listener: TcpListener, reads_only: bool) {

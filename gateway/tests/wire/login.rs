@@ -209,3 +209,37 @@ async fn channel_binding_works_before_and_after_certificate_reload() {
         server.certificate = certificate;
     }
 }
+
+#[tokio::test]
+async fn tls_handshake_uses_the_first_group_of_the_client_without_a_retry() {
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+
+    let (identity, certificate) = crate::support::identity();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificate).expect("a certificate");
+    let offers: [&[_]; 4] = [
+        &[X25519, SECP256R1, SECP384R1],
+        &[SECP256R1, SECP384R1],
+        &[SECP384R1, X25519],
+        &[SECP384R1],
+    ];
+    for groups in offers {
+        #[expect(deprecated, reason = "ring is our only TLS provider")]
+        let mut provider = rustls::crypto::ring::default_provider();
+        provider.kx_groups = groups.to_vec();
+        let config = rustls::ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new(config));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let client = connector.connect("localhost".try_into().expect("a name"), near);
+        let (client, _server) =
+            tokio::try_join!(client, identity.server.accept(far)).expect("a handshake");
+        let (_, client) = client.get_ref();
+        let group = client.negotiated_key_exchange_group().map(|group| group.name());
+        assert_eq!(group, Some(groups[0].name()));
+        assert_eq!(client.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    }
+}

@@ -194,17 +194,16 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
     let generated = parameters.self_signed(&key).expect("certificate");
     let certificate = generated.der().clone();
     let key = PrivateKeyDer::try_from(key.serialize_der()).expect("key");
-    #[expect(deprecated, reason = "ring is our only TLS provider")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut server = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.clone()], key)
-        .expect("a fitting key");
-    server.alpn_protocols = vec![b"postgresql".to_vec()];
+    let server = tls_acceptor::Acceptor::new(|provider| {
+        let mut server = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.clone()], key.clone_key())?;
+        server.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok::<_, rustls::Error>(server)
+    });
     let certificate_pem = generated.pem().into_bytes();
-    (TlsIdentity { server: Arc::new(server), certificate_pem }, certificate)
+    (TlsIdentity { server: server.expect("a fitting key"), certificate_pem }, certificate)
 }
 
 /// Starts a gateway that requires TLS. It recognizes only four settings in the startup message.

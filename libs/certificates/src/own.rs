@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use exit::{Code, Exit, from_io};
 use rustls::RootCertStore;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use tls_acceptor::Acceptor;
 
 use crate::files;
 use crate::issue::{Authority, DAY, Kind, Request};
@@ -95,11 +97,23 @@ impl CertifiedKeyPem {
     }
 }
 
-/// Builds the TLS configuration of the SQL listener. It offers TLS 1.2 and 1.3, and the ALPN
-/// protocol `postgresql` for direct TLS negotiation. If `clients` is set, a client may present a
-/// certificate. The certificate must be signed by one of the CAs in `clients`, and must not be
-/// revoked.
-pub fn server_config(
+/// Builds the TLS side of the SQL or HTTP listener. It offers TLS 1.2 and 1.3, and the ALPN
+/// protocol `protocol`. If `clients` is set, a client may present a certificate. The certificate
+/// must be signed by one of the CAs in `clients`, and must not be revoked.
+pub fn acceptor(
+    presented: &CertifiedKeyPem,
+    clients: Option<(Arc<RootCertStore>, Revoked)>,
+    protocol: &str,
+) -> Result<Acceptor, Exit> {
+    Acceptor::new(|provider| {
+        let mut config = server_config(provider, presented, clients.clone())?;
+        config.alpn_protocols = vec![protocol.into()];
+        Ok(config)
+    })
+}
+
+fn server_config(
+    provider: Arc<CryptoProvider>,
     presented: &CertifiedKeyPem,
     clients: Option<(Arc<RootCertStore>, Revoked)>,
 ) -> Result<rustls::ServerConfig, Exit> {
@@ -112,8 +126,6 @@ pub fn server_config(
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| unusable(&error))?;
     let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|error| unusable(&error))?;
-    #[expect(deprecated, reason = "ring is our only TLS provider")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = match clients {
         None => WebPkiClientVerifier::no_client_auth(),
         Some((roots, revoked)) => {
@@ -124,12 +136,10 @@ pub fn server_config(
             revoked.enforce(verifier)
         }
     };
-    let mut config = rustls::ServerConfig::builder_with_provider(provider)
+    rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(&error))?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
-        .map_err(|error| unusable(&error))?;
-    config.alpn_protocols = vec![b"postgresql".to_vec()];
-    Ok(config)
+        .map_err(|error| unusable(&error))
 }

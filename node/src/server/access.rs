@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use audit::{Class, Event};
 use certificates::credentials::{Credentials, POLL_INTERVAL};
 use certificates::expiry::Chain;
-use certificates::own::server_config;
+use certificates::own::acceptor;
 use certificates::revocation::Revoked;
 use exit::Exit;
 use gateway::{Gateway, HbaRules, TlsIdentity};
@@ -114,12 +114,10 @@ impl Access {
             .use_client_certificates()
             .then(|| (credentials.store.authorities(), credentials.revoked()));
         let presented = credentials.presented();
-        let server = Arc::new(server_config(&presented, clients)?);
-        let mut config = server_config(&presented, None)?;
+        let server = acceptor(&presented, clients, "postgresql")?;
+        let acceptor = acceptor(&presented, None, "http/1.1")?;
         let sql = TlsIdentity { server, certificate_pem: presented.certificate_pem };
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let https =
-            web_console::Tls { config: Arc::new(config), names: credentials.chain().own.names };
+        let https = web_console::Tls { acceptor, names: credentials.chain().own.names };
         let mut active = self.active.lock();
         if let Some(gateway) = self.gateway() {
             gateway.reload(&sql, rules.clone());

@@ -27,7 +27,7 @@ pub enum Security {
 
 /// The TLS configuration with which the console serves HTTPS.
 pub struct Tls {
-    pub config: Arc<rustls::ServerConfig>,
+    pub acceptor: tls_acceptor::Acceptor,
     /// The names in the certificate.
     pub names: Vec<String>,
 }

@@ -12,7 +12,6 @@ use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
-use tokio_rustls::TlsAcceptor;
 
 use crate::host::{Host, Stream};
 
@@ -82,7 +81,7 @@ async fn negotiate(
     let mut stream = BufReader::new(stream);
     let wants_tls = stream.fill_buf().await?.first() == Some(&TLS_HANDSHAKE);
     let Some(tls) = wants_tls.then(|| host.tls()).flatten() else { return Ok(Box::new(stream)) };
-    let handshake = TlsAcceptor::from(tls.config.clone()).accept(stream);
+    let handshake = tls.acceptor.accept(stream);
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await??;
     client.is_encrypted.store(true, Ordering::Release);
     Ok(Box::new(stream))
