@@ -5,13 +5,13 @@ use std::sync::Arc;
 use catalog::bound::{self, IndexBuild, Reference, Site, Stored, Tree};
 use catalog::{Catalog, Index, IndexKey, Relation};
 use functions::FunctionDef;
-use functions::type_catalog::base_type;
 use planner::bind::stored::{BoundDefinition, Input};
 use types::{Oid, oid};
 
 use crate::DdlEnvironment;
 use crate::context::Scope;
 use crate::stored::{context_of, immutability};
+use crate::table::retype::{contained_types, part_types};
 
 /// An index that may need REINDEX, because evaluating its definition now could give other entries
 /// than the stored ones.
@@ -87,10 +87,13 @@ pub(crate) fn adopt_collations(
 /// Whether the entries of an index depend on Unicode data. Sort keys do not count, because
 /// each key column records their version.
 pub(crate) fn uses_unicode(catalog: &Catalog, table: &Relation, index: &Index) -> bool {
-    uses_unicode_if(table, index, |ty| is_citext(base_type(catalog, ty)))
+    let has_citext = |ty| part_types(catalog, ty).any(is_citext);
+    uses_unicode_if(table, index, |ty| {
+        is_citext(ty) || contained_types(catalog, ty).into_iter().any(has_citext)
+    })
 }
 
-/// As [`uses_unicode`], but assumes that any user-defined type is a domain over `citext`.
+/// As [`uses_unicode`], but assumes that any user-defined type contains `citext`.
 pub(crate) fn may_use_unicode(table: &Relation, index: &Index) -> bool {
     uses_unicode_if(table, index, |ty| is_citext(ty) || ty >= oid::FIRST_USER_OID)
 }

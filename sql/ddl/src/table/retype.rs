@@ -95,17 +95,18 @@ pub(crate) fn contained_types(catalog: &Catalog, outer: Oid) -> Vec<Oid> {
     if outer < oid::FIRST_USER_OID {
         return Vec::new();
     }
-    let parts = |ty: Oid| {
-        let fields = type_names::composite_fields(catalog, ty)
-            .into_iter()
-            .flatten()
-            .map(|field| field.1.oid);
-        let below = functions::TypeCatalog::facts(catalog, ty)
-            .map_or([0; 2], |facts| [facts.base, facts.element]);
-        let bounds = functions::TypeCatalog::range_row(catalog, ty).map(|range| range.1);
-        fields.chain(below).chain(bounds).filter(|ty| *ty >= oid::FIRST_USER_OID).collect()
-    };
+    let parts = |ty| part_types(catalog, ty).filter(|ty| *ty >= oid::FIRST_USER_OID).collect();
     catalog::inheritance::closure(outer, parts)
+}
+
+/// The types of the fields, base, elements or bounds of `ty`, and 0 for those that it lacks.
+pub(crate) fn part_types(catalog: &Catalog, ty: Oid) -> impl Iterator<Item = Oid> {
+    let fields =
+        type_names::composite_fields(catalog, ty).into_iter().flatten().map(|field| field.1.oid);
+    let below = functions::TypeCatalog::facts(catalog, ty)
+        .map_or([0; 2], |facts| [facts.base, facts.element]);
+    let bounds = functions::TypeCatalog::range_row(catalog, ty).map(|range| range.1);
+    fields.chain(below).chain(bounds)
 }
 
 /// The tables that may have a column whose type is or contains `ty`.

@@ -6,3 +6,4 @@ mod names;
 mod reference;
 mod scripts;
 mod session;
+mod unicode;

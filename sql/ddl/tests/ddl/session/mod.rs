@@ -240,6 +240,13 @@ impl Session {
         self.catalog = self.catalog.with_changes(&[change]);
     }
 
+    /// The names of the indexes that record a Unicode version.
+    pub fn unicode_indexes(&self, name: &str) -> Vec<&str> {
+        let table = self.catalog.relations().find(|table| table.name == name).expect("a table");
+        let builds = table.index_builds.iter().filter(|build| build.unicode_version.is_some());
+        builds.map(|build| &*table.index_by_oid(build.index).expect("an index").name).collect()
+    }
+
     pub fn new() -> Session {
         Session {
             catalog: Catalog::new(Timestamp::default(), bootstrap_descriptors()),
