@@ -201,9 +201,7 @@ fn is_pure_function(name: &ObjectName) -> bool {
 /// routed to a read-only node.
 fn is_user_relation(name: &ObjectName) -> bool {
     let is_system = |part: &String| part == "sys" || part.starts_with("pg_");
-    // sqlparser misreads `FROM ONLY t` as a table `only` with the alias `t`. That hides the real
-    // table, so `only` does not count as a user relation.
-    parts(name).is_some_and(|parts| parts != ["only"] && !parts.iter().any(is_system))
+    parts(name).is_some_and(|parts| !parts.iter().any(is_system))
 }
 
 #[cfg(test)]
