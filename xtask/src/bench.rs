@@ -19,6 +19,8 @@ pub enum Benchmark {
     App(Forwarded),
     /// Measure the CPU time of a real application that Quorate was not tuned on, beside PostgreSQL.
     Untuned(Forwarded),
+    /// Run sysbench on three nodes, beside MariaDB Galera and PostgreSQL with two standbys.
+    Peers(Forwarded),
     /// Report the statements that take over ten times the CPU time that they take on PostgreSQL.
     Costs(Forwarded),
     /// Measure the CPU time of an application's writes, with the work that they defer, beside PostgreSQL.
@@ -75,6 +77,7 @@ pub fn run(benchmark: &Benchmark) -> Result<(), String> {
     match benchmark {
         Benchmark::App(forwarded) => forwarded.exec(&mut program("app")?),
         Benchmark::Untuned(forwarded) => forwarded.exec(&mut program("untuned")?),
+        Benchmark::Peers(forwarded) => forwarded.exec(&mut program("peers")?),
         Benchmark::Costs(forwarded) => to_differential("costs", forwarded),
         Benchmark::Writes(forwarded) => forwarded.exec(&mut program("writes")?),
         Benchmark::Vectors(forwarded) => forwarded.exec(&mut program("vectors")?),

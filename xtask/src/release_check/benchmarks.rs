@@ -40,6 +40,13 @@ const OVERLOAD: Parts = &[
     ("nodes 3, locking: capacity | {} commits/s", "in locking mode {0}"),
     ("nodes 3, locking: goodput under overload | {} commits/s", "**{0}** under overload"),
 ];
+const FAILOVER: Parts = &[
+    ("region: a write on every lost shard, median | {} ms", "{0} ms"),
+    (
+        "region after a restart: a write on every lost shard, median | {} ms",
+        "{0} ms if it has restarted seconds before",
+    ),
+];
 const TPCH: Parts = &[("22 queries: geometric mean {}, median {}, lowest {}", SPEED)];
 const UUID_LOAD: Parts = &[
     ("| commits of 100 rows | {} |", "**{0}** per CPU-second in commits of 100 rows"),
@@ -83,10 +90,8 @@ pub const BENCHMARKS: &[Step] = &[
         Report("latency"),
         Row("latency", &[("east, home keys: COMMIT | {} ms", "{0} ms")]),
     ]),
-    step("failover", 45, "cargo xtask bench cluster failover --rounds 3").gives(&[
-        Report("failover"),
-        Row("failover", &[("region: a write on every lost shard, median | {} ms", "{0} ms")]),
-    ]),
+    step("failover", 100, "cargo xtask bench cluster failover --rounds 3")
+        .gives(&[Report("failover"), Row("failover", FAILOVER)]),
     step("standby", 50, "cargo xtask bench cluster standby --rounds 3 --seconds 3")
         .gives(&[Report("standby")]),
     step("shards", 65, "cargo xtask bench cluster shards --replicated --rounds 3 --seconds 2")

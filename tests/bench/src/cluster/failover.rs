@@ -38,6 +38,8 @@ const LOAD_PAUSE: Duration = Duration::from_millis(20);
 /// How long the load runs before the kill. It is random, so that kills are not in phase with
 /// heartbeats.
 const LOAD_MILLIS: Range<u64> = 300..600;
+/// For six seconds, a restart can widen the clock bounds of the other regions.
+const AFTER_RESTART: Duration = Duration::from_secs(8);
 /// The maximum number of rounds. Each round needs a new key on each shard. The benchmark takes a
 /// shard's keys from one block of `STRIPE_KEYS` consecutive keys, so the block's size limits the
 /// rounds.
@@ -52,7 +54,7 @@ pub struct Options {
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(i64).range(1..=ROUNDS_MAX))]
     rounds: i64,
     /// Failure types to measure.
-    #[arg(long, value_delimiter = ',', default_value = "node,zone,region")]
+    #[arg(long, value_delimiter = ',', default_value = "node,zone,region,region-after-restart")]
     only: Vec<Loss>,
     /// SIGSTOP instead of SIGKILL: no connection is reset, as when a machine loses power.
     #[arg(long)]
@@ -67,6 +69,8 @@ enum Loss {
     Zone,
     /// One of two regions, with a witness in a third.
     Region,
+    /// The same, but from the second round on, the region fails right after its restart.
+    RegionAfterRestart,
 }
 
 pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
@@ -83,12 +87,18 @@ pub async fn run(options: &Options, folder: &Path) -> Result<Report> {
             Loss::Node => ("node", ZONES.to_vec(), Connectivity::Direct),
             Loss::Zone => ("zone", ZONES.repeat(2), Connectivity::Direct),
             Loss::Region => ("region", REGIONS.to_vec(), Connectivity::Delayed),
+            Loss::RegionAfterRestart => {
+                ("region after a restart", REGIONS.to_vec(), Connectivity::Delayed)
+            }
         };
         let mut cluster = Cluster::start(&specs, connectivity, &[], folder)?;
         let stripes = Table::create(&cluster.nodes[0], "t", None).await?.stripes(&cluster).await?;
         let ledger = Ledger { acknowledged: RefCell::new(stripes.clone()) };
         let mut rounds = Vec::new();
         for number in 1..=options.rounds {
+            if matches!(loss, Loss::Region) && number > 1 {
+                sleep(AFTER_RESTART).await;
+            }
             let keys: Vec<i64> = stripes.iter().map(|first| first + number).collect();
             let millis = round(&mut cluster, &ledger, &keys, signal, &mut random).await?;
             let shown = FIGURES.iter().zip(millis).map(|(what, ms)| format!("{what} {ms:.0} ms"));
