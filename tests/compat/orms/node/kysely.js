@@ -1,6 +1,7 @@
 // Kysely: migrations, introspection and queries: node kysely.js URL, an empty database.
 const { assert, tool, did, refused, run } = require('./report');
-const { Kysely, PostgresDialect, Migrator, sql } = require('kysely');
+const { Kysely, PostgresDialect, sql } = require('kysely');
+const { Migrator } = require('kysely/migration');
 const { Pool } = require('pg');
 const Cursor = require('pg-cursor');
 
