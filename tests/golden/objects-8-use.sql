@@ -37,7 +37,7 @@ select id from members where is_admin(login) order by id;
 select id from logins where is_admin(login) = true;
 select id from logins where row(login)::account = row('root')::account;
 insert into logins values (4, 'ADMIN');
-select count(*) from sys.stale_indexes where reason not like 'built with Unicode 17.0,%';
+select count(*) from sys.stale_indexes;
 insert into post.packets (grams) values (20) returning id > 2, grams, size;
 insert into post.packets (grams) values (50);
 select *, heaviest() from heavy;

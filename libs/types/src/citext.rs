@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
 fn folded(value: &str) -> impl Iterator<Item = char> {
-    limits::Checked::checked(value.chars()).flat_map(char::to_lowercase)
+    limits::Checked::checked(value.chars()).flat_map(crate::unicode::full_lower_char)
 }
 
 /// Returns the lower-case comparison key. Each character is lowered on its own, so that the keys

@@ -35,6 +35,7 @@ pub mod sqlstate;
 mod text;
 pub mod text_search;
 pub mod tid;
+pub mod unicode;
 pub mod varint;
 pub mod vector;
 

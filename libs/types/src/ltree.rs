@@ -88,7 +88,8 @@ impl<'a> Reader<'a> {
     }
 
     fn label(&mut self) -> SqlResult<&'a str> {
-        let label = self.run(|next| next.is_alphanumeric() || matches!(next, '_' | '-'));
+        let label =
+            self.run(|next| crate::unicode::is_alphanumeric(next) || matches!(next, '_' | '-'));
         match label.chars().count() {
             0 => Err(self.error()),
             1..=MAX_LABEL_CHARACTERS => Ok(label),

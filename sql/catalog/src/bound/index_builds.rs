@@ -26,8 +26,7 @@ pub struct IndexBuild {
 
 /// Identifies the case mapping, character class and collation tables of this binary.
 pub fn unicode_version() -> String {
-    let (major, minor, _) = char::UNICODE_VERSION;
-    format!("Unicode {major}.{minor}, ICU4X {ICU_VERSION}{CASE_MAPPING}")
+    format!("Unicode {}, ICU4X {ICU_VERSION}{CASE_MAPPING}", types::unicode::VERSION)
 }
 
 impl IndexBuild {

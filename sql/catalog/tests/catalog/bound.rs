@@ -57,7 +57,7 @@ fn unicode_version_change_requires_reindex() {
 #[test]
 fn icu_version_matches_cargo_lock() {
     let lock = include_str!("../../../../Cargo.lock");
-    for package in ["icu_collator_data", "icu_casemap_data"] {
+    for package in ["icu_collator_data", "icu_casemap_data", "icu_properties_data"] {
         let entry = format!("name = \"{package}\"\nversion = \"{ICU_VERSION}.");
         assert!(lock.contains(&entry), "update ICU_VERSION to that of {package}");
     }

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use types::citext::{compare, fold};
-use types::{Datum, Row, SqlResult};
+use types::{Datum, Row, SqlResult, unicode};
 
 use crate::bodies::arguments::{int4, wrong_kind};
 use crate::bodies::{hashing, patterns, regular_expression_functions as expressions, strings};
@@ -192,7 +192,7 @@ pub(crate) fn strpos(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResul
 /// the second argument.
 pub(crate) fn translate(context: &dyn EvalContext, arguments: &[Datum]) -> SqlResult<Datum> {
     let from = value(arguments, 1)?;
-    let (lower, upper) = (from.to_lowercase(), from.to_uppercase());
+    let (lower, upper) = (unicode::full_lower(from), unicode::full_upper(from));
     let text = Datum::text(value(arguments, 0)?);
     let once = strings::translate(context, &[text, Datum::text(lower), arguments[2].clone()])?;
     strings::translate(context, &[once, Datum::text(upper), arguments[2].clone()])

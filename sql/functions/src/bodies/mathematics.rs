@@ -225,21 +225,25 @@ double_unary_functions! {
     dsinh: value => Ok(Datum::Float8(value.sinh()));
     dcosh: value => Ok(Datum::Float8(value.cosh()));
     dtanh: value => Ok(Datum::Float8(value.tanh()));
+    // Indexes and generated columns store the results of the next three. They are computed here,
+    // because the last digit of the methods of `f64` depends on the compiler's version.
     dasinh: value => {
-        // For a very large argument, compute asinh as ln(|x|) + ln 2. The usual formula squares the
-        // argument, which would overflow.
         let size = value.abs();
-        let large = size.is_finite() && size > 1e150;
-        let result = if large { (size.ln() + std::f64::consts::LN_2).copysign(value) } else { value.asinh() };
-        Ok(Datum::Float8(result))
+        // For a very large argument, compute asinh as ln(|x|) + ln 2, which cannot overflow.
+        let result = if size.is_finite() && size > 1e150 {
+            size.ln() + std::f64::consts::LN_2
+        } else {
+            (size + size / (f64::hypot(1.0, 1.0 / size) + 1.0 / size)).ln_1p()
+        };
+        Ok(Datum::Float8(result.copysign(value)))
     };
     dacosh: value => {
         if value < 1.0 {
             return Err(input_out_of_range());
         }
-        Ok(Datum::Float8(value.acosh()))
+        Ok(Datum::Float8((value + (value - 1.0).sqrt() * (value + 1.0).sqrt()).ln()))
     };
-    datanh: value => Ok(Datum::Float8(unit(value)?.atanh()));
+    datanh: value => Ok(Datum::Float8(0.5 * (2.0 * unit(value)? / (1.0 - value)).ln_1p()));
     dsind: value => Ok(Datum::Float8(sine_of_degrees(finite_angle(value)?)));
     dcosd: value => Ok(Datum::Float8(cosine_of_degrees(finite_angle(value)?)));
     dtand: value => {

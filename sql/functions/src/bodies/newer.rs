@@ -37,9 +37,7 @@ scalar_functions! {
         }
         Datum::Float8(result)
     };
-    unicode_version(_arguments) => {
-        Datum::text(format!("{}.{}", char::UNICODE_VERSION.0, char::UNICODE_VERSION.1))
-    };
+    unicode_version(_arguments) => Datum::text(types::unicode::VERSION);
     unicode_assigned(a) => {
         let categories = CodePointMapData::<GeneralCategory>::new();
         let mut characters = text(a, 0)?.chars().checked();

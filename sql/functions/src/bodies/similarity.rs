@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use limits::Checked;
+use types::unicode::is_alphanumeric;
 
 use super::strings::lower_case;
 
@@ -33,7 +34,7 @@ impl Trigram {
 fn visit_trigrams(value: &str, mut visit: impl FnMut(Trigram)) {
     let mut word = None;
     for letter in lower_case(value).chars().chain([' ']).checked() {
-        if letter.is_alphanumeric() {
+        if is_alphanumeric(letter) {
             visit(*word.insert(word.unwrap_or(Trigram::BLANKS).then(letter)));
         } else if let Some(last) = word.take() {
             visit(last.then(' '));
@@ -97,7 +98,7 @@ pub(super) fn word_similarity_of(left: &str, right: &str) -> f32 {
 pub(super) fn strict_similarity_of(left: &str, right: &str) -> f32 {
     let wanted = trigrams(left);
     let words: Vec<_> = right
-        .split(|character: char| !character.is_alphanumeric())
+        .split(|character: char| !is_alphanumeric(character))
         .checked()
         .map(trigrams)
         .collect();

@@ -2,6 +2,7 @@
 //! (`pg_proc.prosrc`). Positions count characters and start at 1.
 
 use limits::Checked;
+use types::unicode::{is_alphanumeric, lower_char, upper_char};
 use types::{Array, Datum, SqlError, SqlResult, Text, oid, sqlstate};
 
 use crate::bodies::arguments::{
@@ -26,24 +27,6 @@ pub(crate) fn lower_case(value: &str) -> String {
     value.chars().checked().map(lower_char).collect()
 }
 
-/// Only `İ` has a full lower case of several characters, and its simple one is the first of them.
-pub(crate) fn lower_char(character: char) -> char {
-    character.to_lowercase().next().unwrap_or(character)
-}
-
-/// Unicode's simple upper case. If the full upper case has several characters, there is a simple
-/// one only for the Greek letters with a subscript iota.
-pub(crate) fn upper_char(character: char) -> char {
-    let mut mapped = character.to_uppercase();
-    let offset = match (mapped.next(), mapped.next(), u32::from(character)) {
-        (Some(single), None, _) => return single,
-        (.., 0x1f80..=0x1f87 | 0x1f90..=0x1f97 | 0x1fa0..=0x1fa7) => 8,
-        (.., 0x1fb3 | 0x1fc3 | 0x1ff3) => 9,
-        _ => 0,
-    };
-    char::from_u32(u32::from(character) + offset).unwrap_or(character)
-}
-
 fn capitalized(value: &str, is_ascii: bool) -> String {
     let mut result = String::with_capacity(value.len());
     let mut inside_word = false;
@@ -55,7 +38,7 @@ fn capitalized(value: &str, is_ascii: bool) -> String {
             (true, true) => lower_char(character),
             (true, false) => upper_char(character),
         });
-        inside_word = has_class && character.is_alphanumeric();
+        inside_word = has_class && is_alphanumeric(character);
     }
     result
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use limits::Checked;
 use types::json::Json;
 use types::text_search::{Operand, Query, Vector, VectorText, matches, parse_query};
+use types::unicode::is_alphanumeric;
 use types::{Array, Datum, Row, Severity, SqlError, SqlResult, oid, sqlstate};
 
 use crate::bodies::arguments::{int4, integer, invalid_parameter, jsonb, text};
@@ -205,7 +206,7 @@ fn websearch(configuration: &Configuration, value: &str) -> Query {
             && current.is_some()
             && negations == 0
             && after
-                .strip_prefix(|next: char| !next.is_alphanumeric() && !"-_".contains(next))
+                .strip_prefix(|next: char| !is_alphanumeric(next) && !"-_".contains(next))
                 .is_some_and(|operand| !operand.trim_start().is_empty())
         {
             alternatives.extend(current.take());

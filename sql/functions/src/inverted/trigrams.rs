@@ -1,12 +1,12 @@
 //! The entries and searches of the trigram operator classes of `pg_trgm`.
 
 use types::SqlResult;
+use types::unicode::{is_alphanumeric, lower_char};
 
 use super::EntryQuery;
 use crate::bodies::extensions::operator_threshold;
 use crate::bodies::regular_expressions::literals::{Piece, outline};
 use crate::bodies::similarity::trigrams;
-use crate::bodies::strings::lower_char;
 use crate::context::EvalContext;
 
 fn entry(letters: &[char]) -> Vec<u8> {
@@ -89,7 +89,7 @@ fn containing(letters: &[Option<char>]) -> EntryQuery {
     let (mut found, mut word) = (Vec::new(), vec![' ', ' ']);
     for letter in letters.iter().map(|letter| letter.map(lower_char)).chain([Some(' ')]) {
         limits::check();
-        if let Some(letter) = letter.filter(|letter| letter.is_alphanumeric()) {
+        if let Some(letter) = letter.filter(|letter| is_alphanumeric(*letter)) {
             word.push(letter);
             continue;
         }

@@ -5,6 +5,8 @@
 //! bounds. The bounds serve as a sample of the remaining values. As in PostgreSQL, if the histogram
 //! is short, its result is blended with a guess that is based on the pattern's characters.
 
+use types::unicode::is_alphanumeric;
+
 use crate::catalog_view::ColumnStatistics;
 
 /// A histogram with fewer bounds than this is not used to estimate a pattern's selectivity.
@@ -79,7 +81,7 @@ pub fn is_plain(pattern: &str) -> bool {
 /// Whether a LIKE pattern has the form `%word%`. All such patterns allow the same access paths: they
 /// have no fixed prefix, but at least one trigram.
 pub fn is_substring_search(pattern: &str) -> bool {
-    let mut words = pattern.split(|character: char| !character.is_alphanumeric());
+    let mut words = pattern.split(|character: char| !is_alphanumeric(character));
     pattern.starts_with('%')
         && pattern.ends_with('%')
         && words.any(|word| word.chars().nth(2).is_some())

@@ -31,14 +31,6 @@ async fn data_directory_of_format_8_recovers_with_every_kind_of_sql_object_and_i
     assert_answers(&nodes[0], &CRASH).await;
     assert_answers(&nodes[0], &OBJECTS).await;
     assert_answers(&nodes[0], &["objects-8", "indexes-7", "objects-7", "objects-6"]).await;
-    // The release had Unicode 17.
-    let stale = "select format('%I.%I', schema_name, index_name) from sys.stale_indexes";
-    let listed = rows(&eight, stale).await;
-    assert_eq!(listed.len(), 8, "{listed:?}");
-    for index in listed {
-        rows(&eight, &format!("reindex index {index}")).await;
-    }
-    assert_eq!(rows(&eight, stale).await, [""; 0]);
     crash(&mut nodes);
     assert!(assert_keeps_new_rows(&nodes[0]).await > 0, "the node has an SSTable");
 }

@@ -42,6 +42,7 @@ mod scan_costs;
 mod script_extensions;
 mod shared_state;
 mod shortcuts;
+mod stable_functions;
 mod statistics;
 mod stored_values;
 mod system_columns;

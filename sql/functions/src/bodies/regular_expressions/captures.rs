@@ -6,9 +6,10 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::rc::Rc;
 
+use types::unicode::lower_char;
+
 use super::automaton::{Input, Scan};
 use super::tree::{Kind, Node, Preference, Quantifier, UNBOUNDED};
-use crate::bodies::strings::lower_char;
 
 pub(super) type Span = Range<usize>;
 /// A cache that maps the address of a repetition node `x{m,n}` to the node `x{m-1,n-1}`, which

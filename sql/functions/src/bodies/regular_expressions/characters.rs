@@ -3,8 +3,7 @@
 
 use icu_properties::CodePointMapData;
 use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
-
-use crate::bodies::strings::{lower_char, upper_char};
+use types::unicode::{self, lower_char, upper_char};
 
 pub(super) type Class = fn(char) -> bool;
 
@@ -20,7 +19,7 @@ pub(crate) fn is_mark(character: char) -> bool {
 /// As in POSIX locales, only `0` to `9` are digits, and the digits of other scripts count as
 /// letters.
 pub(crate) fn is_letter(character: char) -> bool {
-    character.is_alphabetic()
+    unicode::is_alphabetic(character)
         || (!character.is_ascii() && category(character) == GeneralCategory::DecimalNumber)
 }
 
@@ -51,11 +50,11 @@ pub(super) fn class_named(name: &str) -> Option<Class> {
         "cntrl" => char::is_control,
         "digit" => |character| character.is_ascii_digit(),
         "graph" => is_visible,
-        "lower" => char::is_lowercase,
+        "lower" => unicode::is_lowercase,
         "print" => |character| !character.is_control(),
         "punct" => |character| is_visible(character) && !is_alphanumeric(character),
         "space" => is_space,
-        "upper" => char::is_uppercase,
+        "upper" => unicode::is_uppercase,
         "word" => is_word,
         "xdigit" => |character| character.is_ascii_hexdigit(),
         _ => return None,

@@ -93,7 +93,7 @@ impl Parser<'_> {
         }
         if self.is_advanced()
             && let Some(rest) = self.rest.strip_prefix("(?")
-            && rest.starts_with(char::is_alphabetic)
+            && rest.starts_with(types::unicode::is_alphabetic)
         {
             let bad = || invalid("invalid embedded option");
             let (options, rest) = rest.split_once(')').ok_or_else(bad)?;

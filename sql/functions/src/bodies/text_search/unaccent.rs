@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 
 use limits::Checked;
+use types::unicode::is_alphabetic;
 use unicode_normalization::char::decompose_compatible;
 
 use crate::static_tables::StaticTable;
@@ -57,7 +58,7 @@ static RULES: StaticTable<HashMap<char, String>> = StaticTable::new(|| {
             part => plain.push(part),
         });
         let is_base = |part: char| {
-            part.is_ascii_graphic() || (matches!(part, 'Α'..='я') && character.is_alphabetic())
+            part.is_ascii_graphic() || (matches!(part, 'Α'..='я') && is_alphabetic(character))
         };
         if plain.chars().all(|part| part != character && is_base(part)) {
             rules.insert(character, plain);
