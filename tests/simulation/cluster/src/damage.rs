@@ -7,7 +7,7 @@
 //! Other rounds damage [`several`] nodes, or a running one, or put back an [`old_copy`].
 //!
 //! A single node must start without an entry that storage has, and refuse to start without its last
-//! write. It then gets its files back.
+//! write if that had entries. It then gets its files back.
 //!
 //! Checks: D1, R1
 
@@ -83,6 +83,8 @@ enum Step {
     Refusal {
         segments: Segments,
         end: Vec<u8>,
+        /// False if only other records are damaged, such as that of a trim. The node may then start.
+        has_lost_entries: bool,
     },
     DamageSeveral {
         lagging: Vec<usize>,
@@ -130,9 +132,14 @@ pub(crate) fn is_repaired(world: &World) -> bool {
 
 /// Takes the next step, if it is due.
 pub(crate) fn advance(world: &mut World) {
-    if matches!(world.damage.step, Step::Refusal { .. }) {
-        if world.nodes().next().is_some() {
+    if let Step::Refusal { has_lost_entries, .. } = world.damage.step {
+        if world.nodes().next().is_none() {
+            return;
+        }
+        if has_lost_entries {
             world.trace.fault("Damage: a single node starts without its last commits".to_owned());
+        } else {
+            world.damage.step = Step::Lag;
         }
         return;
     }
@@ -162,7 +169,7 @@ pub(crate) fn advance(world: &mut World) {
 /// Puts back the files that cannot be repaired. Returns whether those of a single node were damaged.
 pub(crate) fn undo(world: &mut World) -> bool {
     let (segments, end) = match std::mem::take(&mut world.damage.step) {
-        Step::Refusal { segments, end } => (segments, end),
+        Step::Refusal { segments, end, .. } => (segments, end),
         Step::Loss(loss) => {
             loss.undo(world);
             return false;
@@ -274,7 +281,9 @@ fn strike_single(world: &mut World, segments: Segments, end: Vec<u8>) -> Step {
     // If the end file is gone too, only storage shows the loss.
     store(files, &damaged, (kind != Kind::MissingSegments).then_some(&end[..]));
     world.trace.mark("damage: single node");
-    Step::Refusal { segments, end }
+    let has_lost_entries =
+        kind == Kind::MissingSegments || oracle::entries(&damaged) != oracle::entries(&segments);
+    Step::Refusal { segments, end, has_lost_entries }
 }
 
 fn apply(kind: Kind, segments: &mut Segments, earlier: Segments, random: &mut Random) {

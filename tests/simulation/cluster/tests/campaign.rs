@@ -329,6 +329,13 @@ fn leader_with_an_outdated_membership_table_keeps_all_voters() {
     assert_passes(&CampaignOptions { first: 42, plan: Some("damage".to_owned()), ..options(1) });
 }
 
+/// In this seed, the damaged last write of a single node has only the record of a trim.
+#[test]
+fn single_node_starts_if_its_damaged_last_write_has_no_entry() {
+    let plan = Some("damage".to_owned());
+    assert_passes(&CampaignOptions { first: 270_113, plan, ..options(1) });
+}
+
 #[test]
 fn simulator_detects_each_omitted_rule_of_wal_recovery() {
     for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
