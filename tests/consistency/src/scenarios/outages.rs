@@ -102,6 +102,9 @@ pub(super) fn no_quorum(scenario: &mut Scenario<'_>) -> Result<(), String> {
 /// Damages the victim's WAL while a minority lacks the latest commits. The nodes that have them
 /// return last, after the others have had time for an election.
 pub(super) fn damaged_wal(scenario: &mut Scenario<'_>) -> Result<(), String> {
+    // The first node has entries from before the others joined, which it could never fetch again.
+    // They would count as damaged until its next trim, so trim them now.
+    scenario.cluster.sql_targets().iter().try_for_each(probe::checkpoint)?;
     let others = scenario.others();
     let (lagging, intact) = others.split_at(others.len() / 2);
     lagging.iter().for_each(|index| scenario.cluster.nodes[*index].server.kill());

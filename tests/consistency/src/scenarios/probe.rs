@@ -49,6 +49,11 @@ pub fn await_commit(node: &SqlTarget) -> Result<(), String> {
     retry(node, RECOVERY_LIMIT, insert).map(drop)
 }
 
+/// Makes a node store its changed pages, which lets all nodes trim their WALs.
+pub fn checkpoint(node: &SqlTarget) -> Result<(), String> {
+    retry(node, RECOVERY_LIMIT, || "checkpoint".to_owned()).map(drop)
+}
+
 /// Commits repeatedly until `stop` is set, and then once more. Returns the duration of the slowest
 /// commit, including its retries.
 pub fn commit_until_stopped(node: &SqlTarget, stop: &AtomicBool) -> Result<Duration, String> {
