@@ -1,7 +1,7 @@
 //! Rewrites a table online, while other sessions write to it.
 //!
 //! 1. Copy and convert the rows of a snapshot, and track the keys that change meanwhile.
-//! 2. Copy the changed keys again, until few are left.
+//! 2. Copy the changed keys again, until few are left or their number keeps growing.
 //! 3. Take a leased table lock, so that writers wait, and copy the remaining changed keys.
 //! 4. Commit the new definition. This fails if a row was written after step 3, so no row is lost if
 //!    the lease expires.
@@ -49,12 +49,6 @@ use crate::transaction::table_locks::Lease;
 /// The limits on the rows and bytes that a table rewrite copies in one transaction.
 const STEP_ROWS: Threshold = Threshold::new(2_000, 1..=16);
 const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
-/// A table rewrite repeatedly copies the rows that have changed since its last pass. Once a pass
-/// finds at most this many, it blocks writers and finishes.
-const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
-/// The maximum number of passes in which a table rewrite copies concurrently changed rows. After
-/// that it blocks writers, however many rows are left.
-const CATCH_UP_ROUNDS: usize = 12;
 /// How long a table rewrite blocks writers by setting `writers_wait_until` in the table's
 /// descriptor. The rewrite also holds a DDL lease, but the lease is not enough during an upgrade,
 /// because nodes of the first release honour only `writers_wait_until`.
@@ -183,11 +177,7 @@ impl<'a> Rewrite<'a> {
 
     async fn finish(&mut self) -> Result<(), Stop> {
         self.copy().await?;
-        for _ in 0..CATCH_UP_ROUNDS {
-            if self.catch_up().await? <= FEW_ROWS.get() {
-                break;
-            }
-        }
+        self.catch_up_online().await?;
         let _lease = self.lease_table().await?;
         // The switch expects the job's record as it was before the last pass.
         self.catch_up_progress = 0;

@@ -2,6 +2,9 @@
 //!
 //! A row that has kept its large values is updated in place, so the work for a changed counter does
 //! not depend on the size of its row. Any other row is removed from the new table and inserted again.
+//!
+//! Old row versions are stored by time and not by key, so each can cost a disk read. A pass reads the
+//! old version of a row only where it needs it, or it would not keep up with the writers.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,7 +14,9 @@ use commit::staged::storage::watched_keys;
 use encoding::references::{has_references, references};
 use executor::large_values::{LargeValues, Wanted};
 use protocol::Timestamp;
-use types::{SqlError, sqlstate};
+use protocol::storage::ReadStorage;
+use protocol::threshold::Threshold;
+use types::{SqlError, SqlResult, sqlstate};
 
 use super::step::{Pairs, Step};
 use super::{Rewrite, STEP_BYTES, STEP_ROWS, Stop, rows_of};
@@ -20,15 +25,31 @@ use crate::jobs::attempts::until_available;
 
 /// The number of rows that are read with one request, before their large values.
 const READ_ROWS: usize = 16;
+/// Once a pass finds at most this many changed rows, the rewrite blocks writers and finishes.
+const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
+/// After this many passes it blocks writers, however many rows are left.
+const MAX_PASSES: usize = 12;
 
 /// The versions of changed rows that are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Versions {
     Old,
+    /// Only for rows that are known to have changed.
     New,
     Both,
     /// Both, but only of the rows that have large values and have kept them all.
     BothIfValuesKept,
+}
+
+impl Versions {
+    /// Whether the old version of a row must be read, given its new one.
+    fn needs_old(self, new: Option<&Bytes>) -> bool {
+        match self {
+            Versions::Old | Versions::Both => true,
+            Versions::New => false,
+            Versions::BothIfValuesKept => new.is_some_and(|row| has_references(row)),
+        }
+    }
 }
 
 /// The changed rows among the first `keys` keys of a list.
@@ -37,6 +58,8 @@ struct Changes {
     keys: usize,
     before: Pairs,
     after: Pairs,
+    /// With [`Versions::Old`], the keys of the rows that `after` leaves out.
+    postponed: Vec<Bytes>,
 }
 
 fn keeps_large_values(old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
@@ -44,7 +67,47 @@ fn keeps_large_values(old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
         .is_some_and(|(old, new)| has_references(old) && references(old).eq(references(new)))
 }
 
+/// The old and the new version of each row. An old one that `versions` does not need is `None`.
+fn read_versions(
+    storage: &dyn ReadStorage,
+    keys: &[Bytes],
+    (earlier, now): (Timestamp, Timestamp),
+    versions: Versions,
+) -> SqlResult<Vec<(Option<Bytes>, Option<Bytes>)>> {
+    let new = storage.multi_get(keys, now).map_err(errors::from_read)?;
+    let needed = keys.iter().zip(&new).filter(|(_, new)| versions.needs_old(new.as_ref()));
+    let needed: Vec<Bytes> = needed.map(|(key, _)| key.clone()).collect();
+    let mut old = match needed.as_slice() {
+        [] => Vec::new(),
+        needed => storage.multi_get(needed, earlier).map_err(errors::from_read)?,
+    }
+    .into_iter();
+    let with_old = |new: Option<Bytes>| {
+        (if versions.needs_old(new.as_ref()) { old.next().flatten() } else { None }, new)
+    };
+    Ok(new.into_iter().map(with_old).collect())
+}
+
+/// Whether to block the writers, after passes that have found `counts` changed rows. If their number
+/// has twice grown by over a tenth, more passes would only make the writers wait longer.
+fn should_block_writers(counts: &[usize]) -> bool {
+    let has_grown = |before: usize, after: usize| after > before + before / 10;
+    let keeps_growing = |[a, b, c]: &[usize; 3]| has_grown(*a, *b) && has_grown(*b, *c);
+    counts.len() >= MAX_PASSES
+        || counts.last().is_some_and(|last| *last <= FEW_ROWS.get())
+        || counts.last_chunk().is_some_and(keeps_growing)
+}
+
 impl Rewrite<'_> {
+    /// Copies changed rows beside the writers, for as long as that leaves fewer for the last pass.
+    pub(super) async fn catch_up_online(&mut self) -> Result<(), Stop> {
+        let mut counts = Vec::new();
+        while !should_block_writers(&counts) {
+            counts.push(self.catch_up().await?);
+        }
+        Ok(())
+    }
+
     /// Copies the rows that have changed since `copied_until`. Returns their number.
     pub(super) async fn catch_up(&mut self) -> Result<usize, Stop> {
         let services = Arc::clone(&self.system.services);
@@ -81,7 +144,7 @@ impl Rewrite<'_> {
         let wanted = self.system.run(move || definitions.read_by_update(&environment)).await?;
         let (mut left, mut updated) = (&keys[..], HashSet::new());
         while !left.is_empty() {
-            let Changes { keys, before, after } =
+            let Changes { keys, before, after, .. } =
                 self.read_changes(left, now, Versions::BothIfValuesKept, &wanted).await?;
             left = &left[keys..];
             if !after.is_empty() {
@@ -103,15 +166,26 @@ impl Rewrite<'_> {
                 return self.replace(changes).await;
             }
         }
-        for versions in [Versions::Old, Versions::New] {
-            let mut left = keys;
-            while !left.is_empty() {
-                let changes = self.read_changes(left, now, versions, &wanted).await?;
-                left = &left[changes.keys..];
-                self.replace(changes).await?;
-            }
+        let postponed = self.replace_in_steps(keys, now, Versions::Old, &wanted).await?;
+        self.replace_in_steps(&postponed, now, Versions::New, &wanted).await.map(drop)
+    }
+
+    /// Returns the keys of the rows whose new version remains to be inserted.
+    async fn replace_in_steps(
+        &mut self,
+        mut keys: &[Bytes],
+        now: Timestamp,
+        versions: Versions,
+        wanted: &Wanted,
+    ) -> Result<Vec<Bytes>, Stop> {
+        let mut postponed = Vec::new();
+        while !keys.is_empty() {
+            let mut changes = self.read_changes(keys, now, versions, wanted).await?;
+            keys = &keys[changes.keys..];
+            postponed.append(&mut changes.postponed);
+            self.replace(changes).await?;
         }
-        Ok(())
+        Ok(postponed)
     }
 
     async fn replace(&mut self, Changes { before, after, .. }: Changes) -> Result<(), Stop> {
@@ -136,18 +210,21 @@ impl Rewrite<'_> {
         let read = move || {
             let (mut changes, mut bytes) = (Changes::default(), 0);
             for keys in keys.chunks(READ_ROWS) {
-                let read = |at| storage.multi_get(keys, at).map_err(errors::from_read);
-                for ((key, old), new) in keys.iter().zip(read(earlier)?).zip(read(now)?) {
+                for (key, (old, mut new)) in
+                    keys.iter().zip(read_versions(&*storage, keys, (earlier, now), versions)?)
+                {
                     changes.keys += 1;
                     let is_left = versions == Versions::BothIfValuesKept
                         && !keeps_large_values(old.as_ref(), new.as_ref());
                     if old == new || is_left {
                         continue;
                     }
-                    for (row, at, rows) in [
-                        (old.filter(|_| versions != Versions::New), earlier, &mut changes.before),
-                        (new.filter(|_| versions != Versions::Old), now, &mut changes.after),
-                    ] {
+                    if new.take_if(|_| versions == Versions::Old).is_some() {
+                        changes.postponed.push(key.clone());
+                    }
+                    for (row, at, rows) in
+                        [(old, earlier, &mut changes.before), (new, now, &mut changes.after)]
+                    {
                         let Some(row) = row else { continue };
                         let row = LargeValues::in_storage(&storage, at).load(key, row, &wanted)?;
                         bytes += row.len();
@@ -161,5 +238,27 @@ impl Rewrite<'_> {
             Ok(changes)
         };
         Ok(self.system.run(read).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewrite_blocks_writers_when_few_rows_are_left_or_their_number_keeps_growing() {
+        for (counts, expected) in [
+            (&[][..], false),
+            (&[9_000, 3_000, 1_000], false),
+            (&[9_000, 400], true),
+            // Neither a steady load nor one bulk update ends the passes.
+            (&[600, 600, 600], false),
+            (&[1_000, 1_001, 90_000], false),
+            (&[1_000, 90_000, 9_000], false),
+            (&[9_000, 5_000, 6_000, 7_000], true),
+            (&[9_000; MAX_PASSES], true),
+        ] {
+            assert_eq!(should_block_writers(counts), expected, "{counts:?}");
+        }
     }
 }

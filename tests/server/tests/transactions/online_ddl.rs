@@ -413,6 +413,41 @@ async fn rewrite_beside_updates_keeps_large_values_and_does_not_copy_them_again(
     tests::command::assert_intact(&server);
 }
 
+/// The change is too large for one step, so the old rows are removed before the new ones are inserted.
+#[tokio::test]
+async fn rewrite_reads_the_old_versions_of_a_bulk_change_once() {
+    const NOTE_BYTES: i32 = 1_000;
+    let (server, client) = start().await;
+    let prepare = format!(
+        "update t set n = id, note = repeat('x', {NOTE_BYTES}); alter table t add unique (n);
+         create function waits(id int) returns bool immutable language plpgsql as $$ begin
+           if id = 1 then perform pg_advisory_xact_lock_shared(1); end if; return true; end $$"
+    );
+    run(&client, &prepare).await;
+    let read = || tests::server::metric(&server, "quorate_storage_read_bytes_total");
+    let writer = connect(&server).await;
+    run(&writer, "select pg_advisory_lock(1)").await;
+    let rewrite = "alter table t alter n type bigint, add check (waits(id))";
+    let ((), before) = tokio::join!(run(&client, rewrite), async {
+        let waiters = "select 1 from pg_locks where locktype = 'advisory' and not granted";
+        let waits = || async { rows(&writer, waiters).await.pop() };
+        poll_async(Duration::from_secs(60), waits).await.expect("the copy has begun");
+        // The unique values change places, and the notes of all new versions are short.
+        let change = "update t set n = -n, note = null; update t set n = 6001 + n;
+                      delete from t where id > 5900; insert into t values (0, 0)";
+        run(&writer, change).await;
+        let before = read().expect("counted");
+        run(&writer, "select pg_advisory_unlock(1)").await;
+        before
+    });
+    // The long notes are read by the copy, as old versions, and from the new table to remove them.
+    let times = (read().expect("counted") - before) / f64::from(ROWS * NOTE_BYTES);
+    assert!(times < 3.5, "the old rows were read {times:.1} times");
+    let query = "select count(*), count(note), count(*) filter (where n = 6001 - id) from t";
+    assert_eq!(rows(&client, query).await, ["5901|0|5900"]);
+    tests::command::assert_intact(&server);
+}
+
 #[tokio::test]
 async fn job_that_keeps_running_out_of_memory_ends_as_failed() {
     let (_server, client) = start().await;
