@@ -2,6 +2,7 @@
 //! other statements compute them at once.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
 use executor::Execution;
@@ -189,12 +190,14 @@ impl Query {
     /// Hands the query to a FOR loop or RETURN QUERY, whose function has this environment.
     pub fn into_row_source(self, environment: &StatementEnvironment) -> Box<dyn RowSource> {
         let (query, may_commit) = (Arc::new(Mutex::new(self)), environment.modes.may_commit());
+        let open_loops = &environment.session.open_loops;
         if may_commit {
-            let mut loops = environment.session.open_loops.0.lock();
+            let mut loops = open_loops.queries.lock();
             loops.retain(|open| open.strong_count() > 0);
             loops.push(Arc::downgrade(&query));
         }
-        Box::new(Loop { query, may_commit })
+        let is_in_execute = open_loops.dynamic_depth.load(Ordering::Relaxed) > 0;
+        Box::new(Loop { query, may_prefetch: !may_commit || is_in_execute })
     }
 }
 
@@ -227,7 +230,7 @@ fn read(execution: &mut Execution, limit: RowLimit, rows: &mut VecDeque<Row>) ->
 
 struct Loop {
     query: Arc<Mutex<Query>>,
-    may_commit: bool,
+    may_prefetch: bool,
 }
 
 impl RowSource for Loop {
@@ -249,18 +252,37 @@ impl RowSource for Loop {
     }
 
     fn may_prefetch(&self) -> bool {
-        !self.may_commit
+        self.may_prefetch
     }
 }
 
 /// The queries of the running FOR loops in which a procedure may commit.
 #[derive(Default)]
-pub struct OpenLoops(Mutex<Vec<Weak<Mutex<Query>>>>);
+pub struct OpenLoops {
+    queries: Mutex<Vec<Weak<Mutex<Query>>>>,
+    /// The number of running EXECUTE statements. PostgreSQL allows no COMMIT within one, so its loops
+    /// fetch rows ahead there. Ours may commit, but must see the same rows.
+    dynamic_depth: AtomicU32,
+}
+
+/// Ends an EXECUTE statement when it is dropped.
+pub struct InExecute<'a>(&'a OpenLoops);
+
+impl Drop for InExecute<'_> {
+    fn drop(&mut self) {
+        self.0.dynamic_depth.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 impl OpenLoops {
+    pub fn enter_execute(&self) -> InExecute<'_> {
+        self.dynamic_depth.fetch_add(1, Ordering::Relaxed);
+        InExecute(self)
+    }
+
     /// Computes the remaining rows of each query, before its transaction ends.
     pub fn finish_queries(&self) -> SqlResult<()> {
-        let loops = std::mem::take(&mut *self.0.lock());
+        let loops = std::mem::take(&mut *self.queries.lock());
         for query in loops.iter().filter_map(Weak::upgrade) {
             let query = &mut *query.lock();
             if let Some((mut execution, environment)) = query.running.take() {

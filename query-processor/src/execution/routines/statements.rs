@@ -615,6 +615,18 @@ impl Host for Call {
         self.execute_source(Source::new(sql, id), variables, values, limit)
     }
 
+    fn query(
+        &self,
+        sql: &str,
+        variables: &[Binding],
+        values: Vec<Datum>,
+        limit: RowLimit,
+    ) -> SqlResult<Rows> {
+        let session = Arc::clone(&self.environment().session);
+        let _in_execute = session.open_loops.enter_execute();
+        self.execute(sql, None, variables, values, limit).map(|(_, rows)| rows)
+    }
+
     fn prepare(
         &self,
         sql: &str,

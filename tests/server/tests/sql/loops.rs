@@ -79,3 +79,32 @@ async fn any_and_all_over_large_arrays_return_correct_results() {
         assert_eq!(rows(&client, &query).await, [count], "{condition}");
     }
 }
+
+/// As in PostgreSQL, a loop fetches rows ahead unless it could commit there.
+#[tokio::test]
+async fn loop_fetches_rows_ahead_in_a_call_that_execute_has_started() {
+    let server = Server::start(Options::default());
+    let client = connect(&server).await;
+    let definitions = "
+        create table steps (n int);
+        create function done() returns bigint volatile language sql as 'select count(*) from steps';
+        create procedure count_up() language plpgsql as $$ declare seen bigint; begin
+            for seen in select done() from generate_series(1, 3) loop
+                insert into steps values (seen);
+            end loop;
+        end $$;
+        create procedure indirect() language plpgsql as $$ begin call count_up(); end $$";
+    client.batch_execute(definitions).await.expect("created");
+    for (body, expected) in [
+        ("call count_up()", "{0,1,2}"),
+        ("execute 'call count_up()'", "{0,0,0}"),
+        ("execute 'select 1; call indirect()'", "{0,0,0}"),
+        ("execute 'do $x$ begin call count_up(); end $x$'", "{0,0,0}"),
+        ("begin execute 'select 1/0'; exception when others then end; call count_up()", "{0,1,2}"),
+    ] {
+        rows(&client, "delete from steps").await;
+        rows(&client, &format!("do $$ begin {body}; end $$")).await;
+        let seen = rows(&client, "select array_agg(n order by n) from steps").await;
+        assert_eq!(seen, [expected], "{body}");
+    }
+}
