@@ -44,9 +44,10 @@ impl LocalNode {
     pub fn running(&self) -> Result<Running, Exit> {
         data_directory::running(self.path()).ok_or_else(|| {
             let path = self.path().display();
-            let advice = match self.data_dir.is_some() || self.path().exists() {
-                true => "start it with: quorate start",
-                false => "give the --data-dir of a running node",
+            // `quorate start` on any other path would create a new database.
+            let advice = match data_directory::identity(self.path()) {
+                Some(_) => "start it with: quorate start",
+                None => "give the --data-dir of a running node",
             };
             let message = format!("no node is running on {path}; {advice}");
             Exit::new(

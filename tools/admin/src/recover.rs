@@ -92,7 +92,7 @@ impl RecoverOptions {
         self.print("later commits may be lost, even if they were acknowledged");
         let fate = match self.keep_later_commits {
             true => "kept, although they may depend on lost ones; run quorate check afterwards",
-            false => "discarded, because they may depend on lost ones",
+            false => "discarded, because they may depend on lost ones; see --keep-later-commits",
         };
         if loss.later_commits > 0 {
             self.print(&format!(

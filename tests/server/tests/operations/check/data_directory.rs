@@ -39,6 +39,17 @@ fn commands_find_no_node_in_a_missing_empty_or_stale_data_directory() {
 }
 
 #[test]
+fn commands_suggest_starting_a_node_only_on_a_data_directory() {
+    let mut server = Server::start(Options::default());
+    server.kill();
+    let directory = server.data_directory();
+    let advice = |path: &Path| command::run(path, &["status"]).stderr;
+    assert!(advice(&directory).contains("start it with: quorate start"));
+    let parent = directory.parent().expect("a parent folder");
+    assert!(advice(parent).contains("give the --data-dir of a running node"));
+}
+
+#[test]
 fn status_command_waits_for_a_missing_data_directory() {
     let mut server = Server::start(Options::default());
     server.kill();
