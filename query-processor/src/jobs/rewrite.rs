@@ -119,8 +119,8 @@ struct Rewrite<'a> {
     copied_until: Timestamp,
     _pin: SnapshotPin,
     retries: CommitRetries,
-    /// The progress that each commit of changed rows reports, so that no other node takes the job over.
-    catch_up_progress: u64,
+    /// When the job's record last changed. If it stays the same for long, another node takes the job over.
+    reported: Instant,
 }
 
 impl<'a> Rewrite<'a> {
@@ -171,7 +171,7 @@ impl<'a> Rewrite<'a> {
             copied_until,
             _pin: pin,
             retries: CommitRetries::default(),
-            catch_up_progress: 1,
+            reported: Instant::now(),
         })
     }
 
@@ -179,15 +179,15 @@ impl<'a> Rewrite<'a> {
         self.copy().await?;
         self.catch_up_online().await?;
         let _lease = self.lease_table().await?;
-        // The switch expects the job's record as it was before the last pass.
-        self.catch_up_progress = 0;
         for attempt in 0..SWITCH_ATTEMPTS {
             let doublings = (attempt + 1).saturating_sub(SHORT_ATTEMPTS);
             self.block_writers(WAIT_MICROSECONDS << doublings).await?;
             // Copy the rows that were committed before the writers were blocked. If a writer still
             // commits after this copy, `switch_tables` returns `false` and the loop tries again.
+            // The switch would also conflict with the pass's own commits, so it needs a pass without any.
+            let progress = self.job.rows;
             self.catch_up().await?;
-            if self.switch_tables().await? {
+            if self.job.rows == progress && self.switch_tables().await? {
                 let old = self.definitions.old.table_id.0.to_be_bytes().to_vec();
                 self.system.services.node.rows_dropped(vec![old]);
                 return Ok(());
@@ -201,7 +201,7 @@ impl<'a> Rewrite<'a> {
     /// Takes the table's DDL lease. The lease makes writers wait while the rewrite copies the last
     /// changed rows and commits the new definition.
     async fn lease_table(&mut self) -> Result<Lease, Stop> {
-        let (system, mut reported) = (self.system, Instant::now());
+        let system = self.system;
         let services = &system.services;
         let deadline = Instant::now() + services.config.transaction_age;
         let lease = Lease::new(services, self.first_catalog.database, None, deadline);
@@ -209,12 +209,17 @@ impl<'a> Rewrite<'a> {
         while !until_available(services, || lease.try_add(&tables, &())).await? {
             tokio::time::sleep(PAUSE).await;
             self.begin_transaction().await?;
-            if reported.elapsed() >= REPORT_INTERVAL {
-                self.commit_batch(&Run::default(), 1).await?;
-                reported = Instant::now();
-            }
+            self.report_if_due().await?;
         }
         Ok(lease)
+    }
+
+    /// Reports progress during work that commits nothing.
+    async fn report_if_due(&mut self) -> Result<(), Stop> {
+        if self.reported.elapsed() >= REPORT_INTERVAL {
+            self.commit_batch(&Run::default(), 1).await?;
+        }
+        Ok(())
     }
 
     /// Runs `step` in one transaction, which also adds `rows` to the job's progress.
@@ -268,7 +273,10 @@ impl<'a> Rewrite<'a> {
                 return Ok(false);
             }
         }
-        self.job.clone_from(after);
+        if *after != *self.job {
+            self.job.clone_from(after);
+            self.reported = Instant::now();
+        }
         self.retries = CommitRetries::default();
         Ok(true)
     }

@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use commit::staged::storage::watched_keys;
@@ -25,6 +26,8 @@ use crate::jobs::attempts::until_available;
 
 /// The number of rows that are read with one request, before their large values.
 const READ_ROWS: usize = 16;
+/// A step stops reading after this time, so that the job reports progress also on a slow disk.
+const READ_TIME: Duration = Duration::from_secs(1);
 /// Once a pass finds at most this many changed rows, the rewrite blocks writers and finishes.
 const FEW_ROWS: Threshold = Threshold::new(500, 1..=8);
 /// After this many passes it blocks writers, however many rows are left.
@@ -149,8 +152,9 @@ impl Rewrite<'_> {
             left = &left[keys..];
             if !after.is_empty() {
                 let step = Step::Update { before, after };
-                updated.extend(self.write(step, self.catch_up_progress).await?.updated);
+                updated.extend(self.write(step, 1).await?.updated);
             }
+            self.report_if_due().await?;
         }
         keys.retain(|key| !updated.contains(key));
         Ok(keys)
@@ -184,6 +188,7 @@ impl Rewrite<'_> {
             keys = &keys[changes.keys..];
             postponed.append(&mut changes.postponed);
             self.replace(changes).await?;
+            self.report_if_due().await?;
         }
         Ok(postponed)
     }
@@ -192,7 +197,7 @@ impl Rewrite<'_> {
         // A large transaction writes keys without changing them, when it inserts in place or resolves
         // a block. A commit for them would write the job's row, and so make the switch fail.
         if !before.is_empty() || !after.is_empty() {
-            self.write(Step::Replace { before, after }, self.catch_up_progress).await?;
+            self.write(Step::Replace { before, after }, 1).await?;
         }
         Ok(())
     }
@@ -208,7 +213,7 @@ impl Rewrite<'_> {
         let (keys, wanted) = (keys[..keys.len().min(STEP_ROWS.get())].to_vec(), wanted.clone());
         let (storage, earlier) = (Arc::clone(&self.system.services.storage), self.copied_until);
         let read = move || {
-            let (mut changes, mut bytes) = (Changes::default(), 0);
+            let (mut changes, mut bytes, began) = (Changes::default(), 0, Instant::now());
             for keys in keys.chunks(READ_ROWS) {
                 for (key, (old, mut new)) in
                     keys.iter().zip(read_versions(&*storage, keys, (earlier, now), versions)?)
@@ -233,6 +238,9 @@ impl Rewrite<'_> {
                     if bytes >= STEP_BYTES.get() {
                         return Ok(changes);
                     }
+                }
+                if began.elapsed() >= READ_TIME {
+                    break;
                 }
             }
             Ok(changes)

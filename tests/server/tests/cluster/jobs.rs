@@ -90,3 +90,25 @@ async fn rewrite_keeps_its_attempt_while_it_waits_for_a_lock_and_for_a_quorum() 
     assert_eq!(worker_of(&nodes, 2), None);
     assert_eq!(rows(&client, "select count(*) from t where n = id + 1").await, ["1100"]);
 }
+
+#[tokio::test]
+async fn rewrite_keeps_its_attempt_while_its_last_pass_is_slow() {
+    let nodes = forming::nodes(3, &Options::default().with(&["--log-level", "info"]));
+    let (client, holder) = (prepare(&nodes[0]).await, connect(&nodes[0]).await);
+    rows(&client, "alter table t add note text").await;
+    // A step has about 300 of the changed rows, so the last pass has four steps of four seconds.
+    let rewrite = "alter table t alter n type bigint,
+        add check (slow(id % 300, case when note is null then 1 else 4 end))";
+    tokio::join!(rows(&client, rewrite), async {
+        poll_async(LIMIT, || async { worker_of(&nodes, 1) }).await.expect("a worker");
+        rows(&holder, "begin; lock table t in share mode").await;
+        let watcher = connect(&nodes[0]).await;
+        tokio::select! {
+            () = async { loop { rows(&holder, "select pg_sleep(0.2)").await; } } => {}
+            () = wait_for_progress(&watcher, 1_100) => {}
+        }
+        rows(&holder, "update t set note = repeat('x', 7000); commit").await;
+    });
+    assert_eq!(worker_of(&nodes, 2), None);
+    assert_eq!(rows(&client, "select count(note) from t").await, ["1100"]);
+}
