@@ -242,9 +242,18 @@ impl CopyOut {
         Ok(())
     }
 
-    /// The next chunk, of about `bytes`; `None` at the end.
+    /// The next chunk, of about `bytes`; `None` at the end. After an error, it fails until
+    /// [`CopyOut::restore`] has supplied the missing range.
     pub fn next_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         self.failure.clone().map_or(Ok(()), Err)?;
+        let chunk = self.read_chunk(bytes);
+        if self.lost.is_none() {
+            self.failure = chunk.as_ref().err().cloned();
+        }
+        chunk
+    }
+
+    fn read_chunk(&mut self, bytes: usize) -> Result<Option<Vec<u8>>, EngineError> {
         // In each key space, where the first and the last key are in the chunk.
         let mut sent = BTreeMap::<Space, [Range<usize>; 2]>::new();
         // The last pair ends beyond `bytes`.
@@ -297,8 +306,7 @@ impl CopyOut {
             let end = [&chunk[last], &[0]].concat();
             let verified =
                 self.engine.verify_range(&self.range(space).within(&chunk[first], Some(&end)));
-            verified
-                .inspect_err(|error| (self.lost, self.failure) = (None, Some(error.clone())))?;
+            verified.inspect_err(|_| self.lost = None)?;
         }
         if let Some((_, error)) = self.lost.as_ref().filter(|_| chunk.is_empty()) {
             return Err(error.clone());

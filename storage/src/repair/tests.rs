@@ -198,12 +198,17 @@ impl Run<'_> {
         self.nodes[node].persist().expect("flushed");
     }
 
-    /// Returns `None` if the damage is in the replica's own metadata, or no donor has the rows.
+    /// Returns `None` if the damage is in the replica's own metadata, if no donor has the rows, or if
+    /// the copy cannot tell which keys it lacks.
     fn copy(&mut self, node: usize) -> Option<()> {
         let (mut copy, engine) = (self.nodes[node].copy_out(), Arc::new(MemoryEngine::new()));
         while let Some(chunk) = copy.next_chunk(4 << 10).transpose() {
             let Ok(chunk) = chunk else {
-                let mut fetch = copy.fetch_lost().ok()?.expect("the range is known");
+                let Some(mut fetch) = copy.fetch_lost().ok()? else {
+                    assert!(copy.next_chunk(4 << 10).is_err(), "a copy does not skip a range");
+                    self.count("ended copy");
+                    return None;
+                };
                 Peers::of(&self.nodes, node).complete(&mut fetch).ok()?;
                 copy.restore(fetch).ok()?;
                 self.count("copied range");
