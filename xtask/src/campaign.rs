@@ -24,7 +24,7 @@ const MAX_REPLAYS: usize = 20;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// How long to search, after the programs are built. The default suffices for every search.
+    /// How long to search, after the programs are built. On 2 cores, not every search fits into the default.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     minutes: u64,
     /// The seed of the first pass over the searches [default: random].
