@@ -3,6 +3,8 @@
 
 use protocol::threshold::Threshold;
 
+use crate::outcomes::OUTCOME_BYTES;
+
 /// The default of [`Config::min_run_keys`].
 const MIN_RUN_KEYS: Threshold = Threshold::new(1_024, 2..=16);
 
@@ -56,6 +58,8 @@ pub struct Config {
     pub assumed_keep_nanos: u64,
     /// The maximum number of keys in the conflict history.
     pub max_keys: usize,
+    /// The maximum memory of the conflict history.
+    pub max_history_bytes: usize,
     /// If a transaction has at least this many keys on the shard, the conflict history and the
     /// fences keep them as one sorted run instead of one entry for each key.
     pub min_run_keys: usize,
@@ -107,6 +111,7 @@ impl Default for Config {
             history_age_nanos: HISTORY_AGE_NANOS,
             assumed_keep_nanos: ASSUMED_KEEP_NANOS,
             max_keys: 1 << 17,
+            max_history_bytes: 32 << 20,
             min_run_keys: MIN_RUN_KEYS.get(),
             max_entry_bytes: MAX_ENTRY_BYTES.get(),
             max_outcomes: 1 << 17,
@@ -128,6 +133,17 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Lowers the limits, so that what the shard remembers of recent commits takes at most `bytes`.
+    /// A shard that remembers less has more transactions revalidated against storage.
+    pub fn within(self, bytes: usize) -> Config {
+        Config {
+            max_history_bytes: self.max_history_bytes.min(bytes / 2),
+            max_entry_bytes: self.max_entry_bytes.min(bytes / 4),
+            max_outcomes: self.max_outcomes.min(bytes / 4 / OUTCOME_BYTES),
+            ..self
+        }
+    }
+
     #[inline]
     pub(crate) fn is_mutated(&self, mutation: Mutation) -> bool {
         cfg!(debug_assertions) && self.mutation == Some(mutation)

@@ -13,7 +13,7 @@
 //!
 //! The keys of a large commit do not enter the hash table. They stay in one sorted run, which is
 //! searched only for snapshots older than that commit, and is evicted as a whole. The keys of the
-//! runs and of the hash table count towards the same capacity.
+//! runs and of the hash table count towards the same capacity, which limits their number and their memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -41,6 +41,16 @@ const TABLE_GROUPS: usize = 61;
 /// The size of a [`KeyHistory`] without its key.
 const HANDOVER_BYTES_PER_KEY: usize =
     size_of::<[Timestamp; TRACKED_CLASSES]>() + size_of::<TransactionId>();
+/// The memory of an entry without its key: the entry, and up to four slots of the hash table.
+const ENTRY_BYTES: usize = size_of::<Entry>() + 4 * size_of::<Slot>();
+
+/// How much a conflict history may hold.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    pub keys: usize,
+    /// The sorted index is not counted. It takes at most as much again.
+    pub bytes: usize,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {
@@ -118,7 +128,9 @@ pub struct ConflictHistory {
     count: usize,
     oldest: u32,
     newest: u32,
-    maximum: usize,
+    capacity: Capacity,
+    /// The memory of the entries and the runs.
+    bytes: usize,
     seed: u64,
     sorted_index: Option<BTreeMap<Box<[u8]>, u32>>,
     records_since_range: u64,
@@ -132,8 +144,8 @@ pub struct ConflictHistory {
 }
 
 impl ConflictHistory {
-    pub fn new(maximum: usize, seed: u64) -> ConflictHistory {
-        assert!(maximum > 0 && maximum < NONE as usize, "the capacity is out of range");
+    pub fn new(capacity: Capacity, seed: u64) -> ConflictHistory {
+        assert!((1..NONE as usize).contains(&capacity.keys), "the capacity is out of range");
         ConflictHistory {
             slots: Vec::new(),
             entries: Vec::new(),
@@ -141,7 +153,8 @@ impl ConflictHistory {
             count: 0,
             oldest: NONE,
             newest: NONE,
-            maximum,
+            capacity,
+            bytes: 0,
             seed,
             sorted_index: None,
             records_since_range: 0,
@@ -158,7 +171,7 @@ impl ConflictHistory {
     /// Drops all entries. The caller must refuse snapshots older than the dropped commits, by
     /// raising its floor.
     pub fn clear(&mut self) {
-        *self = ConflictHistory::new(self.maximum, self.seed);
+        *self = ConflictHistory::new(self.capacity, self.seed);
     }
 
     /// Returns the most recent entries that fit into `bytes`, oldest first. Also returns the latest
@@ -308,7 +321,7 @@ impl ConflictHistory {
     }
 
     /// Records a commit of `key`. Evicts a few entries that are older than `cutoff`, and also the
-    /// oldest entry if the history is full. Returns the latest commit timestamp of the evicted
+    /// oldest entries if the history is full. Returns the latest commit timestamp of the evicted
     /// entries. The caller must raise its floor to that timestamp.
     pub fn record(
         &mut self,
@@ -332,14 +345,14 @@ impl ConflictHistory {
             entry.taus[place] = entry.taus[place].max(tau_commit);
             self.unlink(index);
             self.link_newest(index);
-            return self.evict_expired(cutoff);
+            return self.evict(cutoff);
         }
         let mut floor = None;
-        if self.len() >= self.maximum {
+        if self.len() >= self.capacity.keys {
             floor = self.evict_oldest();
         }
         self.insert(key, hash, place, tau_commit, writer);
-        floor.max(self.evict_expired(cutoff))
+        floor.max(self.evict(cutoff))
     }
 
     /// Records a commit of all `keys` as one run. Evicts like [`ConflictHistory::record`], and also
@@ -357,24 +370,25 @@ impl ConflictHistory {
         if count == 0 {
             return None;
         }
-        if count > self.maximum {
+        if count > self.capacity.keys {
             return Some(tau_commit);
         }
         let mut floor = None;
-        while self.len() + count > self.maximum {
+        while self.len() + count > self.capacity.keys {
             floor = floor.max(self.evict_oldest());
         }
         let keys =
             SortedKeys::new(if count == keys.len() { keys.clone() } else { tracked.collect() });
         // The decisions of other shards can arrive out of timestamp order.
         let position = self.runs.partition_point(|run| run.tau_commit <= tau_commit);
+        self.bytes += keys.size_bytes();
         self.runs.insert(position, CommittedRun { keys, tau_commit, writer });
         self.run_keys += count;
         debug_assert!(
             self.runs.iter().is_sorted_by_key(|run| run.tau_commit),
             "runs are in commit order, because a search ends at the first older one"
         );
-        floor.max(self.evict_expired(cutoff))
+        floor.max(self.evict(cutoff))
     }
 
     fn insert(
@@ -404,7 +418,8 @@ impl ConflictHistory {
         self.insert_slot(hash, index);
         self.link_newest(index);
         self.count += 1;
-        assert!(self.len() <= self.maximum, "a key is inserted only after room is made");
+        self.bytes += ENTRY_BYTES + key.len();
+        assert!(self.len() <= self.capacity.keys, "a key is inserted only after room is made");
         assert_eq!(self.count + self.free.len(), self.entries.len(), "an entry is in use or free");
         if let Some(sorted_index) = &mut self.sorted_index {
             sorted_index.insert(key.into(), index);
@@ -420,9 +435,13 @@ impl ConflictHistory {
         }
     }
 
-    /// Evicts a few entries whose last commit is before `cutoff`.
-    fn evict_expired(&mut self, cutoff: Timestamp) -> Option<Timestamp> {
+    /// Evicts the entries that exceed the capacity in bytes, and a few whose last commit is before
+    /// `cutoff`.
+    fn evict(&mut self, cutoff: Timestamp) -> Option<Timestamp> {
         let mut floor = None;
+        while self.bytes > self.capacity.bytes {
+            floor = floor.max(self.evict_oldest());
+        }
         for _ in 0..MAX_EXPIRED_PER_RECORD {
             let oldest_run = self.runs.front().map(|run| run.tau_commit);
             if self.oldest_entry_commit().into_iter().chain(oldest_run).all(|tau| tau >= cutoff) {
@@ -444,6 +463,7 @@ impl ConflictHistory {
         if self.runs.front().is_some_and(|run| entry.is_none_or(|tau| run.tau_commit <= tau)) {
             let run = self.runs.pop_front()?;
             self.run_keys -= run.keys.len();
+            self.bytes -= run.keys.size_bytes();
             return Some(run.tau_commit);
         }
         let index = self.oldest;
@@ -458,6 +478,7 @@ impl ConflictHistory {
         }
         self.free.push(index);
         self.count -= 1;
+        self.bytes -= ENTRY_BYTES + key.len();
         Some(latest)
     }
 
@@ -622,6 +643,23 @@ mod tests {
         ConflictClass::Read,
     ];
 
+    fn keys_only(keys: usize) -> Capacity {
+        Capacity { keys, bytes: usize::MAX }
+    }
+
+    /// Capacities that are reached by the number of keys, and by their size.
+    fn capacities(key_counts: &[usize]) -> impl Iterator<Item = Capacity> {
+        let by_size = [1, 500, 5_000].map(|bytes| Capacity { keys: 1_000, bytes });
+        key_counts.iter().copied().map(keys_only).chain(by_size)
+    }
+
+    fn assert_fits(history: &ConflictHistory, capacity: Capacity) {
+        let keys: usize = history.entries.iter().map(|entry| entry.key.len()).sum();
+        let runs: usize = history.runs.iter().map(|run| run.keys.size_bytes()).sum();
+        assert_eq!(history.bytes, history.count * ENTRY_BYTES + keys + runs);
+        assert!(history.len() <= capacity.keys && history.bytes <= capacity.bytes);
+    }
+
     fn writer_id(number: u128) -> TransactionId {
         TransactionId(uuid::Uuid::from_u128(number))
     }
@@ -632,8 +670,8 @@ mod tests {
     #[test]
     fn conflict_history_finds_the_same_conflicts_as_brute_force() {
         let mut random = StdRng::seed_from_u64(7);
-        for maximum in [1, 3, 50, 1_000] {
-            let mut history = ConflictHistory::new(maximum, random.random());
+        for capacity in capacities(&[1, 3, 50, 1_000]) {
+            let mut history = ConflictHistory::new(capacity, random.random());
             let mut all: Vec<(Vec<u8>, ConflictClass, Timestamp)> = Vec::new();
             let mut floor = Timestamp::ZERO;
             for tau in 1..3_000u64 {
@@ -647,7 +685,7 @@ mod tests {
                         .unwrap_or_default(),
                 );
                 all.push((key, class, Timestamp(tau)));
-                assert!(history.len() <= maximum);
+                assert_fits(&history, capacity);
                 let start = Timestamp(random.random_range(0..=tau)).max(floor);
                 let (key, mine) = (
                     all[random.random_range(0..all.len())].0.clone(),
@@ -681,9 +719,9 @@ mod tests {
     #[test]
     fn runs_give_the_same_conflicts_as_single_keys() {
         let mut random = StdRng::seed_from_u64(11);
-        for maximum in [4, 30, 1_000] {
-            let mut history = ConflictHistory::new(maximum, 1);
-            let mut reference = ConflictHistory::new(1_000, 2);
+        for capacity in capacities(&[4, 30, 1_000]) {
+            let mut history = ConflictHistory::new(capacity, 1);
+            let mut reference = ConflictHistory::new(keys_only(1_000), 2);
             let mut floor = Timestamp::ZERO;
             for now in 10..2_000u64 {
                 let owned: Vec<([u8; 1], ConflictClass)> = (0..random.random_range(1..7))
@@ -717,14 +755,14 @@ mod tests {
                     let (kept, omitted) = history.newest(random.random_range(0..2_000));
                     floor = floor.max(omitted).max(history.restore(kept));
                 }
-                assert!(history.len() <= maximum);
+                assert_fits(&history, capacity);
             }
         }
     }
 
     #[test]
     fn conflict_history_drops_an_unused_sorted_index() {
-        let mut history = ConflictHistory::new(8, 1);
+        let mut history = ConflictHistory::new(keys_only(8), 1);
         history.record(b"a", ConflictClass::Exclusive, Timestamp(5), writer_id(1), Timestamp::ZERO);
         assert!(history.check_range(b"a", b"b", Timestamp(4)).is_some());
         for _ in 0..=SORTED_INDEX_IDLE_RECORDS {

@@ -52,6 +52,10 @@ pub struct Finished {
 /// next leader. A refusal's key or message adds to it.
 const FINISHED_BYTES: usize = 40;
 
+/// The memory of one finished transaction, in a hash table that is half full and in the queue.
+pub(crate) const OUTCOME_BYTES: usize =
+    2 * size_of::<(TransactionId, Record)>() + size_of::<(TransactionId, Timestamp)>();
+
 /// The running transactions, and a bounded number of finished ones.
 #[derive(Clone, Debug)]
 pub struct Outcomes {

@@ -42,7 +42,7 @@ use protocol::{ClockReading, JournalId, ShardId, Timestamp, TransactionId};
 pub(crate) use self::closed_timestamps::VoteRange;
 pub use self::events::{Input, Output};
 use crate::config::Config;
-use crate::conflict_history::ConflictHistory;
+use crate::conflict_history::{Capacity, ConflictHistory};
 use crate::fences::Fences;
 use crate::handover::Transfer;
 use crate::index_entries::EntryLog;
@@ -160,7 +160,10 @@ impl Adjudicator {
     /// The new adjudicator refuses all work until it receives [`Input::LeadershipGained`].
     pub fn new(shard: ShardId, config: Arc<Config>) -> Adjudicator {
         Adjudicator {
-            history: ConflictHistory::new(config.max_keys, config.hash_seed),
+            history: ConflictHistory::new(
+                Capacity { keys: config.max_keys, bytes: config.max_history_bytes },
+                config.hash_seed,
+            ),
             entries: EntryLog::new(config.max_entry_bytes),
             schema: SchemaHistory::new(config.max_tables),
             outcomes: Outcomes::new(config.max_outcomes),

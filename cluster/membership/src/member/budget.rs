@@ -38,6 +38,7 @@ pub const COMMIT_BYTES_MIN: u64 = 8 << 20;
 const COMMIT_BYTES_MAX: u64 = 258 << 20;
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
 const WAL_CACHE_BYTES_MAX: u64 = 16 << 20;
+const SHARD_BYTES_MIN: usize = 1 << 20;
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shares of the stages, in bytes.
@@ -47,6 +48,8 @@ pub struct CommitBudget {
     /// A cached entry takes twice its size.
     pub wal_cache_bytes: u64,
     pub backlog_bytes: usize,
+    /// What all adjudicators together remember of recent commits.
+    pub adjudicator_bytes: usize,
     /// A larger journal entry or value is large.
     pub large_bytes: usize,
     /// The largest value or commit that the node can hold; `None` if it can hold all.
@@ -68,9 +71,15 @@ impl CommitBudget {
             unwritten_bytes: share,
             wal_cache_bytes: (share / 4).min(WAL_CACHE_BYTES_MAX),
             backlog_bytes: size(share.min(BACKLOG_BYTES_MAX)),
+            adjudicator_bytes: size(working / 8),
             large_bytes: size((commit_bytes / 4).max(COMMIT_BYTES_MIN)),
             commit_bytes: Some(commit_bytes).filter(|bytes| *bytes < COMMIT_BYTES_MAX),
         }
+    }
+
+    /// One node may lead all shards, so each gets an equal part.
+    pub(super) fn shard_bytes(&self, shards: usize) -> usize {
+        (self.adjudicator_bytes / shards).max(SHARD_BYTES_MIN)
     }
 
     pub(super) fn entry_limits(&self) -> EntryLimits {

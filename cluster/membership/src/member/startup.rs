@@ -415,7 +415,8 @@ impl Startup {
             leaders,
             membership.version().clone(),
         ));
-        let limits = config.hooks.adjudicator_config();
+        let shard_bytes = config.budget.shard_bytes(context.shards.shard_count() as usize);
+        let limits = config.hooks.adjudicator_config().within(shard_bytes);
         let adjudicators =
             Cluster::start_with(context.shards, logs, clock.clone(), limits, Some(remote));
         let pusher = ClosedTimestampPusher::start(

@@ -1,7 +1,8 @@
-//! DDL whose snapshot is older than the adjudicators' conflict history still commits, unless it has
-//! a real conflict.
+//! A transaction whose snapshot is older than the adjudicators' conflict history still commits, unless
+//! it has a real conflict.
 
 use tests::connect::{connect, failure};
+use tests::server::metric;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
@@ -79,4 +80,31 @@ async fn ddl_transaction_with_a_too_old_snapshot_still_detects_conflicts() {
     }
     assert_eq!(failure(&migration, "alter table b alter n set not null; commit").await, "40001");
     assert_eq!(value(&other, "select (select count(*) from a), count(*) from b").await, "0|1");
+}
+
+#[tokio::test]
+async fn conflict_history_of_long_keys_follows_the_memory_limit() {
+    const KEY_BYTES: usize = 2_000;
+    /// Half of an eighth of `--max-memory`.
+    const HISTORY_BYTES: usize = 16 << 20;
+    let server = Server::start(Options::adjudicators(1).with(&["--max-memory=256MiB"]));
+    let [loser, winner, other] =
+        [connect(&server).await, connect(&server).await, connect(&server).await];
+    run(&other, "create table long (id text primary key)").await;
+    run(&other, "create table t (id int primary key, n int); insert into t values (1), (2)").await;
+    run(&loser, "begin; update t set n = 1 where id = 1").await;
+    run(&winner, "begin; update t set n = 1 where id = 2").await;
+    run(&other, "update t set n = 2 where id = 1").await;
+    for first in (0..10_000).step_by(200) {
+        let ids = format!(
+            "lpad(i::text, {KEY_BYTES}, 'x') from generate_series({first}, {first} + 199) i"
+        );
+        run(&other, &format!("insert into long select {ids}")).await;
+    }
+    assert_eq!(failure(&loser, "commit").await, "40001");
+    run(&winner, "commit").await;
+    assert_eq!(value(&other, "select array_agg(n order by id) from t").await, "{2,1}");
+    wait_for_metric(&server, REVALIDATIONS, 1.0).await;
+    let keys = metric(&server, "quorate_adjudicator_memory_keys").expect("a gauge") as usize;
+    assert!((1..=HISTORY_BYTES / KEY_BYTES).contains(&keys), "{keys} keys");
 }
