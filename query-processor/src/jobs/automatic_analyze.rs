@@ -14,6 +14,7 @@ use catalog::{Catalog, Relation};
 use executor::large_values::LargeValues;
 use protocol::storage::{Direction, ScanRequest};
 use protocol::{TableId, Timestamp};
+use rustix::time::{ClockId, clock_gettime};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::services::{Services, statistics_cache};
@@ -22,7 +23,9 @@ use crate::statistics::changes::Follower;
 use crate::statistics::sample::{self, Sampler};
 use crate::{errors, settings};
 
-/// Sampling works for this long, then sleeps `REST_FACTOR` times as long as it worked.
+/// Sampling works for this long, then sleeps `REST_FACTOR` times the CPU time that it used. Waits for
+/// the disk do not count: the job's snapshot delays garbage collection, and the older it gets, the more
+/// old versions the job must load.
 const TIME_SLICE: Duration = Duration::from_millis(20);
 const REST_FACTOR: u32 = 4;
 /// Automatic ANALYZE skips a table that any node has analyzed within this interval.
@@ -238,9 +241,8 @@ async fn analyze_throttled(
     let mut sampler = Sampler::new(relation, catalog, values, open, pages)?;
     loop {
         let slice = runtime::spawn_blocking(move || {
-            let begun = Instant::now();
-            let more = read_time_slice(&mut sampler)?;
-            Ok((sampler, more, begun.elapsed()))
+            let (more, worked) = with_cpu_time(|| read_time_slice(&mut sampler));
+            Ok((sampler, more?, worked))
         });
         let read: SqlResult<_> = slice.await.map_err(sampling_failed)?;
         let (read, more, worked) = read?;
@@ -275,4 +277,22 @@ fn read_time_slice(sampler: &mut Sampler) -> SqlResult<bool> {
         }
     }
     Ok(false)
+}
+
+/// Runs `work`, and also returns the CPU time that this thread has used for it.
+fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    (work(), used().saturating_sub(before))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_does_not_count_as_cpu_time() {
+        let ((), used) = with_cpu_time(|| std::thread::sleep(5 * TIME_SLICE));
+        assert!(used > Duration::ZERO && used < TIME_SLICE, "{used:?}");
+    }
 }
