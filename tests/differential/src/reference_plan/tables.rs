@@ -45,6 +45,11 @@ pub fn pick_type(random: &mut StdRng, group: &'static Group) -> &'static Type {
     group.types.choose(random).expect("a group has a type")
 }
 
+/// The server refuses a row whose partition depends on the trailing blanks of a `bpchar`.
+fn as_partition_key<'a>(ty: &Type, value: &'a str) -> &'a str {
+    if ty.name == "bpchar" { value.trim_end_matches(' ') } else { value }
+}
+
 impl Schema {
     /// Generates a random schema for one round. Consecutive rounds cycle through the groups of
     /// column types, so that a short test covers most groups.
@@ -85,8 +90,9 @@ impl Schema {
             let constraint = if not_null { " not null" } else { "" };
             columns += &format!(", {column} {}{constraint}", ty.name);
         }
-        if is_partitioned {
-            self.create_partitioned(table, &columns, random);
+        let key_position = is_partitioned.then(|| pick(random, &[0, 0, 0, 1, 2]));
+        if let Some(position) = key_position {
+            self.create_partitioned(table, &columns, position, random);
         } else {
             let by_value = if not_null[0] { ", primary key (a, id)" } else { "" };
             let key = pick(random, &["", ", primary key (id)", by_value]);
@@ -99,9 +105,11 @@ impl Schema {
                 0 => format!("{id}, false, 'none', null"),
                 _ => format!("{id}, true, '{0}', {0}", id % 4),
             };
-            for ((_, ty), not_null) in table.types.into_iter().zip(not_null) {
-                if !not_null && random.random_bool(0.15) {
+            for (position, (_, ty)) in table.types.into_iter().enumerate() {
+                if !not_null[position] && random.random_bool(0.15) {
                     values += ", null";
+                } else if key_position == Some(position) {
+                    values += &format!(", '{}'", as_partition_key(ty, pick(random, ty.values)));
                 } else {
                     values += &format!(", '{}'", pick(random, ty.values));
                 }
@@ -114,11 +122,17 @@ impl Schema {
         }
     }
 
-    fn create_partitioned(&mut self, table: &Table, columns: &str, random: &mut StdRng) {
+    fn create_partitioned(
+        &mut self,
+        table: &Table,
+        columns: &str,
+        position: usize,
+        random: &mut StdRng,
+    ) {
         let name = &table.name;
-        let position: usize = pick(random, &[0, 0, 0, 1, 2]);
-        let (key, values) = (COLUMNS[position], table.types[position].1.values);
-        let mut points: Vec<String> = values.iter().map(|value| format!("'{value}'")).collect();
+        let (key, ty) = (COLUMNS[position], table.types[position].1);
+        let mut points: Vec<String> =
+            ty.values.iter().map(|value| format!("'{}'", as_partition_key(ty, value))).collect();
         points.retain(|_| random.random_bool(0.6));
         let is_hashable = types::can_partition_by_hash(table.types[position]);
         let ranges = |points: Vec<String>, least: &str| -> Vec<String> {
