@@ -5,8 +5,11 @@
 //! expires reaches its steady amount: the timers are shortened so that a day is two fifths of a
 //! period. [`usage`] compares the last period with the second.
 //!
-//! The nodes have small caches, which fill in the first period. One node runs its query processor in
-//! a process of its own.
+//! The nodes have small caches, and a small memory limit, which also sizes the plan cache and the
+//! conflict history. One node runs its query processor in a process of its own.
+//!
+//! The event log is the exception: it would reach its limit only after thousands of migrations. So the
+//! files may grow by the size of its new events.
 
 mod application;
 mod usage;
@@ -83,6 +86,7 @@ fn start_nodes(folder: &Path, day: Duration) -> Vec<Server> {
         &format!("--version-retention={}", seconds((day / 4).max(Duration::from_secs(10)))),
         &format!("--scrub-interval={}", seconds(day / 4)),
         &format!("--qp-max-age={}", seconds(day / 8)),
+        "--max-memory=256MiB",
         "--cache=8MiB",
         "--row-cache=8MiB",
     ]);
@@ -126,7 +130,7 @@ async fn measure(
             sleep_until(start + period * number + period * step / SAMPLES_PER_PERIOD).await;
             samples.push(sample()?);
         }
-        let measured = Period::of(&samples);
+        let measured = Period::of(&samples, nodes.len(), application.event_bytes().await?);
         println!("{}", measured.row(period * (number + 1)));
         periods.push(measured);
     }

@@ -40,6 +40,9 @@ const SCHEMA: &str = "
 const CHANGES: &str = "SELECT count(*) FILTER (WHERE data LIKE 'table public.jobs: INSERT%')
     FROM pg_logical_slot_get_changes('soak', NULL, NULL)";
 
+/// The size of the event log: the descriptions, and about 32 bytes for each key and author.
+const EVENT_BYTES: &str = "SELECT coalesce(sum(octet_length(description) + 32), 0) FROM sys.events";
+
 #[derive(Clone, Copy)]
 enum Request {
     Transfer,
@@ -62,14 +65,15 @@ const MIX: [(Request, u64); 6] = [
     (Request::Migrate, 2),
 ];
 
-/// A cycle of DDL, in which `{}` stands for a suffix that no earlier cycle has used.
+/// A cycle of DDL, in which `{}` stands for a suffix that no earlier cycle has used. The statistics of
+/// a dropped table stay for up to ten minutes, so the cycle first replaces them with empty ones.
 const MIGRATION: [&str; 7] = [
     "CREATE TABLE t_{} (id serial PRIMARY KEY, name text)",
     "INSERT INTO t_{} (name) SELECT md5(n::text) FROM generate_series(1, 50) n; ANALYZE t_{}",
     "CREATE INDEX CONCURRENTLY ON t_{} (name)",
     "ALTER TABLE t_{} ADD COLUMN seen timestamptz DEFAULT now()",
     "CREATE ROLE r_{}; GRANT SELECT ON t_{} TO r_{}",
-    "TRUNCATE t_{}",
+    "TRUNCATE t_{}; ANALYZE t_{}",
     "DROP TABLE t_{}; DROP ROLE r_{}",
 ];
 
@@ -110,6 +114,10 @@ impl<'a> Application<'a> {
 
     pub fn transactions(&self) -> u64 {
         self.transactions.get()
+    }
+
+    pub async fn event_bytes(&self) -> Result<u64> {
+        Ok(self.feed.query_one(EVENT_BYTES, &[]).await?.get::<_, i64>(0).unsigned_abs())
     }
 
     /// Sends `rate` requests a second, and returns the first error.

@@ -78,10 +78,12 @@ pub struct Period {
     transactions: u64,
     /// The mean use of each of the [`RESOURCES`].
     used: [f64; RESOURCES.len()],
+    /// How much of each the event log takes.
+    events: [f64; RESOURCES.len()],
 }
 
 impl Period {
-    pub fn of(samples: &[Sample]) -> Period {
+    pub fn of(samples: &[Sample], nodes: usize, event_bytes: u64) -> Period {
         let (first, last) = (samples[0], samples[samples.len() - 1]);
         let mean = |of: fn(&Sample) -> u64| {
             samples.iter().map(of).sum::<u64>() as f64 / samples.len() as f64
@@ -96,7 +98,8 @@ impl Period {
             mean(|sample| sample.other_bytes) / MIB,
             mean(|sample| sample.archive_bytes) / MIB,
         ];
-        Period { transactions, used }
+        let log = event_bytes as f64 / MIB;
+        Period { transactions, used, events: [0.0, 0.0, 0.0, 0.0, nodes as f64 * log, log] }
     }
 
     /// The row below [`heading`] for a period that ends at `end`.
@@ -116,8 +119,10 @@ pub fn judge(periods: &[Period]) -> Result<String, String> {
     let (early, late) = (&periods[1], &periods[periods.len() - 1]);
     let mut largest = 0.0_f64;
     let mut findings = Vec::new();
-    for ((name, early), late) in RESOURCES.iter().zip(early.used).zip(late.used) {
-        let percent = (late - early) / early.max(SMALLEST_BASE) * 100.0;
+    for (column, name) in RESOURCES.iter().enumerate() {
+        let new_events = (late.events[column] - early.events[column]).max(0.0);
+        let (early, late) = (early.used[column], late.used[column]);
+        let percent = (late - early - new_events) / early.max(SMALLEST_BASE) * 100.0;
         largest = largest.max(percent);
         if early == 0.0 {
             findings.push(format!("{name}: nothing was measured"));
@@ -137,7 +142,35 @@ mod tests {
     use super::*;
 
     fn with_memory(mib: [f64; 6]) -> Vec<Period> {
-        mib.map(|mib| Period { transactions: 10, used: [1.0, mib, 1.0, 1.0, 1.0, 1.0] }).into()
+        mib.map(|mib| Period {
+            transactions: 10,
+            used: [1.0, mib, 1.0, 1.0, 1.0, 1.0],
+            events: [0.0; 6],
+        })
+        .into()
+    }
+
+    #[test]
+    fn soak_verdict_allows_files_to_grow_only_by_the_new_events() {
+        let verdict = |file_mib: u64| {
+            let period = |(file_mib, event_mib): (u64, u64)| {
+                let (cpu_time, memory_bytes, open_files, wal_bytes) =
+                    (Duration::from_secs(1), 1, 1, 1);
+                let (other_bytes, archive_bytes) = (file_mib << 20, 1);
+                let first = Sample {
+                    memory_bytes,
+                    open_files,
+                    wal_bytes,
+                    other_bytes,
+                    archive_bytes,
+                    ..Sample::default()
+                };
+                Period::of(&[first, Sample { cpu_time, ..first }], 3, event_mib << 20)
+            };
+            judge(&[(10, 0), (10, 1), (file_mib, 2)].map(period))
+        };
+        assert!(verdict(14).is_ok());
+        assert_eq!(verdict(15), Err("other files, MiB: grew from 10.0 to 15.0".to_owned()));
     }
 
     #[test]
