@@ -104,6 +104,9 @@ pub struct Report {
     /// What the former primary has besides its rows, and this cluster lacks.
     #[serde(default)]
     pub missing: Vec<String>,
+    /// The nodes that `missing` does not cover, because they are starting or down.
+    #[serde(default)]
+    pub uncompared_nodes: Vec<u32>,
 }
 
 impl Report {
@@ -120,6 +123,7 @@ impl Report {
             loss_window: None,
             lost_slots: Vec::new(),
             missing: Vec::new(),
+            uncompared_nodes: Vec::new(),
         }
     }
 }

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use topology::ClusterRole;
 use uuid::Uuid;
 
-use super::{Replication, inventories, nanos, removal, sequences};
+use super::inventories::{self, Comparison};
+use super::{Replication, nanos, removal, sequences};
 use crate::batch::Changes;
 use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 use crate::error::{Error, Result};
@@ -28,6 +29,8 @@ const CONTACT_LIMIT: Duration = Duration::from_millis(1_500);
 /// fall below this many seconds.
 const SMALL_LAG_SECONDS: f64 = 1.0;
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
+/// How long a command waits for the inventories of running nodes.
+const INVENTORY_LIMIT: Duration = Duration::from_secs(5);
 /// A stream that has not advanced for this long counts as interrupted.
 const STALL: Duration = Duration::from_secs(2);
 /// The lowest limit on standby lag (the recovery point objective, RPO) that can be set. With a
@@ -59,16 +62,15 @@ pub(super) async fn execute(
     report.lag_seconds = report.lag_seconds.or(status.lag_seconds);
     let is_promotion = matches!(command.operation, Operation::Switchover | Operation::Failover);
     if is_promotion && !matches!(report.outcome, Outcome::Refused | Outcome::TimedOut) {
-        report.missing = missing(service);
+        (report.missing, report.uncompared_nodes) = run.compare_inventories().await;
         if !report.missing.is_empty() {
             report.message += &format!("; warning: it lacks {}", report.missing.join(", "));
         }
     }
+    for node in &report.uncompared_nodes {
+        report.message += &format!("; warning: the inventory of node {node} is not known");
+    }
     report
-}
-
-fn missing(service: &Replication) -> Vec<String> {
-    inventories::missing(service).items().iter().map(ToString::to_string).collect()
 }
 
 fn not_a_standby(role: ClusterRole) -> Error {
@@ -109,6 +111,19 @@ impl Run<'_> {
             }
         }
         Err(Error::Unavailable(last))
+    }
+
+    /// Returns what this cluster lacks as the primary, and the nodes that could not be compared. A
+    /// node accepts commands before it knows its own inventory and those of its peers.
+    async fn compare_inventories(&self) -> (Vec<String>, Vec<u32>) {
+        let deadline = self.deadline.min(Instant::now() + INVENTORY_LIMIT);
+        loop {
+            let Comparison { missing, uncompared, is_pending } = inventories::compare(self.service);
+            if !is_pending || Instant::now() >= deadline {
+                return (missing.items().iter().map(ToString::to_string).collect(), uncompared);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn dispatch(&self) -> Result<Report> {
@@ -394,7 +409,7 @@ impl Run<'_> {
     }
 
     async fn accept_differences(&self) -> Result<Report> {
-        let missing = missing(self.service);
+        let (missing, uncompared_nodes) = self.compare_inventories().await;
         let accept = |Record { state, directory }: &Record| {
             Ok((!directory.inherited().is_empty())
                 .then(|| directory.without_inherited(state.timeline())))
@@ -406,7 +421,7 @@ impl Run<'_> {
             true => "this cluster lacks nothing that a former primary had".to_owned(),
             false => format!("this cluster {verb} that it lacks {}", missing.join(", ")),
         };
-        Ok(Report { missing, ..self.report(outcome, message) })
+        Ok(Report { missing, uncompared_nodes, ..self.report(outcome, message) })
     }
 
     async fn rejoin(&self) -> Result<Report> {

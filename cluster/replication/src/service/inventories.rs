@@ -48,6 +48,8 @@ pub(super) struct Nodes {
     down: Vec<Inventory>,
     /// The running ones whose inventory is not known.
     pub unknown: Vec<u32>,
+    /// All whose inventory is not known, including those that are down.
+    undescribed: Vec<u32>,
 }
 
 pub(super) fn of_nodes(service: &Replication) -> Nodes {
@@ -64,6 +66,7 @@ pub(super) fn of_nodes(service: &Replication) -> Nodes {
     known.insert(own_id, own);
     let mut nodes = Nodes::default();
     for (node, inventory) in known {
+        nodes.undescribed.extend(inventory.is_none().then_some(node));
         match (node == own_id || membership.is_reachable(node), inventory) {
             (true, Some(inventory)) => nodes.running.push(inventory),
             (true, None) => nodes.unknown.push(node),
@@ -75,20 +78,36 @@ pub(super) fn of_nodes(service: &Replication) -> Nodes {
 
 /// The primary's directory with its current inventory; `None` if that has not changed.
 pub(super) fn recorded(service: &Replication, record: &Record) -> Option<Directory> {
-    let Nodes { running, down, unknown } = of_nodes(service);
+    let Nodes { running, down, unknown, .. } = of_nodes(service);
     if !unknown.is_empty() || !service.active_version().has(Feature::Inventories) {
         return None;
     }
     record.directory.with_inventory(&running, &down, record.state.timeline())
 }
 
-/// What some node of this cluster lacks as the primary, or would lack.
-pub(super) fn missing(service: &Replication) -> Inventory {
-    let Some(record) = service.record() else { return Inventory::default() };
-    let wanted = match record.state.is_writable() {
+/// How this cluster differs from what it needs as the primary.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// What some node lacks.
+    pub missing: Inventory,
+    /// The nodes that may lack more, because their inventory is not known.
+    pub uncompared: Vec<u32>,
+    /// One of those nodes runs, so it should report its inventory soon.
+    pub is_pending: bool,
+}
+
+pub(super) fn compare(service: &Replication) -> Comparison {
+    let wanted = service.record().map(|record| match record.state.is_writable() {
         true => record.directory.inherited().clone(),
         false => record.directory.for_successor(),
+    });
+    let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty()) else {
+        return Comparison::default();
     };
-    let Nodes { running, down, .. } = of_nodes(service);
-    wanted.missing_from(&[running, down].concat())
+    let Nodes { running, down, unknown, undescribed } = of_nodes(service);
+    Comparison {
+        missing: wanted.missing_from(&[running, down].concat()),
+        uncompared: undescribed,
+        is_pending: !unknown.is_empty(),
+    }
 }

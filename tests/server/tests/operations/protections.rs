@@ -258,13 +258,16 @@ fn promoted_standby_warns_of_what_it_lacks_until_that_is_mended_or_accepted() {
     let archive = |name: &str| parent.path().join(name).display().to_string();
     let options = ["--archive", &archive("east"), "--archive-retention=30d", "--audit=ddl"];
     let mut east = Server::start(Options::adjudicators(1).with(&options));
-    let mut west = global::standby(&east, Options::adjudicators(1));
+    let mut west =
+        global::standby(&east, Options::adjudicators(1).with(&["--qp-isolation=process"]));
     let missing = json!(["--audit ddl", "a backup archive", "a backup retention of 30d"]);
     assert_eq!(global::run(&west, &["switchover", "--dry-run"]).1["missing"], missing);
     expect(&west, "former_primary", None);
     east.kill();
     west.kill();
-    west.restart();
+    // The node accepts the command while it is still starting its query processor.
+    west.spawn();
+    global::wait_status(&west, |status| status["role"] == "standby");
     let report = global::failover(&west);
     assert_eq!(report["missing"], missing);
     assert!(report["message"].to_string().contains("lacks --audit ddl, a backup"), "{report}");
@@ -278,6 +281,25 @@ fn promoted_standby_warns_of_what_it_lacks_until_that_is_mended_or_accepted() {
     succeed(&data, &["cluster", "set", "--archive-retention", "35d"]);
     assert_eq!(global::run(&west, &["accept-differences"]).1["missing"], json!(["--audit ddl"]));
     expect(&west, "former_primary", None);
+}
+
+#[test]
+fn failover_on_a_restarted_node_compares_its_running_peers_and_names_the_others() {
+    let plain = Options::adjudicators(1);
+    let audited = plain.clone().with(&["--audit=ddl"]);
+    let mut east = Server::start(audited.clone());
+    let founder = global::standby_of(&east, audited.clone());
+    let mut west = forming::nodes_of(vec![founder, plain, audited], None);
+    let missing = json!(["--audit ddl"]);
+    let planned = || global::run(&west[0], &["switchover", "--dry-run"]).1;
+    assert!(poll(LIMIT, || (planned()["missing"] == missing).then_some(())).is_some());
+    east.kill();
+    west[2].kill();
+    west[0].kill();
+    west[0].restart();
+    let report = global::failover(&west[0]);
+    assert_eq!((&report["missing"], &report["uncompared_nodes"]), (&missing, &json!([3])));
+    assert!(report["message"].to_string().contains("inventory of node 3 is not known"), "{report}");
 }
 
 #[test]
