@@ -396,7 +396,7 @@ pub enum Request {
     /// database and a query id. If it is `None`, resets the statistics of all tables and databases
     /// instead. Response: `()`.
     ResetUsage { statements: Option<(Oid, Oid, i64)> },
-    /// As [`AsyncRequest::Usage`], before a statement reads the statistics.
+    /// As [`AsyncRequest::Usage`], before a statement reads or resets the statistics.
     Usage { counted: Counted },
     /// Records a serialization failure. Response: `()`.
     Conflict(Box<Conflict>),

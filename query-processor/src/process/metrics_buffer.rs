@@ -96,15 +96,13 @@ impl MetricsBuffer {
         loop {
             tokio::time::sleep(PERIOD).await;
             count_allocations();
-            let (entries, counted) = (self.take(), usage.take());
+            let entries = self.take();
             if !entries.is_empty()
                 && rpc.call_async::<()>(&AsyncRequest::Metrics { entries }).await.is_err()
             {
                 return;
             }
-            if !counted.is_empty()
-                && rpc.call_async::<()>(&AsyncRequest::Usage { counted }).await.is_err()
-            {
+            if rpc.usage_reports.send(&rpc, &usage).await.is_err() {
                 return;
             }
         }

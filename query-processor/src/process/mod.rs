@@ -58,6 +58,7 @@ mod remote_storage;
 mod rpc;
 mod rpc_server;
 mod stream;
+mod usage_reports;
 
 pub use host::Host;
 pub use metrics_buffer::count_allocations;

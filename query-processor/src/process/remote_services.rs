@@ -116,8 +116,7 @@ impl Monitor for RemoteNode {
     }
 
     fn reset_usage(&self, services: &Services, statements: Option<StatementFilter>) {
-        // Discard the counts that were not sent to the node yet, so that they are reset too.
-        drop(services.usage.take());
+        self.publish_usage(services);
         let _ = self.rpc.call::<()>(&Request::ResetUsage { statements });
     }
 
@@ -156,7 +155,7 @@ impl Monitor for RemoteNode {
     }
 
     fn publish_usage(&self, services: &Services) {
-        let _ = self.rpc.call::<()>(&Request::Usage { counted: services.usage.take() });
+        let _ = self.rpc.usage_reports.flush(&self.rpc, &services.usage);
     }
 }
 

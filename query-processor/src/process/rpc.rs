@@ -31,6 +31,7 @@ use crate::process::messages::{
     AsyncRequest, MAXIMUM_MESSAGE_BYTES, NodeFlags, NodeProgress, PROGRESS_BYTES, Report, Request,
 };
 use crate::process::stream::{self, Reader, Writer};
+use crate::process::usage_reports::UsageReports;
 use crate::services::interruptible::POLL_INTERVAL;
 use crate::statistics::trace::Origin;
 
@@ -291,6 +292,7 @@ pub struct RpcClient {
     pub known: KnownProgress,
     /// Who makes each undecided commit, by its `commit_number`.
     pub origins: Mutex<HashMap<u128, Origin>>,
+    pub usage_reports: UsageReports,
     control: Arc<ControlSocket>,
     blocking_sockets: Mutex<Vec<RpcSocket>>,
     async_sockets: Mutex<Vec<(tokio::runtime::Id, (Reader, Writer))>>,
@@ -302,6 +304,7 @@ impl RpcClient {
         RpcClient {
             known: KnownProgress::new(progress),
             origins: Mutex::default(),
+            usage_reports: UsageReports::default(),
             control,
             blocking_sockets: Mutex::default(),
             async_sockets: Mutex::default(),

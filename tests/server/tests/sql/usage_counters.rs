@@ -68,3 +68,22 @@ async fn pg_stat_counters_work_with_query_processors_as_threads_and_as_processes
         assert_eq!(rows(&client, "select count(*) < 5 from pg_stat_statements").await, ["t"]);
     }
 }
+
+#[tokio::test]
+async fn reset_in_a_query_processor_process_covers_earlier_counts_and_keeps_the_other_statistics() {
+    const ROUNDS: usize = 300;
+    let server = Server::start(Options::default().with(&["--qp-isolation=process"]));
+    let client = connect(&server).await;
+    rows(&client, "create extension pg_stat_statements; create table t (a int)").await;
+    let scans = "select seq_scan from pg_stat_user_tables where relname = 't'";
+    for _ in 0..ROUNDS {
+        rows(&client, "table t").await;
+        rows(&client, "select pg_stat_reset()").await;
+        assert_eq!(rows(&client, scans).await, ["0"]);
+    }
+    let calls = "select calls from pg_stat_statements where query = 'table t'";
+    wait_for_rows(&client, calls, &[&ROUNDS.to_string()]).await;
+    rows(&client, "table t").await;
+    rows(&client, "select pg_stat_statements_reset()").await;
+    wait_for_rows(&client, scans, &["1"]).await;
+}
