@@ -216,6 +216,7 @@ fn statement_timeout_ends_endless_statements() {
         assert_eq!(errors(&wire.query(sql)), "57014", "{sql}");
         assert!(begun.elapsed() < Duration::from_secs(15), "{sql}: {:?}", begun.elapsed());
     }
+    wire.run("reset statement_timeout");
     assert_eq!(
         values(&wire.run("select count(*) from many")),
         ["20000"],

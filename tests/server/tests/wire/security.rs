@@ -220,6 +220,8 @@ fn mutated_messages_cause_no_panic() {
     let mut rounds = 0;
     while limit.map_or(rounds < SEQUENCES, |limit| begun.elapsed() < limit) {
         let mut wire = Wire::start(&server);
+        // Each connection has its own generator, because the server may close it at any point.
+        let mut random = StdRng::seed_from_u64(random.random());
         for _ in 0..20 {
             let mut bytes = samples[random.random_range(0..samples.len())].clone();
             for _ in 0..random.random_range(0..4) {

@@ -50,10 +50,7 @@ async fn statement_timeout_interrupts_long_running_loops() {
 async fn slow_functions_on_one_large_value_time_out_or_are_refused() {
     let server = Server::start(Options::default());
     let client = connect(&server).await;
-    client
-        .batch_execute("create extension unaccent; set statement_timeout = 300")
-        .await
-        .expect("setup");
+    client.batch_execute("create extension unaccent").await.expect("setup");
     for (pass, state) in [
         ("md5(v)", "57014"),
         ("digest(v, 'sha512')", "57014"),
@@ -66,7 +63,8 @@ async fn slow_functions_on_one_large_value_time_out_or_are_refused() {
         ("v < 'a' collate unicode", "54000"),
         ("upper(v collate unicode)", "54000"),
     ] {
-        let length = if state == "54000" { 3_000_000 } else { 30_000_000 };
+        let (length, limit) = if state == "54000" { (3_000_000, 0) } else { (30_000_000, 300) };
+        client.batch_execute(&format!("set statement_timeout = {limit}")).await.expect("valid");
         let sql = format!(
             "do $$ declare v text := repeat('é', {length}); begin loop perform {pass}; end loop; end $$"
         );
