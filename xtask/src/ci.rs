@@ -9,6 +9,8 @@
 //!                                       └─ clippy and type check, at the lowest priority ─────┘
 //! ```
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::{self, ScopedJoinHandle};
@@ -25,6 +27,8 @@ use crate::timings::Timings;
 
 type Outcome = Result<(), String>;
 
+/// Names a file to which a run appends its failures. `.ci/run` prints that file last.
+const FAILURES_VARIABLE: &str = "QUORATE_TEST_FAILURES";
 const LOWEST_PRIORITY: i32 = 19;
 /// Selects the areas of the differential tests that are run a second time, with
 /// `--tiny-thresholds`. That option makes small inputs take the code paths for large data.
@@ -92,7 +96,17 @@ pub fn test(options: &Options) -> Outcome {
     };
     let outcome = run.all_steps(&options.tiers(), options.check);
     println!("\n{}{}", run.slowest.table(), run.timings.table());
-    outcome
+    let recorded = match (&outcome, std::env::var_os(FAILURES_VARIABLE)) {
+        (Err(failures), Some(path)) => append(Path::new(&path), failures),
+        _ => Ok(()),
+    };
+    combine([outcome, recorded])
+}
+
+fn append(path: &Path, failures: &str) -> Outcome {
+    let file = File::options().create(true).append(true).open(path);
+    file.and_then(|mut file| writeln!(file, "{failures}"))
+        .map_err(|error| format!("{}: {error}", path.display()))
 }
 
 struct Run {

@@ -229,10 +229,7 @@ fn report_differences(
             return Err(format!("known.toml: nothing differs any more: {}", unused.join("; ")));
         }
     }
-    let unlisted: usize = report.areas.values().map(|count| count.differing - count.listed).sum();
-    if unlisted > 0 {
-        return Err(format!("{unlisted} differences are neither fixed nor listed in known.toml"));
-    }
+    report.check_listed()?;
     // Skip the rate check if single files were selected, because a pass rate covers a whole area.
     if options.only.iter().any(|name| name.contains('/')) {
         return Ok(());

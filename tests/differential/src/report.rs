@@ -6,6 +6,8 @@ use serde_json::json;
 
 use super::compare::{Difference, Kind};
 
+const REPEATED_FINDINGS: usize = 5;
+
 /// One statement whose answers differ.
 #[derive(Debug)]
 pub struct Finding {
@@ -75,6 +77,22 @@ impl Report {
             listed: sum.listed + count.listed,
             texts: sum.texts + count.texts,
         })
+    }
+
+    /// Fails if `known.toml` does not list a difference. The error repeats the first few.
+    pub fn check_listed(&self) -> Result<(), String> {
+        let unlisted = self.findings.iter().filter(|one| one.is_hard() && one.reason.is_none());
+        let describe = |finding: &Finding| {
+            let answer = finding.differences[0].quorate.replace('\n', " ");
+            format!("\n{} failed: {answer:.200}", finding.place)
+        };
+        let first: String = unlisted.clone().take(REPEATED_FINDINGS).map(describe).collect();
+        match unlisted.count() {
+            0 => Ok(()),
+            count => Err(format!(
+                "{count} differences are neither fixed nor listed in known.toml{first}"
+            )),
+        }
     }
 
     /// Prints the differences, followed by a table with the counts for each area of the corpus.
