@@ -73,6 +73,10 @@ pub(super) async fn execute(
     report
 }
 
+fn not_the_primary() -> Error {
+    Error::refused("this cluster is not the primary; use the --data-dir of one of its nodes")
+}
+
 fn not_a_standby(role: ClusterRole) -> Error {
     Error::refused(match role {
         ClusterRole::Seeding => "this cluster is still copying the primary's rows",
@@ -116,7 +120,8 @@ impl Run<'_> {
     /// Returns what this cluster lacks as the primary, and the nodes that could not be compared. A
     /// node accepts commands before it knows its own inventory and those of its peers.
     async fn compare_inventories(&self) -> (Vec<String>, Vec<u32>) {
-        let deadline = self.deadline.min(Instant::now() + INVENTORY_LIMIT);
+        let limit = INVENTORY_LIMIT.min(self.command.timeout() / 4);
+        let deadline = self.deadline.min(Instant::now() + limit);
         loop {
             let Comparison { missing, uncompared, is_pending } = inventories::compare(self.service);
             if !is_pending || Instant::now() >= deadline {
@@ -354,9 +359,7 @@ impl Run<'_> {
     ) -> Result<Outcome> {
         let decide = |record: &Record, _: &_| match record.state.is_writable() {
             true => Ok(change(record)?.map(|directory| record.with_directory(directory))),
-            false => Err(Error::refused(
-                "this cluster is not the primary; use the --data-dir of one of its nodes",
-            )),
+            false => Err(not_the_primary()),
         };
         let lone = || Arc::new(self.service.lone_record(Default::default()));
         if decide(&self.service.record().unwrap_or_else(lone), &Default::default())?.is_none() {
@@ -409,6 +412,9 @@ impl Run<'_> {
     }
 
     async fn accept_differences(&self) -> Result<Report> {
+        if self.service.record().is_some_and(|record| !record.state.is_writable()) {
+            return Err(not_the_primary());
+        }
         let (missing, uncompared_nodes) = self.compare_inventories().await;
         let accept = |Record { state, directory }: &Record| {
             Ok((!directory.inherited().is_empty())

@@ -78,10 +78,12 @@ pub(super) fn of_nodes(service: &Replication) -> Nodes {
 
 /// The primary's directory with its current inventory; `None` if that has not changed.
 pub(super) fn recorded(service: &Replication, record: &Record) -> Option<Directory> {
-    let Nodes { running, down, unknown, .. } = of_nodes(service);
+    let Nodes { running, mut down, unknown, undescribed } = of_nodes(service);
     if !unknown.is_empty() || !service.active_version().has(Feature::Inventories) {
         return None;
     }
+    // A node without a known inventory may lack any inherited item.
+    down.extend(undescribed.iter().map(|_| Inventory::default()));
     record.directory.with_inventory(&running, &down, record.state.timeline())
 }
 

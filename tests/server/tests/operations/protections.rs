@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::Signal;
@@ -284,7 +285,7 @@ fn promoted_standby_warns_of_what_it_lacks_until_that_is_mended_or_accepted() {
 }
 
 #[test]
-fn failover_on_a_restarted_node_compares_its_running_peers_and_names_the_others() {
+fn restarted_node_does_not_take_peers_with_unknown_inventories_for_complete() {
     let plain = Options::adjudicators(1);
     let audited = plain.clone().with(&["--audit=ddl"]);
     let mut east = Server::start(audited.clone());
@@ -300,6 +301,18 @@ fn failover_on_a_restarted_node_compares_its_running_peers_and_names_the_others(
     let report = global::failover(&west[0]);
     assert_eq!((&report["missing"], &report["uncompared_nodes"]), (&missing, &json!([3])));
     assert!(report["message"].to_string().contains("inventory of node 3 is not known"), "{report}");
+
+    // No running node knows what node 2 lacks. The wait lets the primary record its inventory.
+    west[..2].iter_mut().for_each(Server::kill);
+    west[2].spawn();
+    west[0].restart();
+    let uncompared = || global::run(&west[0], &["accept-differences", "--dry-run"]).1;
+    assert!(
+        poll(LIMIT, || (uncompared()["uncompared_nodes"] == json!([2])).then_some(())).is_some()
+    );
+    std::thread::sleep(Duration::from_secs(2));
+    west[1].restart();
+    expect(&west[1], "former_primary", Some("lacks --audit ddl"));
 }
 
 #[test]
