@@ -7,6 +7,7 @@ use std::time::Duration;
 use ::tests::Server;
 use ::tests::server::processors;
 use consistency::gauges;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::servers::processor_time;
 
@@ -18,8 +19,11 @@ const SMALLEST_BASE: f64 = 1.0;
 const MIB: f64 = 1_048_576.0;
 
 /// The columns of a [`Period`]. The WAL is preallocated, and would hide the growth of other files.
+///
+/// The client does the same work in every period, so its CPU time shows the machine's speed. On a
+/// virtual machine that speed varies by more than the growth limit.
 const RESOURCES: [&str; 6] = [
-    "CPU µs per transaction",
+    "CPU time, as a multiple of the client's",
     "memory, MiB",
     "open files",
     "WAL, MiB",
@@ -31,6 +35,7 @@ const RESOURCES: [&str; 6] = [
 pub struct Sample {
     transactions: u64,
     cpu_time: Duration,
+    client_cpu_time: Duration,
     memory_bytes: u64,
     open_files: u64,
     wal_bytes: u64,
@@ -44,6 +49,8 @@ impl Sample {
         let mut sample = Sample {
             transactions,
             cpu_time: processor_time(&processes)?,
+            client_cpu_time: Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))
+                .map_err(|error| format!("the client's CPU time: {error}"))?,
             archive_bytes: folder_bytes(archive),
             ..Sample::default()
         };
@@ -76,6 +83,7 @@ fn folder_bytes(folder: &Path) -> u64 {
 /// One sixth of a soak.
 pub struct Period {
     transactions: u64,
+    cpu_time: Duration,
     /// The mean use of each of the [`RESOURCES`].
     used: [f64; RESOURCES.len()],
     /// How much of each the event log takes.
@@ -90,8 +98,9 @@ impl Period {
         };
         let transactions = last.transactions - first.transactions;
         let cpu_time = last.cpu_time.saturating_sub(first.cpu_time);
+        let client_cpu_time = last.client_cpu_time.saturating_sub(first.client_cpu_time);
         let used = [
-            cpu_time.as_secs_f64() * 1e6 / transactions.max(1) as f64,
+            cpu_time.div_duration_f64(client_cpu_time),
             mean(|sample| sample.memory_bytes) / MIB,
             mean(|sample| sample.open_files),
             mean(|sample| sample.wal_bytes) / MIB,
@@ -99,19 +108,26 @@ impl Period {
             mean(|sample| sample.archive_bytes) / MIB,
         ];
         let log = event_bytes as f64 / MIB;
-        Period { transactions, used, events: [0.0, 0.0, 0.0, 0.0, nodes as f64 * log, log] }
+        Period {
+            transactions,
+            cpu_time,
+            used,
+            events: [0.0, 0.0, 0.0, 0.0, nodes as f64 * log, log],
+        }
     }
 
     /// The row below [`heading`] for a period that ends at `end`.
     pub fn row(&self, end: Duration) -> String {
         let used = self.used.map(|used| format!("{used:.2}")).join(" | ");
-        format!("| {:.1} | {} | {used} |", end.as_secs_f64() / 60.0, self.transactions)
+        let micros = self.cpu_time.as_micros() / u128::from(self.transactions.max(1));
+        format!("| {:.1} | {} | {micros} | {used} |", end.as_secs_f64() / 60.0, self.transactions)
     }
 }
 
 pub fn heading() -> String {
-    let rule = " --- |".repeat(RESOURCES.len() + 2);
-    format!("| until minute | transactions | {} |\n|{rule}", RESOURCES.join(" | "))
+    let rule = " --- |".repeat(RESOURCES.len() + 3);
+    let resources = RESOURCES.join(" | ");
+    format!("| until minute | transactions | CPU µs per transaction | {resources} |\n|{rule}")
 }
 
 /// Compares the last period with the second. Returns a summary, or the resources that have grown.
@@ -124,7 +140,7 @@ pub fn judge(periods: &[Period]) -> Result<String, String> {
         let (early, late) = (early.used[column], late.used[column]);
         let percent = (late - early - new_events) / early.max(SMALLEST_BASE) * 100.0;
         largest = largest.max(percent);
-        if early == 0.0 {
+        if !early.is_normal() || !late.is_finite() {
             findings.push(format!("{name}: nothing was measured"));
         } else if percent > GROWTH_LIMIT_PERCENT {
             findings.push(format!("{name}: grew from {early:.1} to {late:.1}"));
@@ -144,33 +160,45 @@ mod tests {
     fn with_memory(mib: [f64; 6]) -> Vec<Period> {
         mib.map(|mib| Period {
             transactions: 10,
+            cpu_time: Duration::from_secs(1),
             used: [1.0, mib, 1.0, 1.0, 1.0, 1.0],
             events: [0.0; 6],
         })
         .into()
     }
 
+    fn period(cpu_seconds: [u64; 2], file_mib: u64, event_mib: u64) -> Period {
+        let [cpu_time, client_cpu_time] = cpu_seconds.map(Duration::from_secs);
+        let first = Sample {
+            memory_bytes: 1,
+            open_files: 1,
+            wal_bytes: 1,
+            other_bytes: file_mib << 20,
+            archive_bytes: 1,
+            ..Sample::default()
+        };
+        Period::of(&[first, Sample { cpu_time, client_cpu_time, ..first }], 3, event_mib << 20)
+    }
+
     #[test]
     fn soak_verdict_allows_files_to_grow_only_by_the_new_events() {
-        let verdict = |file_mib: u64| {
-            let period = |(file_mib, event_mib): (u64, u64)| {
-                let (cpu_time, memory_bytes, open_files, wal_bytes) =
-                    (Duration::from_secs(1), 1, 1, 1);
-                let (other_bytes, archive_bytes) = (file_mib << 20, 1);
-                let first = Sample {
-                    memory_bytes,
-                    open_files,
-                    wal_bytes,
-                    other_bytes,
-                    archive_bytes,
-                    ..Sample::default()
-                };
-                Period::of(&[first, Sample { cpu_time, ..first }], 3, event_mib << 20)
-            };
-            judge(&[(10, 0), (10, 1), (file_mib, 2)].map(period))
+        let verdict = |file_mib| {
+            judge(
+                &[(10, 0), (10, 1), (file_mib, 2)]
+                    .map(|(files, events)| period([1, 1], files, events)),
+            )
         };
         assert!(verdict(14).is_ok());
         assert_eq!(verdict(15), Err("other files, MiB: grew from 10.0 to 15.0".to_owned()));
+    }
+
+    #[test]
+    fn soak_verdict_judges_cpu_time_by_the_speed_of_the_machine() {
+        let verdict = |late| judge(&[[50, 5], [50, 5], late].map(|times| period(times, 1, 0)));
+        assert!(verdict([70, 7]).is_ok());
+        for late in [[60, 5], [48, 4], [0, 0]] {
+            assert!(verdict(late).is_err_and(|found| found.starts_with("CPU time")), "{late:?}");
+        }
     }
 
     #[test]
