@@ -76,7 +76,7 @@ impl Damage {
 
 /// A flipped bit in a known sequence of bytes.
 pub struct Flip {
-    path: PathBuf,
+    pub path: PathBuf,
     at: u64,
     bytes: Vec<u8>,
 }

@@ -49,7 +49,13 @@ async fn salvaged_copy_returns_the_tables_whose_definitions_are_intact_and_takes
         let mut copy = Server::prepare(Options::default());
         let directory = copy.data_directory();
         faults::copy(&original.data_directory(), &directory);
-        assert!(!Flip::all(&directory.join("storage"), marker.as_bytes()).is_empty(), "{marker}");
+        let flips = Flip::all(&directory.join("storage"), marker.as_bytes());
+        let newest = &flips.last().expect("storage has the marker").path;
+        if marker == ZONE {
+            // An outdated copy in an older file can share its block with the first page of the
+            // catalog, without which nothing can be salvaged.
+            flips.iter().filter(|flip| flip.path != *newest).for_each(Flip::undo);
+        }
         copy.spawn();
         assert_eq!(copy.wait_exit().code(), Some(8), "{}", copy.log());
         let salvaged = run(&directory, &["node", "salvage"]);
