@@ -369,7 +369,9 @@ fn node_drains_on_the_first_sigterm_and_exits_at_once_on_the_second() {
         });
     assert!(unready.is_some(), "a draining node is not ready");
     assert!(server.is_running(), "an open transaction is waited for");
-    let answer = wire.run("commit");
+    // A node stops being ready before it warns its sessions, so wait for the warning itself.
+    let mut answer = wire.until('N');
+    answer.extend(wire.run("commit"));
     let notices = answer.iter().filter(|message| message.kind == 'N').map(|notice| notice.fields());
     let texts: Vec<String> = notices.filter_map(|mut fields| fields.remove(&'M')).collect();
     assert_eq!(texts, ["this node is being drained"], "the client gets exactly one drain notice");
