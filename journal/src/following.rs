@@ -27,6 +27,7 @@ use protocol::journal::{BoxFuture, Position};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::group::only_voter;
 use crate::group::state_machine::MachineState;
 use crate::group::types::{StoredMembership, Vote, log_id, vote};
 use crate::log::{EntryId, StoredVote};
@@ -251,7 +252,9 @@ impl Node {
 /// The side of a node outside the group.
 impl Node {
     pub fn learn(&self, announcement: Announcement) {
-        if let Some(group) = self.running.get(&announcement.journal) {
+        if let Some(group) = self.running.get(&announcement.journal)
+            && !only_voter::votes_alone(&group.raft, &self.log, announcement.journal)
+        {
             group.view.lock().get_or_insert_default().learn(announcement);
         }
     }

@@ -14,6 +14,7 @@
 //! | [`early_commit`] | lets a follower commit before the leader tells it to |
 //! | [`forwarding`] | lets a learner fetch its entries within its region |
 //! | `elections` | keeps a node that has lost entries from electing a shorter log |
+//! | `only_voter` | keeps the only voter from following or electing another node |
 //! | `reversion` | lets a leader notice that its own log or a follower's has gone back |
 //! | [`repair`] | fetches damaged entries from any node |
 //! | `fast_failover` | starts an election as soon as the leader's process exits |
@@ -28,6 +29,7 @@ pub mod forwarding;
 mod heartbeats;
 pub(crate) mod lost_voters;
 pub mod network;
+pub(crate) mod only_voter;
 pub(crate) mod pacing;
 pub mod repair;
 pub(crate) mod reversion;

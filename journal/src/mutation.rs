@@ -32,6 +32,7 @@ pub enum Mutation {
     ForgetPeerEntries,
     AllowAnyReversion,
     LeadAsOldCopy,
+    FollowAsOnlyVoter,
     IgnoreReplacedCommits,
     TrustEntryIds,
     DeliverLargeEntriesEarly,

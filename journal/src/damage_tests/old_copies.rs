@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use protocol::journal::Position;
 use runtime::files::{Files, SimulatedFiles};
 
@@ -14,7 +14,7 @@ use crate::group::types::{Entry, Proposal, log_id, vote};
 use crate::log::holes::EntryCopy;
 use crate::log::{EntryId, Log, LogEntry, StoredVote};
 use crate::node_tests::{FIRST, ceiling, config, journal, until, within};
-use crate::{GroupRequest, JournalConfig, LogFailure, Mutation, Node, PeerEntry};
+use crate::{GroupRequest, GroupResponse, JournalConfig, LogFailure, Mutation, Node, PeerEntry};
 
 /// Longer than an election takes.
 const ELECTION: Duration = Duration::from_millis(900);
@@ -226,6 +226,62 @@ async fn leader_sends_no_entry_to_a_follower_that_is_an_old_copy() {
     assert!(cluster.node(2).claimed_index(FIRST) < last);
     Mutation::AllowAnyReversion.inject();
     cluster.wait_for(25).await;
+    cluster.stop().await;
+}
+
+/// Nodes 2 and 3 run, and have a leader in a later term than node 1 will reach. The disk of node 1 is from
+/// before they joined.
+async fn with_copy_of_the_only_voter() -> Cluster {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    for _ in 0..2 {
+        cluster.stop().await;
+        cluster.start(2, 0).await;
+        cluster.start(3, 0).await;
+        cluster.elect().await;
+    }
+    cluster.disks[0] = SimulatedFiles::new();
+    cluster
+}
+
+#[tokio::test]
+async fn copy_of_the_only_voter_follows_and_elects_no_other_node() {
+    for is_mutant in [false, true] {
+        let mut cluster = with_copy_of_the_only_voter().await;
+        is_mutant.then(|| Mutation::FollowAsOnlyVoter.inject());
+        let term = cluster.node(0).local_term(FIRST);
+        let (announcement, _) = cluster.node(0).announcement(FIRST, &[9]).expect("9 is outside");
+        cluster.start(1, 0).await;
+        let copy = cluster.node(2);
+        if is_mutant {
+            until("it follows the leader", || copy.local_term(FIRST) >= term).await;
+        } else {
+            // The request of a transfer ignores the leader's lease.
+            let request = VoteRequest {
+                vote: vote(StoredVote { term: term + 1, node: 3, committed: false }),
+                last_log_id: cluster.node(1).log.bounds(0).1.map(log_id),
+                leadership_transfer: true,
+            };
+            let answer = copy.receiver().receive(FIRST, GroupRequest::Vote(request)).await;
+            assert!(matches!(answer, Ok(GroupResponse::Vote(it)) if !it.vote_granted));
+            copy.learn(announcement);
+            tokio::time::sleep(ELECTION).await;
+            assert_eq!((copy.local_term(FIRST), copy.leader(FIRST)), (1, Some(1)));
+            let committed = cluster.node(0).committed_entry(FIRST).expect("it has entries");
+            assert!(copy.lacks_as_only_voter(FIRST, committed));
+            assert!(cluster.running.iter().all(|(node, _)| node.failure().borrow().is_none()));
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn only_voter_follows_the_leader_that_has_handed_over_all_votes() {
+    let mut cluster = Cluster::with_twenty_entries().await;
+    within(cluster.node(0).change_voters(FIRST, [2].into())).await.expect("changed");
+    cluster.node(1).set_may_campaign(FIRST, true);
+    within(journal(cluster.node(1), FIRST).lead()).await.expect("leads");
+    within(journal(cluster.node(1), FIRST).append(ceiling(BASE + 21))).await.expect("appended");
+    cluster.wait_for(21).await;
     cluster.stop().await;
 }
 

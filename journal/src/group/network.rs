@@ -33,6 +33,7 @@ use super::elections::{may_lead, may_vote_for};
 use super::forwarding::{Forwarding, Omitted, Outgoing};
 use super::heartbeats::{HEARTBEAT_TIMEOUT, Heartbeats};
 use super::lost_voters::LostVoters;
+use super::only_voter;
 use super::pacing::Responses;
 use super::repair::LogStatus;
 use super::reversion::Reversions;
@@ -166,6 +167,7 @@ impl Receiver {
         let raft = raft.ok_or_else(|| failed(format!("no journal {journal} on this node")))?;
         match request {
             GroupRequest::Append(mut request) => {
+                self.check_leader(journal, &raft, &request.vote).await?;
                 self.note_leader(journal, &request.vote);
                 self.check_committed(journal, &request)?;
                 self.reserve_wal_space(&mut request).await?;
@@ -173,7 +175,8 @@ impl Receiver {
                 response.map(GroupResponse::Append).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Vote(request) | GroupRequest::PreVote(request)
-                if !may_vote_for(&self.log, journal, request.last_log_id.as_ref()) =>
+                if !may_vote_for(&self.log, journal, request.last_log_id.as_ref())
+                    || only_voter::refuses(&raft, &self.log, journal, &request.vote).await =>
             {
                 // A pre-vote changes nothing, and returns this node's vote and last entry.
                 let own =
@@ -195,6 +198,7 @@ impl Receiver {
                 response.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Snapshot { vote, meta, state } => {
+                self.check_leader(journal, &raft, &vote).await?;
                 let snapshot = Snapshot { meta, snapshot: state };
                 let response = raft.install_full_snapshot(vote, snapshot).await;
                 response.map(GroupResponse::Snapshot).map_err(|error| failed(error.to_string()))
@@ -216,6 +220,19 @@ impl Receiver {
                 runtime::inline::hand_off().await;
                 Ok(GroupResponse::Copies(self.log.copies(journal.0, &ids)))
             }
+        }
+    }
+
+    /// Fails if this node is the [only voter](only_voter), and `vote` is that of another leader.
+    pub(crate) async fn check_leader(
+        &self,
+        journal: JournalId,
+        raft: &Raft<JournalTypes, StateMachine>,
+        vote: &Vote,
+    ) -> Result<(), TransportError> {
+        match only_voter::refuses(raft, &self.log, journal, vote).await {
+            true => Err(TransportError { reason: "this node is the only voter".to_owned() }),
+            false => Ok(()),
         }
     }
 

@@ -365,14 +365,15 @@ async fn serve_appends(
     });
     let whole = messages.map(move |message| whole_append(node.clone(), journal, message));
     let whole = Box::pin(whole.buffered(FETCHES_MAX));
-    let appends =
-        futures::stream::unfold((whole, receiver), move |(mut whole, receiver)| async move {
-            receiver.log.shared.wait_for_writer().await;
-            let mut append = whole.next().await??;
-            receiver.check_committed(journal, &append).ok()?;
-            receiver.reserve_wal_space(&mut append).await.ok()?;
-            Some((append, (whole, receiver)))
-        });
+    let state = (whole, receiver, raft.clone());
+    let appends = futures::stream::unfold(state, move |(mut whole, receiver, raft)| async move {
+        receiver.log.shared.wait_for_writer().await;
+        let mut append = whole.next().await??;
+        receiver.check_leader(journal, &raft, &append.vote).await.ok()?;
+        receiver.check_committed(journal, &append).ok()?;
+        receiver.reserve_wal_space(&mut append).await.ok()?;
+        Some((append, (whole, receiver, raft)))
+    });
     let mut responses =
         std::pin::pin!(raft.stream_append(appends).ready_chunks(RESPONSE_BATCH_MAX));
     let mut acknowledged = None;

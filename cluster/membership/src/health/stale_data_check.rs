@@ -166,6 +166,17 @@ pub(crate) async fn wait_for_voters(
     Ok(())
 }
 
+/// The error for `--wait-for-all-voters` on a directory that knows no peer. If that is an old copy, it
+/// would acknowledge commits until a peer calls.
+pub(crate) fn no_voters_to_wait_for() -> NodeError {
+    NodeError::DataDirectory(
+        "this data directory knows no other node, so --wait-for-all-voters cannot check it. If other \
+         nodes have joined since it was copied, start on an empty directory with --join. Otherwise \
+         start without the option"
+            .to_owned(),
+    )
+}
+
 /// Marks the directory as an old copy, and returns the error that ends the process.
 pub(crate) fn mark_outdated(platform: &dyn Platform, reason: String) -> NodeError {
     match platform.store_mark(Mark::Outdated, &reason) {

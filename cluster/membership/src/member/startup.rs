@@ -234,6 +234,9 @@ impl Startup {
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
     async fn finish(self) -> Result<Opened, NodeError> {
+        if self.config.waits_for_voters && self.membership.peers().is_empty() {
+            return Err(stale_data_check::no_voters_to_wait_for());
+        }
         let clock_check = async {
             let Some(sync) = &self.clock_sync else { return Ok(()) };
             sync.begin().await
@@ -473,7 +476,6 @@ impl Startup {
     fn waits_for_voters(&self) -> bool {
         self.config.waits_for_voters
             && self.config.hooks.mutation() != Some(Mutation::SkipWaitForVoters)
-            && !self.membership.peers().is_empty()
     }
 
     /// Starts the checks for old copies, and lets Raft messages in as soon as the start check is complete.

@@ -177,23 +177,51 @@ async fn old_copies_of_the_leader_and_a_follower_are_refused_without_a_checkpoin
     assert_eq!(counted, [written.to_string()]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn copy_from_before_the_other_nodes_joined_exits_and_does_not_start_again() {
+/// Returns node 1, stopped and put back to a copy from before the others joined, and those others.
+async fn with_copy_of_the_only_voter() -> (Server, Vec<Server>) {
     let options = Options::adjudicators(1);
     let mut first = Server::start(options.clone());
     let old = copy_directory(&first);
     let others = forming::join(&first, vec![options.clone(), options]);
-    forming::wait_formed(&first, 3);
+    others.iter().for_each(|server| forming::wait_formed(server, 3));
+    rows(&connect_soon(&others[0]).await, "create table t as select 7 as n").await;
     first.kill();
     let directory = first.data_directory();
     std::fs::remove_dir_all(&directory).expect("removed");
     std::fs::rename(old, &directory).expect("renamed");
-    for wanted in ["is an earlier copy", "outdated.txt"] {
-        first.spawn();
-        assert_eq!(first.wait_exit().code(), Some(6), "{}", first.log());
-        assert!(first.log().contains(wanted), "{}", first.log());
+    (first, others)
+}
+
+/// Starts `copy` once for each of the `messages`, and checks that the `others` are unharmed.
+async fn assert_refused(copy: &mut Server, messages: &[&str], others: &[Server]) {
+    for wanted in messages {
+        copy.spawn();
+        assert_eq!(copy.wait_exit().code(), Some(6), "{}", copy.log());
+        assert!(copy.log().contains(wanted), "{}", copy.log());
     }
-    assert_eq!(rows(&connect_soon(&others[0]).await, "select 1").await, ["1"]);
+    for server in others {
+        assert_eq!(rows(&connect_soon(server).await, "table t").await, ["7"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_from_before_the_other_nodes_joined_exits_and_does_not_start_again() {
+    let (mut copy, others) = with_copy_of_the_only_voter().await;
+    assert_refused(&mut copy, &["is an earlier copy", "outdated.txt"], &others).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_from_before_the_other_nodes_joined_follows_no_leader_of_a_later_term() {
+    let (mut copy, mut others) = with_copy_of_the_only_voter().await;
+    for _ in 0..2 {
+        others.iter_mut().for_each(Server::kill);
+        others[1].spawn();
+        others[0].restart();
+    }
+    *copy.options_mut() = Options::default().with(&["--wait-for-all-voters"]);
+    assert_refused(&mut copy, &["knows no other node"], &others).await;
+    *copy.options_mut() = Options::default();
+    assert_refused(&mut copy, &["is an earlier copy"], &others).await;
 }
 
 fn cert(ca_directory: &Path, arguments: &[&str]) {

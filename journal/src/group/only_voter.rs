@@ -1,0 +1,51 @@
+//! Keeps the only voter of a journal from following or electing another node.
+//!
+//! No other node can be elected unless the only voter changes the configuration first. So a request from
+//! another leader means that this node is an [old copy](crate::old_copy), from before the others got their
+//! votes. Raft would accept it, with one of these results:
+//!
+//! | the old copy | result |
+//! | --- | --- |
+//! | has committed entries since its start | it keeps them, and its log differs from the leader's |
+//! | has not | it catches up through configurations in which it votes alone, elects itself in a later term, and replaces committed entries |
+//!
+//! The node therefore leads alone until its peers' reports stop it. There are two exceptions. A node whose
+//! log lacks entries needs another leader. A leader that has just handed over all votes is still followed.
+//!
+//! Upholds: D1, R2
+
+use openraft::async_runtime::watch::WatchReceiver;
+use protocol::JournalId;
+
+use super::elections::may_lead;
+use super::types::Vote;
+use crate::Mutation;
+use crate::log::Log;
+use crate::node::RaftGroup;
+
+/// Whether this node is the only voter. A log that is being repaired may have an earlier configuration.
+pub(crate) fn votes_alone(raft: &RaftGroup, log: &Log, journal: JournalId) -> bool {
+    log.missing(journal.0).is_none()
+        && raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .eq([*raft.node_id()])
+        && !Mutation::FollowAsOnlyVoter.is_active()
+}
+
+/// Whether this node must refuse the leader or candidate with `vote`.
+pub(crate) async fn refuses(raft: &RaftGroup, log: &Log, journal: JournalId, vote: &Vote) -> bool {
+    let sender = (vote.leader_id.term, vote.leader_id.voted_for);
+    if log.vote(journal.0).is_some_and(|own| (own.term, own.node) == sender) {
+        return false;
+    }
+    // openraft publishes its configuration before it answers its first request.
+    let is_published = raft.server_metrics().borrow_watched().membership_config.log_id().is_some();
+    if !is_published && log.bounds(journal.0) != (None, None) {
+        // An error means that the group has stopped, which the request itself reports.
+        let _ = raft.is_initialized().await;
+    }
+    votes_alone(raft, log, journal) && may_lead(log, journal)
+}
