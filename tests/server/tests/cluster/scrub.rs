@@ -336,9 +336,11 @@ async fn range_without_a_donor_takes_writes_and_keeps_them_when_a_lagging_donor_
         server.spawn();
     }
     for round in 0..2 {
-        fixture.servers[..2]
-            .iter()
-            .for_each(|it| wait_for(it, "ready", |it| it["state"] == "ready"));
+        // The status changes to "corrupt" once a range has lacked a donor for some time.
+        for server in &fixture.servers[..2] {
+            let is_ready = || tests::server::is_ready(server.http_address()).then_some(());
+            assert!(poll(LIMIT, is_ready).is_some(), "{}", server.log());
+        }
         let client = connect_soon(&fixture.servers[round]).await;
         // A snapshot from before a change of leaders is validated against the damaged rows.
         let (insert, began) =

@@ -12,6 +12,17 @@ use tests::{Options, Server};
 
 use crate::LIMIT;
 
+/// The memory that is charged to the role `app`. A session is not fully charged while it moves, so this
+/// waits for two equal readings, each after an answer of the session.
+fn charged_memory(admin: &mut Wire, app: &mut Wire) -> String {
+    let memory = "select memory_bytes from sys.role_usage where role_name = 'app'";
+    let mut read = || {
+        app.exchange(&[frontend::sync()]);
+        values(&admin.run(memory)).pop().filter(|bytes| bytes != "0")
+    };
+    poll(LIMIT, || read().filter(|first| read().as_ref() == Some(first))).expect("it is charged")
+}
+
 #[test]
 fn first_statement_that_a_process_restores_is_charged_as_before() {
     for server in servers(&[]) {
@@ -19,12 +30,10 @@ fn first_statement_that_a_process_restores_is_charged_as_before() {
         admin.run("create role app login");
         app.start_up(3 << 16, &[("user", "app"), ("database", "postgres")]);
         app.exchange(&[frontend::parse("only", "select $1::int * 2", &[]), frontend::sync()]);
-        let memory = "select memory_bytes from sys.role_usage where role_name = 'app'";
-        let before = values(&admin.run(memory));
+        let before = charged_memory(&mut admin, &mut app);
         recycle(&server);
-        // The answer shows that the statement was restored before the process parsed any other.
-        app.exchange(&[frontend::sync()]);
-        assert_eq!(values(&admin.run(memory)), before);
+        // Its answer shows that the statement was restored before the process parsed any other.
+        assert_eq!(charged_memory(&mut admin, &mut app), before);
     }
 }
 
@@ -34,19 +43,15 @@ fn session_keeps_its_memory_and_counters_through_recycles() {
         let (mut admin, mut app) = (Wire::start(&server), Wire::open(&server));
         admin.run("create role app login");
         app.start_up(3 << 16, &[("user", "app"), ("database", "postgres")]);
-        let mut memory = || {
-            values(&admin.run("select memory_bytes from sys.role_usage where role_name = 'app'"))
-        };
         app.run("prepare plus (int) as select $1 + 1; prepare minus as select 1 - 1");
         app.exchange(&[frontend::parse("parsed", "select $1::int * 2", &[]), frontend::sync()]);
         // An execution can cache a plan, which counts too, but does not move with the session.
-        let before = memory();
-        assert_ne!(before, ["0"]);
+        let before = charged_memory(&mut admin, &mut app);
         app.run("execute plus (1); execute plus (2)");
         let bind = frontend::bind("", "parsed", &["4"]);
         app.exchange(&[bind, frontend::execute("", 0), frontend::sync()]);
         recycle(&server);
-        assert_eq!(memory(), before);
+        assert_eq!(charged_memory(&mut admin, &mut app), before);
         let counts =
             "select name || generic_plans + custom_plans from pg_prepared_statements order by 1";
         assert_eq!(values(&app.run(counts)), ["minus0", "parsed1", "plus2"]);

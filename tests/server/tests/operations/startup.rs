@@ -1,7 +1,7 @@
 //! Startup and shutdown. A failed start prints one line, returns the documented exit code and
 //! changes no data.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -144,8 +144,9 @@ fn startup_rejects_a_damaged_directory_or_an_unsupported_format() {
     server.restart();
 }
 
-#[tokio::test]
-async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
+/// Kills a node after 20 commits, and damages the middle of its WAL. Returns the node, the segment and
+/// its intact contents; `None` if a checkpoint has stored the damaged commit, so that no start needs it.
+async fn with_damaged_commit() -> Option<(Server, PathBuf, Vec<u8>)> {
     let mut server = Server::start(Options::default());
     let client = connect(&server).await;
     client.batch_execute("create table kept (a int primary key, b text)").await.expect("a table");
@@ -160,19 +161,32 @@ async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
     segments.sort_by_key(|path| std::fs::metadata(path).map(|m| m.len()).unwrap_or(0));
     let largest = segments.last().expect("a journal has files").clone();
     let bytes = std::fs::read(&largest).expect("readable");
-    let used = end_of_records(&bytes);
+    let middle = end_of_records(&bytes) / 2;
     let mut damaged = bytes.clone();
-    for byte in &mut damaged[used / 2..used / 2 + 8] {
+    for byte in &mut damaged[middle..middle + 8] {
         *byte ^= 0x5a;
     }
     std::fs::write(&largest, &damaged).expect("written");
+    let reset = tests::command::run(&server.data_directory(), &["node", "reset-wal", "--dry-run"]);
+    (reset.code == Some(0)).then_some((server, largest, bytes))
+}
+
+#[tokio::test]
+async fn corrupt_wal_is_rejected_but_a_torn_tail_is_accepted() {
+    let mut attempts = 0..5;
+    let (mut server, largest, bytes) = loop {
+        attempts.next().expect("some kill comes before a checkpoint");
+        if let Some(damaged) = with_damaged_commit().await {
+            break damaged;
+        }
+    };
     let mut command = start(&server.data_directory());
     command.arg("--insecure");
     let (code, stderr_text) = refused(command);
     assert_eq!(code, EXIT_CORRUPT, "{stderr_text}");
     assert_one_error_line(&stderr_text, &["corrupt"]);
     let mut torn = bytes.clone();
-    torn.truncate(used);
+    torn.truncate(end_of_records(&bytes));
     torn.extend([0x17; 11]);
     std::fs::write(&largest, &torn).expect("written");
     server.restart();
@@ -193,7 +207,7 @@ fn end_of_records(segment: &[u8]) -> usize {
     end
 }
 
-fn files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
+fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("readable") {
         let path = entry.expect("readable").path();
         match path.is_dir() {
@@ -345,12 +359,13 @@ fn max_connections_rejects_excess_sessions() {
 #[test]
 fn ready_event_logs_the_sql_address() {
     let server = Server::start(Options::default());
-    let log = server.log();
-    let events = log.lines().filter_map(|line| serde_json::from_str(line).ok());
-    let ready: serde_json::Value = events
-        .into_iter()
-        .find(|event: &serde_json::Value| event["event"] == "ready")
-        .expect("a ready event as a line of JSON");
+    // The node reports readiness just before it logs the event.
+    let logged = poll(END_LIMIT, || {
+        let log = server.log();
+        let mut events = log.lines().filter_map(|line| serde_json::from_str(line).ok());
+        events.find(|event: &serde_json::Value| event["event"] == "ready")
+    });
+    let ready = logged.expect("a ready event as a line of JSON");
     let sql = server.sql_address().to_string();
     assert!(ready.to_string().contains(&sql), "{ready} names {sql}");
     assert_eq!(http_get(server.http_address(), "/healthz").expect("it answers").0, 200);

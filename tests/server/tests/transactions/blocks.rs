@@ -386,7 +386,7 @@ async fn transaction_timeout_terminates_the_session() {
     assert!(client.simple_query("select 1").await.is_err(), "the session is over");
 
     let idle = connect(&server).await;
-    run(&idle, "set transaction_timeout = '200ms'; set idle_in_transaction_session_timeout = '1h'")
+    run(&idle, "set transaction_timeout = '2s'; set idle_in_transaction_session_timeout = '1h'")
         .await;
     run(&idle, "begin; insert into t values (1, 'a')").await;
     let limit = std::time::Duration::from_secs(60);

@@ -142,12 +142,12 @@ async fn failed_or_cancelled_index_build_leaves_no_index() {
     });
     assert!(seen.await.is_some(), "the job is seen");
     token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
-    let (client, result) = building.await.expect("does not panic");
+    let (_client, result) = building.await.expect("does not panic");
     let count = "select count(*) from pg_index where indrelid = 't'::regclass";
     // The cancel request may have arrived after the index build finished, so both outcomes are
-    // valid.
+    // valid. It may also cancel a later statement of that session.
     let expected = if result.is_ok() { "2" } else { "1" };
-    assert_eq!(rows(&client, count).await, [expected]);
+    assert_eq!(rows(&watcher, count).await, [expected]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -310,13 +310,14 @@ async fn failed_or_cancelled_rewrite_leaves_the_table_unchanged() {
     });
     assert!(seen.await.is_some(), "the job is seen");
     token.cancel_query(tokio_postgres::NoTls).await.expect("cancelled");
-    let (client, result) = changing.await.expect("does not panic");
+    let (_client, result) = changing.await.expect("does not panic");
     let ty = "select atttypid::regtype from pg_attribute where attrelid = 't'::regclass and attname = 'n'";
     // The cancel request may have arrived after the rewrite finished, so both outcomes are valid.
+    // It may also cancel a later statement of that session.
     let expected = if result.is_ok() { "bigint" } else { "integer" };
-    assert_eq!(rows(&client, ty).await, [expected]);
-    assert_eq!(rows(&client, "select sum(hashtext(t::text)) from t").await, before);
-    run(&client, "insert into t values (0, 0, 'new')").await;
+    assert_eq!(rows(&watcher, ty).await, [expected]);
+    assert_eq!(rows(&watcher, "select sum(hashtext(t::text)) from t").await, before);
+    run(&watcher, "insert into t values (0, 0, 'new')").await;
 }
 
 /// The timeout moves towards the duration of a rewrite, so it often expires near the job's last commit.
