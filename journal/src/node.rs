@@ -294,6 +294,9 @@ impl Node {
         let raft = Raft::new(config.node, Arc::new(raft_config), network.clone(), storage, machine)
             .await
             .map_err(|error| consensus(error.to_string()))?;
+        // openraft publishes its configuration before it answers its first request. Until then, the
+        // checks for an old copy would see no voters.
+        raft.is_initialized().await.map_err(|error| consensus(error.to_string()))?;
         network.reversions.connect(raft.clone());
         self.receiver.groups.lock().insert(journal, raft.clone());
         let (responses, reversions) = (network.responses.clone(), network.reversions.clone());

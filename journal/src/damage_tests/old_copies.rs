@@ -255,6 +255,9 @@ async fn copy_of_the_only_voter_follows_and_elects_no_other_node() {
         if is_mutant {
             until("it follows the leader", || copy.local_term(FIRST) >= term).await;
         } else {
+            let committed = cluster.node(0).committed_entry(FIRST).expect("it has entries");
+            assert!(copy.lacks_as_only_voter(FIRST, committed), "as soon as it has opened");
+            copy.learn(announcement);
             // The request of a transfer ignores the leader's lease.
             let request = VoteRequest {
                 vote: vote(StoredVote { term: term + 1, node: 3, committed: false }),
@@ -263,11 +266,8 @@ async fn copy_of_the_only_voter_follows_and_elects_no_other_node() {
             };
             let answer = copy.receiver().receive(FIRST, GroupRequest::Vote(request)).await;
             assert!(matches!(answer, Ok(GroupResponse::Vote(it)) if !it.vote_granted));
-            copy.learn(announcement);
             tokio::time::sleep(ELECTION).await;
             assert_eq!((copy.local_term(FIRST), copy.leader(FIRST)), (1, Some(1)));
-            let committed = cluster.node(0).committed_entry(FIRST).expect("it has entries");
-            assert!(copy.lacks_as_only_voter(FIRST, committed));
             assert!(cluster.running.iter().all(|(node, _)| node.failure().borrow().is_none()));
         }
         cluster.stop().await;

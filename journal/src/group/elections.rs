@@ -127,10 +127,6 @@ impl Elections {
 
     async fn wait_for_entries(self: Arc<Self>, network: GroupNetwork, repair: Arc<Repair>) {
         let (log, journal, own) = (&self.log, self.journal, *self.raft.node_id());
-        // openraft publishes its configuration before it answers its first request.
-        if self.raft.is_initialized().await.is_err() {
-            return;
-        }
         let (mut answers, has_lost_entries) = (Answers::new(), log.missing(journal.0).is_some());
         let mut waiting_since = None;
         for round in 1_u64.. {

@@ -167,7 +167,7 @@ impl Receiver {
         let raft = raft.ok_or_else(|| failed(format!("no journal {journal} on this node")))?;
         match request {
             GroupRequest::Append(mut request) => {
-                self.check_leader(journal, &raft, &request.vote).await?;
+                self.check_leader(journal, &raft, &request.vote)?;
                 self.note_leader(journal, &request.vote);
                 self.check_committed(journal, &request)?;
                 self.reserve_wal_space(&mut request).await?;
@@ -176,7 +176,7 @@ impl Receiver {
             }
             GroupRequest::Vote(request) | GroupRequest::PreVote(request)
                 if !may_vote_for(&self.log, journal, request.last_log_id.as_ref())
-                    || only_voter::refuses(&raft, &self.log, journal, &request.vote).await =>
+                    || only_voter::refuses(&raft, &self.log, journal, &request.vote) =>
             {
                 // A pre-vote changes nothing, and returns this node's vote and last entry.
                 let own =
@@ -198,7 +198,7 @@ impl Receiver {
                 response.map(GroupResponse::Vote).map_err(|error| failed(error.to_string()))
             }
             GroupRequest::Snapshot { vote, meta, state } => {
-                self.check_leader(journal, &raft, &vote).await?;
+                self.check_leader(journal, &raft, &vote)?;
                 let snapshot = Snapshot { meta, snapshot: state };
                 let response = raft.install_full_snapshot(vote, snapshot).await;
                 response.map(GroupResponse::Snapshot).map_err(|error| failed(error.to_string()))
@@ -212,7 +212,7 @@ impl Receiver {
                 read.map(GroupResponse::Fetched).ok_or_else(|| failed("no such entries".to_owned()))
             }
             GroupRequest::Status => {
-                // openraft publishes its configuration before it answers its first request.
+                // A group that has stopped must not answer.
                 raft.is_initialized().await.map_err(|error| failed(error.to_string()))?;
                 Ok(GroupResponse::Status(LogStatus::of(&raft, &self.log, journal)))
             }
@@ -224,13 +224,13 @@ impl Receiver {
     }
 
     /// Fails if this node is the [only voter](only_voter), and `vote` is that of another leader.
-    pub(crate) async fn check_leader(
+    pub(crate) fn check_leader(
         &self,
         journal: JournalId,
         raft: &Raft<JournalTypes, StateMachine>,
         vote: &Vote,
     ) -> Result<(), TransportError> {
-        match only_voter::refuses(raft, &self.log, journal, vote).await {
+        match only_voter::refuses(raft, &self.log, journal, vote) {
             true => Err(TransportError { reason: "this node is the only voter".to_owned() }),
             false => Ok(()),
         }

@@ -36,16 +36,9 @@ pub(crate) fn votes_alone(raft: &RaftGroup, log: &Log, journal: JournalId) -> bo
 }
 
 /// Whether this node must refuse the leader or candidate with `vote`.
-pub(crate) async fn refuses(raft: &RaftGroup, log: &Log, journal: JournalId, vote: &Vote) -> bool {
+pub(crate) fn refuses(raft: &RaftGroup, log: &Log, journal: JournalId, vote: &Vote) -> bool {
     let sender = (vote.leader_id.term, vote.leader_id.voted_for);
-    if log.vote(journal.0).is_some_and(|own| (own.term, own.node) == sender) {
-        return false;
-    }
-    // openraft publishes its configuration before it answers its first request.
-    let is_published = raft.server_metrics().borrow_watched().membership_config.log_id().is_some();
-    if !is_published && log.bounds(journal.0) != (None, None) {
-        // An error means that the group has stopped, which the request itself reports.
-        let _ = raft.is_initialized().await;
-    }
-    votes_alone(raft, log, journal) && may_lead(log, journal)
+    log.vote(journal.0).is_none_or(|own| (own.term, own.node) != sender)
+        && votes_alone(raft, log, journal)
+        && may_lead(log, journal)
 }

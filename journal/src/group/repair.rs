@@ -180,8 +180,6 @@ impl Repair {
             Progress { leader_seen, blocked: None, warned: None, has_news: false, last };
         while (self.is_short() || !log.holes(group, 0, 1).is_empty()) && log.refusal().is_none() {
             if log.may_copy() {
-                // openraft publishes its configuration before it answers its first request.
-                let _ = self.raft.is_initialized().await;
                 self.round(&mut progress).await;
             }
             sleep(pause).await;

@@ -369,7 +369,7 @@ async fn serve_appends(
     let appends = futures::stream::unfold(state, move |(mut whole, receiver, raft)| async move {
         receiver.log.shared.wait_for_writer().await;
         let mut append = whole.next().await??;
-        receiver.check_leader(journal, &raft, &append.vote).await.ok()?;
+        receiver.check_leader(journal, &raft, &append.vote).ok()?;
         receiver.check_committed(journal, &append).ok()?;
         receiver.reserve_wal_space(&mut append).await.ok()?;
         Some((append, (whole, receiver, raft)))
