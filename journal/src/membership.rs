@@ -14,7 +14,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use protocol::JournalId;
 
 use crate::following::View;
-use crate::group::reversion::confirmed_index;
+use crate::group::reversion::{confirmed_index, last_index};
 use crate::group::types::JournalTypes;
 use crate::log::PeerEntry;
 use crate::node::{Node, RunningGroup};
@@ -313,12 +313,7 @@ impl Node {
     /// The index of the last entry that the local log has held. An entry counts even if it has
     /// since been trimmed.
     pub fn last_index(&self, journal: JournalId) -> Option<u64> {
-        let (purged, last) = self.log.bounds(journal.0);
-        let metrics = self.group(journal).ok()?.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        // The WAL is shorter for a moment while a snapshot is installed.
-        let known = metrics.snapshot.map(|id| id.index).max(metrics.last_log_index);
-        purged.max(last).map(|id| id.index).max(known)
+        last_index(&self.group(journal).ok()?.raft, &self.log, journal)
     }
 
     /// If the local log lacks entries that this node may have acknowledged, the highest index that

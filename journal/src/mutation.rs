@@ -33,6 +33,7 @@ pub enum Mutation {
     AllowAnyReversion,
     LeadAsOldCopy,
     FollowAsOnlyVoter,
+    TrustLearners,
     IgnoreReplacedCommits,
     TrustEntryIds,
     DeliverLargeEntriesEarly,

@@ -20,6 +20,7 @@ use protocol::JournalId;
 
 use crate::Mutation;
 use crate::error::Mismatch;
+use crate::group::only_voter;
 use crate::log::{EntryId, PeerEntry};
 use crate::node::Node;
 
@@ -81,15 +82,8 @@ impl Node {
 
     /// Whether this node lacks a peer's `committed` entry, although nothing can commit without it.
     pub fn lacks_as_only_voter(&self, journal: JournalId, committed: EntryId) -> bool {
-        // A log that is being repaired has an earlier configuration, so this is read first.
-        let is_whole = self.missing_index(journal).is_none();
-        let Some(group) = self.group(journal).ok().filter(|_| is_whole) else { return false };
-        let metrics = group.raft.server_metrics().borrow_watched().clone();
-        let is_alone = metrics.membership_config.voter_ids().eq([metrics.id]);
-        let (last, term) = (self.last_index(journal), self.log.term_at(journal.0, committed.index));
-        is_alone
-            && !self.is_following(journal)
-            && (last < Some(committed.index) || term.is_some_and(|term| term != committed.term))
+        let group = self.group(journal).ok().filter(|_| !self.is_following(journal));
+        group.is_some_and(|group| only_voter::lacks(&group.raft, &self.log, journal, committed))
     }
 
     /// Whether a later leader has committed another entry in place of a peer's `committed` one.

@@ -275,6 +275,43 @@ async fn copy_of_the_only_voter_follows_and_elects_no_other_node() {
 }
 
 #[tokio::test]
+async fn copy_of_the_only_voter_stops_before_it_sends_anything_to_its_former_learner() {
+    for is_mutant in [false, true] {
+        let mut cluster = Cluster::with_twenty_entries().await;
+        within(cluster.node(0).change_voters(FIRST, [1].into())).await.expect("changed");
+        cluster.stop().await;
+        let copy = copy_of(&cluster.disks[0]);
+        // As a control, the latest disk of the only voter passes the check.
+        for number in 1..=3 {
+            cluster.start(number, 0).await;
+        }
+        within(journal(cluster.node(0), FIRST).lead()).await.expect("leads");
+        within(cluster.node(0).change_voters(FIRST, [1, 2, 3].into())).await.expect("changed");
+        cluster.append_five().await;
+        cluster.stop().await;
+        cluster.start(2, 0).await;
+        cluster.start(3, 0).await;
+        cluster.elect().await;
+
+        cluster.disks[0] = copy;
+        is_mutant.then(|| Mutation::TrustLearners.inject());
+        cluster.start(1, 0).await;
+        // The copy gets only the responses to its own requests.
+        cluster.transport.disconnect(1);
+        let has_failed = |place: usize| cluster.node(place).failure().borrow().is_some();
+        if is_mutant {
+            until("a healthy node stops", || has_failed(0) || has_failed(1)).await;
+        } else {
+            let failure = cluster.node(2).failure();
+            until("it stops", || matches!(*failure.borrow(), Some(LogFailure::OldCopy { .. })))
+                .await;
+            assert!(!has_failed(0) && !has_failed(1));
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn only_voter_follows_the_leader_that_has_handed_over_all_votes() {
     let mut cluster = Cluster::with_twenty_entries().await;
     within(cluster.node(0).change_voters(FIRST, [2].into())).await.expect("changed");

@@ -481,6 +481,9 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<JournalTypes>, StreamingError<JournalTypes>> {
+        if !self.network.reversions.check_learner(self.target).await {
+            return Err(refuse("the learner's log could not be checked").await.into());
+        }
         let request =
             GroupRequest::Snapshot { vote, meta: snapshot.meta, state: snapshot.snapshot };
         let response = tokio::select! {
@@ -516,6 +519,12 @@ impl RaftNetworkV2<JournalTypes> for GroupPeer {
         let (reversions, is_heartbeat) =
             (self.network.reversions.clone(), self.heartbeats.is_some());
         Box::pin(async move {
+            // A heartbeat cannot wait for another round trip.
+            if reversions.is_unchecked(target)
+                && (is_heartbeat || !reversions.check_learner(target).await)
+            {
+                return Err(refuse("the learner's log could not be checked").await);
+            }
             let responses = if is_heartbeat {
                 stream_append_sequential(self, input, option).await?
             } else {

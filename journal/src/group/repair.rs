@@ -70,6 +70,7 @@ pub struct LogStatus {
     is_leader: bool,
     /// The voters of the log's latest configuration: two sets if it is joint.
     voters: Vec<BTreeSet<u64>>,
+    pub(super) committed: Option<EntryId>,
 }
 
 impl LogStatus {
@@ -84,6 +85,7 @@ impl LogStatus {
             kept: log.kept_ends(journal.0),
             is_leader: metrics.state.is_leader(),
             voters: metrics.membership_config.membership().get_joint_config().clone(),
+            committed: log.committed(journal.0),
         }
     }
 }
@@ -516,6 +518,7 @@ mod tests {
             (&[(7, 9), (7, 7), (3, 3)], &Vec::new(), None, "the voters are unknown"),
         ] {
             let status = |&(last, claimed): &(u64, u64)| LogStatus {
+                committed: None,
                 last: id(last),
                 claimed: id(claimed),
                 awaited: None,

@@ -5,16 +5,20 @@
 //! | a follower lacks acknowledged entries, and knows that | openraft may revert this one follower, which gets them again |
 //! | it does not know | it is an old copy, and gets no entry; its peers' reports then stop it |
 //! | a voter has entries of this leader's term that the leader does not have | the leader is an old copy, and stops |
+//! | a learner has committed an entry that the [only voter](super::only_voter) lacks | the same |
 //!
-//! The last happens if a virtual machine is put back with its memory. It would write other entries under
+//! The third happens if a virtual machine is put back with its memory. It would write other entries under
 //! the same ids, and its followers would acknowledge them without storing them. Its connections do not
 //! survive, so the leader checks whenever a stream of appends has failed.
 //!
-//! Both checks need `Feature::WalHoles`. Without it, any follower may revert.
+//! The last is checked after a start, before the learner gets any message. Its response could otherwise
+//! bring a later term, beyond which the only voter would elect itself at once.
+//!
+//! All checks need `Feature::WalHoles`. Without it, any follower may revert.
 //!
 //! Upholds: D1, R2
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,6 +29,7 @@ use parking_lot::Mutex;
 use protocol::JournalId;
 
 use super::network::{GroupRequest, GroupResponse, Transport};
+use super::only_voter;
 use super::repair::LogStatus;
 use super::types::from_log_entry;
 use crate::Mutation;
@@ -39,6 +44,16 @@ const OTHERS_TIMEOUT: Duration = Duration::from_millis(300);
 
 fn matched_index(raft: &RaftGroup, node: u64) -> Option<u64> {
     Some(raft.metrics().borrow_watched().replication.as_ref()?.get(&node)?.as_ref()?.index)
+}
+
+/// See [`crate::Node::last_index`].
+pub(crate) fn last_index(raft: &RaftGroup, log: &Log, journal: JournalId) -> Option<u64> {
+    let (purged, last) = log.bounds(journal.0);
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    // The WAL is shorter for a moment while a snapshot is installed.
+    let known = metrics.snapshot.map(|id| id.index).max(metrics.last_log_index);
+    purged.max(last).map(|id| id.index).max(known)
 }
 
 /// See [`crate::Node::confirmed_index`].
@@ -57,15 +72,43 @@ pub(crate) struct Reversions {
     raft: OnceLock<RaftGroup>,
     /// The followers that know of their loss, each with the confirmed index for which that was checked.
     admitted: Mutex<BTreeMap<u64, u64>>,
+    /// The learners with which this node has started as the only voter, until each has answered.
+    unchecked: Mutex<BTreeSet<u64>>,
 }
 
 impl Reversions {
     pub fn new(log: Log, journal: JournalId, transport: Arc<dyn Transport>) -> Reversions {
-        Reversions { log, journal, transport, raft: OnceLock::new(), admitted: Mutex::default() }
+        let (raft, admitted, unchecked) = Default::default();
+        Reversions { log, journal, transport, raft, admitted, unchecked }
     }
 
     pub fn connect(&self, raft: RaftGroup) {
+        if only_voter::votes_alone(&raft, &self.log, self.journal)
+            && self.log.may_copy()
+            && !Mutation::TrustLearners.is_active()
+        {
+            let config = raft.server_metrics().borrow_watched().membership_config.clone();
+            self.unchecked.lock().extend(config.membership().learner_ids());
+        }
         self.raft.get_or_init(|| raft);
+    }
+
+    pub fn is_unchecked(&self, learner: u64) -> bool {
+        self.unchecked.lock().contains(&learner)
+    }
+
+    /// Whether this leader may send to `learner`. Stops the WAL if it is an old copy of the only voter.
+    pub async fn check_learner(&self, learner: u64) -> bool {
+        let Some(raft) = self.raft.get().filter(|_| self.is_unchecked(learner)) else {
+            return true;
+        };
+        let Some(LogStatus { committed, .. }) = self.status(learner).await else { return false };
+        if committed.is_some_and(|entry| only_voter::lacks(raft, &self.log, self.journal, entry)) {
+            self.log.stop(LogFailure::OldCopy { journal: self.journal.0, peer: learner });
+            return false;
+        }
+        self.unchecked.lock().remove(&learner);
+        true
     }
 
     async fn ask(&self, node: u64, request: GroupRequest) -> Option<GroupResponse> {

@@ -166,13 +166,13 @@ pub(crate) async fn wait_for_voters(
     Ok(())
 }
 
-/// The error for `--wait-for-all-voters` on a directory that knows no peer. If that is an old copy, it
-/// would acknowledge commits until a peer calls.
+/// The error for `--wait-for-all-voters` on a directory that knows no voting peer. If that is an old copy,
+/// it would acknowledge commits until a peer calls.
 pub(crate) fn no_voters_to_wait_for() -> NodeError {
     NodeError::DataDirectory(
-        "this data directory knows no other node, so --wait-for-all-voters cannot check it. If other \
-         nodes have joined since it was copied, start on an empty directory with --join. Otherwise \
-         start without the option"
+        "this data directory knows no other node that can vote, so --wait-for-all-voters cannot check \
+         it. If the cluster has no such node, start without the option. If one has joined since this \
+         copy was made, start on an empty directory with --join"
             .to_owned(),
     )
 }

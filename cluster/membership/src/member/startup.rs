@@ -234,7 +234,11 @@ impl Startup {
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
     async fn finish(self) -> Result<Opened, NodeError> {
-        if self.config.waits_for_voters && self.membership.peers().is_empty() {
+        // A quorum recovery may leave one node, and restarts it with the same options.
+        if self.config.waits_for_voters
+            && self.voting_peers().is_empty()
+            && self.config.identity.lost_nodes.is_empty()
+        {
             return Err(stale_data_check::no_voters_to_wait_for());
         }
         let clock_check = async {
@@ -336,9 +340,7 @@ impl Startup {
     ) -> Result<Journals, OpenError> {
         let MemberConfig { identity, platform, network, hooks, .. } = &self.config;
         let (files, directory) = platform.journal_files();
-        let nodes = self.membership.nodes();
-        let peers = nodes.iter().filter(|one| one.node != identity.node_id && one.role.votes());
-        let peers: Vec<u64> = peers.map(|one| one.node.into()).collect();
+        let peers = self.voting_peers();
         // No leader can repair the only voter, and a cluster of two nodes has only one.
         let may_vote_alone = identity.role.votes()
             && (peers.len() < 2 || self.membership.settings().journal_replicas < 2);
@@ -473,9 +475,17 @@ impl Startup {
         }
     }
 
+    /// The other nodes whose role allows a vote.
+    fn voting_peers(&self) -> Vec<u64> {
+        let (nodes, own) = (self.membership.nodes(), self.config.identity.node_id);
+        let peers = nodes.iter().filter(|one| one.node != own && one.role.votes());
+        peers.map(|one| one.node.into()).collect()
+    }
+
     fn waits_for_voters(&self) -> bool {
         self.config.waits_for_voters
             && self.config.hooks.mutation() != Some(Mutation::SkipWaitForVoters)
+            && !self.membership.peers().is_empty()
     }
 
     /// Starts the checks for old copies, and lets Raft messages in as soon as the start check is complete.

@@ -58,6 +58,34 @@ async fn old_copy_that_waits_for_all_voters_loses_no_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn copy_that_knows_only_a_gateway_cannot_wait_for_all_voters() {
+    let mut first = Server::start(Options::adjudicators(1));
+    let _gateway = forming::join(&first, vec![Options::default().with(&["--role", "gateway"])]);
+    first.kill();
+    *first.options_mut() = Options::default().with(&["--wait-for-all-voters"]);
+    first.spawn();
+    assert_eq!(first.wait_exit().code(), Some(6), "{}", first.log());
+    assert!(first.log().contains("knows no other node that can vote"), "{}", first.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_waits_for_all_voters_serves_once_they_are_declared_lost() {
+    let mut first = Server::start(Options::adjudicators(1));
+    rows(&connect_soon(&first).await, "create table t as select 1").await;
+    let mut second = forming::join(&first, vec![Options::default()]).remove(0);
+    assert_eq!(rows(&connect_soon(&second).await, COUNT).await, ["1"]);
+    forming::wait_formed(&second, 1);
+    second.stop();
+    first.kill();
+    *second.options_mut() = Options::default().with(&["--wait-for-all-voters"]);
+    second.spawn();
+    let recover = ["cluster", "recover", "--lost=1", "--allow-data-loss"];
+    let recovered = || (run(&second.data_directory(), &recover).code == Some(0)).then_some(());
+    assert!(poll(LIMIT, recovered).is_some(), "{}", second.log());
+    assert_eq!(rows(&connect_soon(&second).await, COUNT).await, ["1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn holder_of_lost_commits_keeps_its_files_and_the_alert_lasts_until_it_is_cleared() {
     let mut servers = with_one_holder().await;
     servers[0].spawn();
