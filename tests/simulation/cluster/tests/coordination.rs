@@ -1,5 +1,6 @@
 //! Runs a few seeds of the coordination workloads, and checks that their deliberate bugs are detected.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use simulation_cluster::campaign::{CampaignOptions, campaign};
@@ -24,13 +25,20 @@ fn options(plan: &str, first: u64, seeds: u64) -> CampaignOptions {
 #[test]
 fn locks_notifications_and_sequences_keep_their_guarantees_under_faults() {
     let rounds = if std::env::var_os("QUORATE_LONG_TESTS").is_some() { 5 } else { 1 };
-    let options = options("coordination", 0, rounds * coordination_mixes().count() as u64);
-    let done = campaign(&options, |_| {});
-    if let Some(failed) = done.failed.first() {
-        panic!("{:#?}\nreplay: {}", failed.faults, options.replay_command(failed.seed));
+    let mut marks = BTreeSet::new();
+    // Notifications are seldom late unless they have a run to themselves.
+    for options in [
+        options("coordination", 0, rounds * coordination_mixes().count() as u64),
+        options("notifications:network", 0, rounds * 6),
+    ] {
+        let done = campaign(&options, |_| {});
+        if let Some(failed) = done.failed.first() {
+            panic!("{:#?}\nreplay: {}", failed.faults, options.replay_command(failed.seed));
+        }
+        marks.extend(done.marks.into_keys());
     }
     for mark in SUBJECTS.iter().flat_map(|subject| subject.marks) {
-        assert!(done.marks.contains_key(*mark), "never: {mark}");
+        assert!(marks.contains(*mark), "never: {mark}");
     }
 }
 

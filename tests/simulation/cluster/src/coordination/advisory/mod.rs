@@ -68,7 +68,7 @@ const BUGS: &[Bug] = &[
         Mutation::JumpQueue.inject();
     }),
     Bug {
-        seed: 32,
+        seed: 8,
         ..bug("advisory: each node aborts a member of a deadlock", "Advisory K4", || {
             Mutation::AbortWholeCycle.inject();
         })

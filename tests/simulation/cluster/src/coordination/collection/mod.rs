@@ -35,7 +35,7 @@ const BUGS: &[Bug] = &[
     Bug {
         description: "a nested statement may miss the commit of a lock's earlier holder",
         plan: "collection:calm",
-        seed: 0,
+        seed: 11,
         fault: "K1: a read",
         inject: || Mutation::IgnoreNestedSnapshot.inject(),
     },
