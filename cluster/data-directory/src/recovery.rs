@@ -244,6 +244,11 @@ impl Recovery {
         Ok(recovery)
     }
 
+    /// Whether the survivors have agreed on their logs, and have yet to remove the lost nodes.
+    pub fn is_finishing(&self) -> bool {
+        self.record.lock().as_ref().is_some_and(|record| record.progress == Progress::Edited)
+    }
+
     /// Durably writes the recovery record, and only then updates the in-memory copy, so that peers
     /// see only durable state.
     fn store(&self, directory: &Path, record: &Record) -> Result<(), Exit> {

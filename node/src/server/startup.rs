@@ -68,7 +68,7 @@ impl Server {
         let http_addr = address_of(&listeners.http)?.to_string();
         let http_listener = LimitedListener::new(listeners.http, files.http_connections);
         let rejoin = rejoin_options(&options, &description);
-        let member = match open_member(config, &directory, rejoin, stops).await? {
+        let member = match open_member(config, &directory, rejoin, &recovery, stops).await? {
             Opened::Running(member) => member,
             Opened::Behind(resync) => {
                 runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
@@ -216,11 +216,14 @@ fn member_config(
 /// permission, the function returns an error that requests a restart. The node rejoins the cluster
 /// after the restart.
 async fn open_member(
-    config: MemberConfig,
+    mut config: MemberConfig,
     directory: &DataDirectory,
     options: RejoinOptions<'_>,
+    recovery: &Recovery,
     stops: &mut StopSignals,
 ) -> Result<Opened, Exit> {
+    // A quorum recovery restarts the node with the same options, and has compared all remaining logs.
+    config.waits_for_voters &= !recovery.is_finishing();
     let (nodes, network) = (rejoin::cached_nodes(&config.platform), config.network.clone());
     let opened = match rejoin::check_log_exists(directory, &nodes) {
         Ok(()) => Member::open(config).await,

@@ -234,11 +234,7 @@ impl Startup {
     /// Runs the startup checks that involve other nodes, such as the clock check, then starts the
     /// roles that are not running yet.
     async fn finish(self) -> Result<Opened, NodeError> {
-        // A quorum recovery may leave one node, and restarts it with the same options.
-        if self.config.waits_for_voters
-            && self.voting_peers().is_empty()
-            && self.config.identity.lost_nodes.is_empty()
-        {
+        if self.config.waits_for_voters && self.voting_peers().is_empty() {
             return Err(stale_data_check::no_voters_to_wait_for());
         }
         let clock_check = async {
@@ -485,7 +481,6 @@ impl Startup {
     fn waits_for_voters(&self) -> bool {
         self.config.waits_for_voters
             && self.config.hooks.mutation() != Some(Mutation::SkipWaitForVoters)
-            && !self.membership.peers().is_empty()
     }
 
     /// Starts the checks for old copies, and lets Raft messages in as soon as the start check is complete.

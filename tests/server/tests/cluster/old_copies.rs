@@ -83,6 +83,10 @@ async fn node_that_waits_for_all_voters_serves_once_they_are_declared_lost() {
     let recovered = || (run(&second.data_directory(), &recover).code == Some(0)).then_some(());
     assert!(poll(LIMIT, recovered).is_some(), "{}", second.log());
     assert_eq!(rows(&connect_soon(&second).await, COUNT).await, ["1"]);
+    // From now on it could be a copy from before other nodes joined.
+    second.stop();
+    second.spawn();
+    assert_eq!(second.wait_exit().code(), Some(6), "{}", second.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
