@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f deploy/Dockerfile -t quorate:0.6.0 .
+# From the root of the repository: docker build -f deploy/Dockerfile -t quorate:0.7.0 .
 FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .

@@ -7,7 +7,7 @@ x-environment: &environment
   QUORATE_ADMIN_PASSWORD_FILE: /var/lib/quorate-secrets/admin-password
 
 x-node: &node
-  image: quorate:0.6.0
+  image: quorate:0.7.0
   # The setup service builds it.
   pull_policy: never
   depends_on:
@@ -23,7 +23,7 @@ x-node: &node
 services:
   # Creates the CA and the password of role admin, once.
   setup:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     build:
       context: ..
       dockerfile: deploy/Dockerfile

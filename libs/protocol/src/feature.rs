@@ -157,6 +157,11 @@ features! {
         TableHorizons: "A replication slot holds the old row versions only of the tables that it may send.",
         UpdateLocks: "A row lock shows that its holder has updated the row, and ON CONFLICT DO NOTHING waits for it.",
     }
+    V7 {
+        ClusterAccess: "The cluster stores its access rules and revocations, and passes them to its standbys and archives.",
+        SkippedIds: "A cluster that has lost commits skips the ids that they may have used.",
+        GuardedReplay: "A replay of lost transactions records what it has applied, and sets conflicting transactions aside.",
+    }
 }
 
 #[cfg(test)]

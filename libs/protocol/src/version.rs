@@ -34,11 +34,13 @@ impl ClusterVersion {
     pub const V5: ClusterVersion = ClusterVersion(5);
     /// The formats and messages that release 0.6.0 adds.
     pub const V6: ClusterVersion = ClusterVersion(6);
+    /// The formats and messages that release 0.7.0 adds.
+    pub const V7: ClusterVersion = ClusterVersion(7);
 
     /// The oldest version this binary can run at.
     pub const OLDEST: ClusterVersion = ClusterVersion::V1;
     /// The newest version this binary can run at. New clusters start here.
-    pub const LATEST: ClusterVersion = ClusterVersion::V6;
+    pub const LATEST: ClusterVersion = ClusterVersion::V7;
 
     /// Whether a cluster at this version may use `feature`.
     pub fn has(self, feature: Feature) -> bool {

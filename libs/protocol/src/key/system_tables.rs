@@ -58,6 +58,10 @@ system_tables! {
     SLOT_TABLE = 22;
     /// The position of each subscription. It exists from cluster version 3.
     SUBSCRIPTION_TABLE = 24;
+    /// The cluster's access rules and revocations. It is archived and replicated.
+    ACCESS_TABLE = 25;
+    /// The progress of replays of lost transactions.
+    REPLAY_TABLE = 26;
 }
 
 /// A secondary index of a system table. The discriminant combines the table and the index number,
@@ -169,6 +173,8 @@ mod tests {
             ("RANGE_DELETION_TABLE", 21),
             ("SLOT_TABLE", 22),
             ("SUBSCRIPTION_TABLE", 24),
+            ("ACCESS_TABLE", 25),
+            ("REPLAY_TABLE", 26),
         ];
         assert_eq!(ALL_TABLES, pinned.map(|(name, number)| (name, TableId(number))));
         assert!(pinned.is_sorted_by(|one, next| one.1 < next.1));
