@@ -9,6 +9,8 @@ use launch::workspace::{cargo, release_program, root, step, target_folder};
 /// The releases, newest first.
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Release {
+    #[value(name = "0.6.0")]
+    V0_6_0,
     #[value(name = "0.5.0")]
     V0_5_0,
     #[value(name = "0.4.0")]
@@ -24,6 +26,7 @@ enum Release {
 impl Release {
     fn commit(self) -> &'static str {
         match self {
+            Release::V0_6_0 => "fae03810a76eaa62c4fd252b169bfe7003a946ec",
             Release::V0_5_0 => "17c7f99eb55cadfca6ce049f5f0f457c535ffd15",
             Release::V0_4_0 => "7d4f4c4b5288895741871cf35611aaeed460d673",
             Release::V0_3_0 => "bcac4b4a25439bce2f5677ed6bf89296d8d4acd4",
@@ -36,7 +39,7 @@ impl Release {
 #[derive(clap::Args)]
 pub struct Options {
     /// The release to upgrade from. It is built once, into target/releases.
-    #[arg(long, value_name = "RELEASE", default_value = "0.5.0")]
+    #[arg(long, value_name = "RELEASE", default_value = "0.6.0")]
     from: Release,
     /// Upgrade from this binary instead.
     #[arg(long, value_name = "PATH", conflicts_with = "from")]

@@ -21,6 +21,11 @@ use crate::bank::{self, Tally};
 use crate::server::program;
 use crate::wait::{poll, poll_async};
 
+/// The newest cluster version of the program under test.
+pub const LATEST_VERSION: u32 = 7;
+/// The `format` in `quorate.json` at that version.
+pub const LATEST_FORMAT: u32 = 10;
+
 const LIMIT: Duration = Duration::from_secs(120);
 /// The pause between connection attempts and between transfers. Without it, the client would take a
 /// core away from the nodes that are restarting.

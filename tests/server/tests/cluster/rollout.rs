@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::server::program;
 use tests::upgrades::{
-    Detached, ReconnectingLoad, broken_binary, new_binary, old_binary, process_of, runs, script,
+    Detached, LATEST_VERSION, ReconnectingLoad, broken_binary, new_binary, old_binary, process_of,
+    runs, script,
 };
 use tests::{Options, Server, bank, forming};
 
@@ -226,7 +227,7 @@ fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
     );
     assert_eq!(read()["format"], 3);
     Policy::write(&folder, &format!("finalize = true\n{}", text("0s", "1min"))).run(&new, &[], 0);
-    assert_eq!(read()["cluster_version"], 6);
+    assert_eq!(read()["cluster_version"], LATEST_VERSION);
 }
 
 #[test]

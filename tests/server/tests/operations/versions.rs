@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 use tests::connect::{connect, failure, rows};
 use tests::server::program;
+use tests::upgrades::{LATEST_FORMAT, LATEST_VERSION};
 use tests::wait::poll;
 use tests::{Options, Server, forming};
 
@@ -45,7 +46,8 @@ fn wait_for(node: &Server, active: u32, pending: &str) {
 async fn paused_upgrade_finalization_stays_paused_after_a_restart() {
     const SHOW: &str = "SELECT active FROM sys.cluster_version";
     let mut node = Server::start(Options::default().with(&["--qp-isolation", "process"]));
-    assert_eq!(rows(&connect(&node).await, SHOW).await, ["6"], "new clusters start at the latest");
+    let latest = [LATEST_VERSION.to_string()];
+    assert_eq!(rows(&connect(&node).await, SHOW).await, latest, "new clusters start at the latest");
     restart_at_version_1(&mut node, 3);
     wait_for(&node, 1, "finalizing in");
     assert!(cluster(&node, "hold").status.success());
@@ -57,8 +59,8 @@ async fn paused_upgrade_finalization_stays_paused_after_a_restart() {
     let client = connect(&node).await;
     assert_eq!(rows(&client, SHOW).await, ["1"]);
     assert!(cluster(&node, "finalize").status.success());
-    assert_eq!(rows(&client, SHOW).await, ["6"]);
-    assert_eq!(marker(&node)["format"], 9);
+    assert_eq!(rows(&client, SHOW).await, latest);
+    assert_eq!(marker(&node)["format"], LATEST_FORMAT);
 }
 
 #[test]
@@ -77,15 +79,15 @@ fn upgrade_is_finalized_automatically_once_every_node_allows_it() {
     first.kill();
     first.options_mut().more = vec!["--finalize-after=1s".to_owned()];
     first.restart();
-    others.iter().chain([&first]).for_each(|node| wait_for(node, 6, "null"));
+    others.iter().chain([&first]).for_each(|node| wait_for(node, LATEST_VERSION, "null"));
 
     // Imitate a node that crashed between the two phases of finalizing a cluster version: it has
     // prepared the new version, but not activated it. Another node is down at the same time.
     others[1].kill();
-    restart_at_version_1(&mut others[0], 9);
-    wait_for(&others[0], 6, "null");
+    restart_at_version_1(&mut others[0], LATEST_FORMAT);
+    wait_for(&others[0], LATEST_VERSION, "null");
     let late = forming::join(&first, vec![Options::default().with(&["--finalize-after=never"])]);
-    assert_eq!(marker(&late[0])["cluster_version"], 6);
+    assert_eq!(marker(&late[0])["cluster_version"], LATEST_VERSION);
 }
 
 fn start_at(version: u32) -> Server {
